@@ -13,7 +13,7 @@ from figures import median, ratio, show
 
 from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab
-from kvorum.lab.demo import Stage
+from kvorum.lab.demo import DemoCluster
 
 ROUNDS = 21
 GOAL_MS = 150
@@ -35,7 +35,7 @@ def main(node: str = "n1") -> None:
     """Runs the commands alternately, so that all see the same machine load."""
     lab = Lab()
     try:
-        Stage(lab).form_cluster()
+        DemoCluster(lab).form_cluster()
     except KvorumError as error:
         sys.exit(str(error))
     commands = {

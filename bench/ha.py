@@ -35,7 +35,7 @@ from kvorum.ha.model import Event
 from kvorum.ha.sentences import sentence
 from kvorum.ha.timing import Timing
 from kvorum.lab import Lab
-from kvorum.lab.demo import Demonstration, Stage, prepare
+from kvorum.lab.demo import DemoCluster, Demonstration, prepare
 from kvorum.lab.demo_watch import EchoWatch
 from kvorum.lab.quorum_device import add_quorum_device
 
@@ -60,13 +60,13 @@ while True:
 _LOG = ("journalctl", "-u", "pve-ha-crm", "-o", "json", "--output-fields=MESSAGE,_SOURCE_MONOTONIC_TIMESTAMP")
 
 
-def home(stage: Stage, node: str, vmid: int) -> str:
+def home(stage: DemoCluster, node: str, vmid: int) -> str:
     """Returns the node to which HA has assigned the guest."""
     status = json.loads(stage.run(node, "cat", "/etc/pve/ha/manager_status"))
     return str(status["service_status"][f"vm:{vmid}"]["node"])
 
 
-def noted(stage: Stage, nodes: list[str], words: str, since: float) -> float | None:
+def noted(stage: DemoCluster, nodes: list[str], words: str, since: float) -> float | None:
     """Returns when an HA manager logged a message that contains ``words``, on CLOCK_MONOTONIC."""
     for node in nodes:
         for line in stage.run(node, *_LOG).splitlines():
@@ -77,7 +77,7 @@ def noted(stage: Stage, nodes: list[str], words: str, since: float) -> float | N
     return None
 
 
-def first_start(stage: Stage, nodes: list[str]) -> Callable[[], float]:
+def first_start(stage: DemoCluster, nodes: list[str]) -> Callable[[], float]:
     """Start watching for the guest's QEMU on these nodes.
 
     Returns a function that waits until QEMU appears, and then returns QEMU's start time.
@@ -108,7 +108,7 @@ def first_answer(echo: EchoWatch, since: float) -> float:
     return next(at for at in echo.arrivals if at >= since)
 
 
-def one_round(stage: Stage, guest: Demonstration) -> dict[str, float]:
+def one_round(stage: DemoCluster, guest: Demonstration) -> dict[str, float]:
     """Cut the power of the guest's node, and time the recovery. Then power the node on again."""
     lost = home(stage, stage.nodes[0], guest.vmid)
     rest = [node for node in stage.nodes if node != lost]
@@ -130,7 +130,7 @@ def one_round(stage: Stage, guest: Demonstration) -> dict[str, float]:
     return figures
 
 
-def settled(stage: Stage, guest: Demonstration) -> None:
+def settled(stage: DemoCluster, guest: Demonstration) -> None:
     """Wait until every node has its HA agent, and the guest runs."""
     end = time.monotonic() + DEADLINE_S
     while any(stage.lab.states()[node] != "running" for node in stage.nodes):  # one may still be booting
@@ -145,7 +145,7 @@ def settled(stage: Stage, guest: Demonstration) -> None:
         time.sleep(0.5)
 
 
-def short_times(stage: Stage) -> None:
+def short_times(stage: DemoCluster) -> None:
     """Wait until every node uses the short lease and watchdog timeout.
 
     This takes minutes, because each node first measures the delay of its heartbeats.
@@ -157,7 +157,7 @@ def short_times(stage: Stage) -> None:
     time.sleep(Timing().fenced + 1)  # until the last heartbeat with normal timing has expired
 
 
-def fence_agents(stage: Stage, *, on: bool) -> None:
+def fence_agents(stage: DemoCluster, *, on: bool) -> None:
     """Adds a fence device for each node, or removes them."""
     for node in stage.nodes:
         if on:

@@ -34,7 +34,7 @@ from typing import Any, Self
 from figures import median, ratio, show
 
 from kvorum.lab import Lab, plan
-from kvorum.lab.demo import BOOT_TIMEOUT_S, SHARED_MOUNT, Demonstration, Stage
+from kvorum.lab.demo import BOOT_TIMEOUT_S, SHARED_MOUNT, DemoCluster, Demonstration
 from kvorum.lab.demo_watch import EchoWatch
 from kvorum.lab.guest.ring import address_of
 from kvorum.lab.image import build
@@ -76,7 +76,7 @@ class Figures:
 class Readers:
     """Runs a script on several nodes during the block, and passes each JSON line it prints to ``take``."""
 
-    def __init__(self, stage: Stage, script: Path, arguments: Mapping[str, str]) -> None:
+    def __init__(self, stage: DemoCluster, script: Path, arguments: Mapping[str, str]) -> None:
         self._readers = {
             node: stage.lab.popen(
                 node,
@@ -112,7 +112,7 @@ class Readers:
 class Standstill(Readers):
     """Measures the guest's pause in each migration, from QEMU's events on both nodes."""
 
-    def __init__(self, stage: Stage, sockets: Mapping[str, str]) -> None:
+    def __init__(self, stage: DemoCluster, sockets: Mapping[str, str]) -> None:
         super().__init__(stage, EVENTS, sockets)
         self._told: list[tuple[float, str]] = []
         self._resumed = threading.Event()
@@ -139,7 +139,7 @@ class Standstill(Readers):
 class Frames(Readers):
     """Records when echo requests reach each of two nodes over the guests' network."""
 
-    def __init__(self, stage: Stage, nodes: Sequence[str]) -> None:
+    def __init__(self, stage: DemoCluster, nodes: Sequence[str]) -> None:
         super().__init__(stage, FRAMES, dict.fromkeys(nodes, f"eth{plan.GUEST_NETWORK}"))
         self._seen: list[tuple[float, str, str]] = []
 
@@ -161,7 +161,7 @@ class Frames(Readers):
 class Bare:
     """A test guest that runs under plain QEMU, without Kvorum. It uses the same bridge as Kvorum's guest."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: DemoCluster) -> None:
         self._stage = stage
         shutil.copyfile(build(), stage.lab.places.shared / IMAGE)
         for script in (SCRIPT, EVENTS, FRAMES):
@@ -227,10 +227,10 @@ class Bare:
 
 def main(rounds: str = str(ROUNDS)) -> None:
     """Move both guests back and forth ``rounds`` times and print the medians."""
-    stage = Stage(Lab())
+    stage = DemoCluster(Lab())
     stage.form_cluster()
-    stage.offer_storage()
-    stage.open_network()
+    stage.add_shared_storage()
+    stage.add_guest_route()
     here, there = stage.nodes[:2]
     measured = {kind: {"ours": Figures(), "baseline": Figures()} for kind in ("secure", "insecure")}
     with ExitStack() as stack:

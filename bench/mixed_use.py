@@ -19,7 +19,7 @@ from figures import ratio, show
 from memory import PROBE
 
 from kvorum.lab import Lab
-from kvorum.lab.demo import Stage
+from kvorum.lab.demo import DemoCluster
 
 GOAL_MIB = 75
 DAEMONS = ("pvedaemon", "pveproxy", "pve-cluster")
@@ -69,7 +69,7 @@ def memory(lab: Lab, node: str) -> dict[str, float]:
     return {unit: round(figures["pss_mib"], 1) for unit, figures in seen.items()}
 
 
-def one_round(stage: Stage, client: Client, node: str, other: str, image: bytes) -> None:
+def one_round(stage: DemoCluster, client: Client, node: str, other: str, image: bytes) -> None:
     """Simulates a few minutes of client activity."""
     for path in LISTS * 5:
         client.call("GET", path.format(node=node))
@@ -91,7 +91,7 @@ def main() -> int:
     parser.add_argument("--node", default="n1")
     options = parser.parse_args()
     lab = Lab()
-    stage = Stage(lab)
+    stage = DemoCluster(lab)
     stage.form_cluster()
     node = options.node
     other = next(name for name in stage.nodes if name != node)

@@ -61,7 +61,7 @@ def deaths(rounds: int) -> tuple[list[float], list[float]]:
     The first list has the times until the survivor noticed the cut. The second has the times until its first
     write was acknowledged.
     """
-    if reason := needs.missing(needs.look()):
+    if reason := needs.missing(needs.inspect_host()):
         raise SystemExit(reason)
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         lab = Lab(Path(directory))

@@ -24,7 +24,7 @@ from boot_sectors import mixed_sector
 from figures import median, ratio, show
 
 from kvorum.lab import Lab
-from kvorum.lab.demo import SHARED_MOUNT, Stage
+from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
 
 SCRIPTS = Path(__file__).with_name("replication_node")
 DAEMON = ["/usr/lib/kvorum/bin/python", "-I", "-m"]
@@ -32,13 +32,13 @@ DAEMON = ["/usr/lib/kvorum/bin/python", "-I", "-m"]
 FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
 
 
-def measured(stage: Stage, node: str, script: str, *arguments: int) -> float:
+def measured(stage: DemoCluster, node: str, script: str, *arguments: int) -> float:
     """Runs a script from ``replication_node`` on a node, and returns the number that it prints."""
     return float(stage.run(node, "python3", "-", *map(str, arguments), input=(SCRIPTS / script).read_text()))
 
 
 @contextlib.contextmanager
-def replicated(stage: Stage, number: int, data_mib: int, requests: int) -> Iterator[str]:
+def replicated(stage: DemoCluster, number: int, data_mib: int, requests: int) -> Iterator[str]:
     """Run a guest during the block, and replicate it once to the next node.
 
     Yields the id of the replication job.
@@ -71,7 +71,7 @@ def daemons_s() -> float:
     return sum(times.user + times.system for times in ours)
 
 
-def on_schedule(stage: Stage, guests: int, every_s: int) -> dict[str, float]:
+def on_schedule(stage: DemoCluster, guests: int, every_s: int) -> dict[str, float]:
     """Replicates ``guests`` guests every ``every_s`` seconds.
 
     Returns the greatest age that any guest's newest restore point reaches, and the daemons' CPU usage.
@@ -89,7 +89,7 @@ def on_schedule(stage: Stage, guests: int, every_s: int) -> dict[str, float]:
         return {"oldest_s": round(oldest, 2), "daemons_percent": round(share * 100, 1)}
 
 
-def write_p99_ms(stage: Stage) -> dict[str, float | None]:
+def write_p99_ms(stage: DemoCluster) -> dict[str, float | None]:
     """Returns a guest's write latency (p99) without replication, and during replication at 2 MB/s."""
     node, alone, beside = stage.nodes[0], [], []
     with replicated(stage, 0, 64, 8) as job:
@@ -108,7 +108,7 @@ def write_p99_ms(stage: Stage) -> dict[str, float | None]:
 
 def main() -> None:
     """Print the figures."""
-    stage = Stage(Lab())
+    stage = DemoCluster(Lab())
     stage.form_cluster()
     one, twenty = on_schedule(stage, 1, 1), on_schedule(stage, 20, 5)
     show("replication_age", one_every_second=one, twenty_every_5_s=twenty, write_p99_ms=write_p99_ms(stage))

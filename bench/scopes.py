@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.host_resources import BEHIND_WEIGHT, DEFAULT_WEIGHT, PlainHostResources
+from kvorum.guests.qemu.host_resources import BACKGROUND_WEIGHT, DEFAULT_WEIGHT, PlainHostResources
 
 
 class Scopes(PlainHostResources):
@@ -19,11 +19,11 @@ class Scopes(PlainHostResources):
     def __init__(self, group: Path) -> None:
         self._group = group
 
-    async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
+    async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         self._move(f"guest-{config.vmid}", pids, DEFAULT_WEIGHT)
 
-    async def put_behind_guests(self, pid: int, name: str) -> None:
-        self._move(name, [pid], BEHIND_WEIGHT)
+    async def lower_priority(self, pid: int, name: str) -> None:
+        self._move(name, [pid], BACKGROUND_WEIGHT)
 
     def close(self) -> None:
         """Remove the control groups. Their processes must have ended."""

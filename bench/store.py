@@ -35,7 +35,7 @@ from figures import median, ratio, show, spread
 
 from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab, plan
-from kvorum.lab.demo import Stage
+from kvorum.lab.demo import DemoCluster
 
 Figures: TypeAlias = dict[str, Any]
 """The JSON result of a probe (a command of ``store_node``)."""
@@ -103,7 +103,7 @@ CHANGES = {
 class Nodes:
     """Runs probes on the lab's nodes. The probe scripts are installed for the ``with`` block."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: DemoCluster) -> None:
         self._stage = stage
         self.names = stage.nodes[:NODES]
 
@@ -255,7 +255,7 @@ def main() -> None:
     options = parser.parse_args()
     run: Callable[[Nodes, argparse.Namespace], Figures] = floors if options.floor_only else measure
     try:
-        stage = Stage(Lab())
+        stage = DemoCluster(Lab())
         if len(stage.nodes) < NODES:
             sys.exit(f"the store is measured on {NODES} running nodes: kvorum lab up --nodes {NODES}")
         stage.form_cluster()

@@ -26,7 +26,7 @@ from kvorum.cli import manual
 from kvorum.cli.table import Table
 from kvorum.core.errors import KvorumError
 from kvorum.lab import manual as kvorum_manual
-from kvorum.lab.cache import alone, hold, place, remove
+from kvorum.lab.cache import cache_dir, exclusive_lock, hold, remove
 from kvorum.lab.rootfs import BUILD_PACKAGES, cached_root, in_root
 
 REPOSITORY = Path(__file__).resolve().parent.parent
@@ -119,7 +119,7 @@ def environment(root: Path) -> None:
     pinned = [REPOSITORY / "requirements.txt", HERE / "requirements-build.txt"]
     parts = (*(path.read_bytes() for path in pinned), CFLAGS.encode(), cached_base(root))
     made = hashlib.sha256(b"".join(parts)).hexdigest()[:16]
-    kept = place() / f"venv-{made}"
+    kept = cache_dir() / f"venv-{made}"
     for path in pinned:
         shutil.copyfile(path, root / "tmp" / path.name)
     settings = pip_settings()
@@ -178,7 +178,7 @@ def cached_base(root: Path) -> bytes:
 
 def keep(root: Path, kept: Path) -> None:
     """Caches the build tools and the dependencies, so that a rebuild after a source change takes seconds."""
-    with alone(kept.parent, say):
+    with exclusive_lock(kept.parent, say):
         for old in kept.parent.glob("venv-*"):
             if old != kept:
                 remove(old)

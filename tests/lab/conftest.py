@@ -45,7 +45,7 @@ def pytest_configure() -> None:
 @pytest.fixture(scope="session")
 def lab_host() -> None:
     """Skips the test, with the reason, if this machine can't run a lab."""
-    if lacking := needs.missing(needs.look()):
+    if lacking := needs.missing(needs.inspect_host()):
         pytest.skip(lacking)
 
 

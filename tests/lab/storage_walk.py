@@ -14,7 +14,7 @@ import threading
 from pathlib import Path
 
 from kvorum.storage import StorageEntry, StorageError, StorageKind
-from kvorum.storage.direct_io import guests_take_direct_io
+from kvorum.storage.direct_io import supports_guest_direct_io
 from kvorum.storage.kinds import KINDS
 
 MIB = 1 << 20
@@ -137,7 +137,7 @@ async def checksums(kind: StorageKind) -> None:
     """Check that guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
     volume = await kind.allocate(100, MIB)
     summed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
-    assert guests_take_direct_io(kind.path(volume), "raw") is not summed
+    assert supports_guest_direct_io(kind.path(volume), "raw") is not summed
     await kind.free(volume)
 
 

@@ -59,14 +59,14 @@ class ReverseProxy:
     async def _open(self) -> int:
         opened = session(self._lab, auto_decompress=False)
         self._client = await self._stack.enter_async_context(opened)
-        runner = web.ServerRunner(web.Server(self._pass_on), shutdown_timeout=1.0)
+        runner = web.ServerRunner(web.Server(self._relay_websocket), shutdown_timeout=1.0)
         await runner.setup()
         self._stack.push_async_callback(runner.cleanup)
         listening = socket.create_server(("127.0.0.1", 0))
         await web.SockSite(runner, listening, ssl_context=self._context).start()
         return int(listening.getsockname()[1])
 
-    async def _pass_on(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _relay_websocket(self, request: web.BaseRequest) -> web.StreamResponse:
         headers = [(n, v) for n, v in request.headers.items() if n.lower() not in PERSISTS]
         headers += [
             ("X-Forwarded-For", "203.0.113.7"),

@@ -14,7 +14,7 @@ import pytest
 
 from kvorum.cluster.create_join import cluster_on
 from kvorum.cluster.service import CorosyncConfiguration
-from kvorum.cluster.status import explain_view, look, nodes_block, status_block
+from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, status_block
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
 from kvorum.store.memory import MemoryStore
@@ -41,7 +41,7 @@ def ring() -> Iterator[object]:
 
 def ours(ring: object, number: int) -> str:
     with ring.inside(number):
-        text = status_block(look(), time.time())
+        text = status_block(read_cluster_view(), time.time())
     return text[text.index("Quorum information") :]
 
 
@@ -65,7 +65,7 @@ def test_status_matches_corosync_quorumtool_exactly(ring: object) -> None:
     assert undated(alone) == undated(theirs(ring, 2))
     assert "Activity blocked" in alone
     with ring.inside(2):
-        view = look()
+        view = read_cluster_view()
     assert explain_view(view).sentence.endswith("Start n1 or n3 to restore quorum.")
     assert nodes_block(view).endswith("         2          1 n2 (local)\n")
 
@@ -85,10 +85,10 @@ async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_pat
     async with asyncio.timeout(20):
         while True:
             with ring.inside(3):
-                view = look()
+                view = read_cluster_view()
             if view.config_version == "2" and view.local.total == 4:
                 break
             await asyncio.sleep(0.05)
     assert view.local.quorum == 3
     with ring.inside(1):
-        assert "Any 1 more" not in explain_view(look()).sentence
+        assert "Any 1 more" not in explain_view(read_cluster_view()).sentence

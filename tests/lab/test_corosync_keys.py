@@ -13,7 +13,7 @@ import pytest
 from corosync_ring import Ring, corosync_ring, unavailable
 
 from kvorum.corosync import Cfg, Cmap, Configuration, CorosyncError, Votequorum
-from kvorum.corosync.fixed import AT_START, LINK_AT_START, ignored
+from kvorum.corosync.fixed import AT_START, LINK_AT_START, ignored_changes
 
 pytestmark = [
     pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-"),
@@ -118,7 +118,9 @@ def test_settings_that_a_reload_logs_as_ignored_are_in_the_table() -> None:
         )
         assert said == SAID.keys() <= AT_START.keys()
         unread = {"totem.version"}  # our parser rejects any other value before the comparison
-        told = ignored(old, Configuration.read(put(ring, {k: v for k, v in SAID.items() if k not in unread})))
+        told = ignored_changes(
+            old, Configuration.read(put(ring, {k: v for k, v in SAID.items() if k not in unread}))
+        )
         assert {line.split(" ")[0] for line in told} == SAID.keys() - unread
 
 
@@ -140,7 +142,7 @@ def test_settings_that_a_reload_applies_are_not_in_the_table() -> None:
         reload(ring)
         now = in_force(ring)
         keys = [f"runtime.config.{key}" for key in TAKEN]
-        assert [key for key in keys if now[key] == before[key]] == [] and ignored(old, new) == []
+        assert [key for key in keys if now[key] == before[key]] == [] and ignored_changes(old, new) == []
         restart(ring)
         again = in_force(ring)
         assert [key for key in keys if now[key] != again[key]] == []

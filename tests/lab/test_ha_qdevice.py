@@ -10,7 +10,7 @@ from lab_cluster import SHARED, Cluster
 
 from kvorum.ha.timing import Timing
 from kvorum.lab import Lab
-from kvorum.lab.demo import Stage
+from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
 from kvorum.lab.quorum_device import add_quorum_device
 
@@ -22,9 +22,9 @@ MARK = "/run/not-reset"
 @pytest.fixture(scope="module")
 def pair(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
     lab = make_module_lab(Plan(2, plain=1))
-    stage = Stage(lab)
+    stage = DemoCluster(lab)
     stage.form_cluster()
-    stage.offer_storage()
+    stage.add_shared_storage()
     add_quorum_device(lab, stage.nodes)
     cluster = Cluster(lab)
     for node in stage.nodes:

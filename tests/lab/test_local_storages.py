@@ -36,10 +36,10 @@ PFLASH = """
 import json, subprocess
 from kvorum.guests.config import Disk
 from kvorum.guests.qemu.disks import Drive, blockdev, node_name
-from kvorum.guests.qemu.firmware import seen_bytes
+from kvorum.guests.qemu.firmware import guest_visible_bytes
 
 path = "/dev/zvol/tank/vms/other-100-disk-0"
-drive = Drive(path, "raw", True, size_bytes=seen_bytes("efidisk0", 1 << 20))
+drive = Drive(path, "raw", True, size_bytes=guest_visible_bytes("efidisk0", 1 << 20))
 variables = blockdev("efidisk0", Disk.parse("s1:vm-100-disk-0,efitype=4m"), drive)
 code = {"driver": "file", "filename": "/usr/share/OVMF/OVMF_CODE_4M.fd", "read-only": True}
 code = {"driver": "raw", "node-name": "code", "read-only": True, "file": code}

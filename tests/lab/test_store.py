@@ -265,7 +265,7 @@ async def test_a_pause_of_one_store_makes_it_leave_and_rejoin_within_the_ring(tm
             hosts = [host for host, _ in nodes]
             seen: list[frozenset[int]] = []
             forget = hosts[0].listen(lambda _: seen.append(hosts[0].status.members))
-            hosts[2]._told_at -= 10
+            hosts[2]._clock_sent_at -= 10
             hosts[2]._step(Clock(time.clock_gettime(time.CLOCK_BOOTTIME) + 5))
             assert "was paused for" in hosts[2].status.reason
             await until(hosts[0], lambda: frozenset({1, 2}) in seen, "the leave")

@@ -43,7 +43,7 @@ from kvorum.lab.demo import Demonstration, Watches
 from kvorum.lab.demo_figures import Audit, audit, counts, longest_gap_s
 from kvorum.lab.plan import OFFERED, PACKAGES, Plan
 from kvorum.lab.rootfs import cached_root, dependencies
-from kvorum.store.cluster_log import MOST
+from kvorum.store.cluster_log import MAX_LOG_ENTRIES
 
 RELEASE = "kvorum_0.1.0_amd64.deb"
 SILENCE_S = 5.0
@@ -120,7 +120,7 @@ def seen(old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]
 
 def keep(world: World, vmid: int, watches: Watches) -> None:
     """Take a snapshot with the guest's memory and one without."""
-    counted = watches.page.ask()["count"]
+    counted = watches.page.fetch()["count"]
     assert isinstance(counted, int)
     world.counted_at_snapshot = counted
     world.cluster.say("n1", "qm", "snapshot", str(vmid), "whole", "--vmstate", "1")
@@ -205,7 +205,7 @@ def test_guests_keep_their_processes_and_lose_no_count(seen: Seen) -> None:
     assert {name: before for name, (before, _) in seen.processes.items()} == {
         name: after for name, (_, after) in seen.processes.items()
     }
-    assert seen.counted is not None and seen.counted.whole, seen.counted
+    assert seen.counted is not None and seen.counted.is_intact, seen.counted
     print(f"the longest silence of the guest's echoes: {seen.silence_s * 1000:.0f} ms")
     assert seen.silence_s < SILENCE_S
 
@@ -237,15 +237,16 @@ def test_stored_data_is_unchanged(seen: Seen, what: str) -> None:
 def test_the_newest_entries_of_the_clusters_log_are_kept(seen: Seen) -> None:
     """Check that the cluster log still has its entries from before the upgrade.
 
-    Each node keeps only its newest ``MOST`` entries, so the upgrade may have pushed older ones out. n1 is not
-    checked, because the test downgraded it, and the released version loses its entries at each restart.
+    Each node keeps only its newest ``MAX_LOG_ENTRIES`` entries, so the upgrade may have pushed older ones
+    out. n1 is not checked, because the test downgraded it, and the released version loses its entries at each
+    restart.
     """
     for node in ("n2", "n3"):
         before, after = (
             {key: int(key.split()[1]) for key in log if key.startswith(f"{node} ")}
             for log in (seen.before["log"], seen.after["log"])
         )
-        oldest = min(after.values()) if len(after) >= MOST else 0
+        oldest = min(after.values()) if len(after) >= MAX_LOG_ENTRIES else 0
         assert before and [key for key, when in before.items() if when > oldest and key not in after] == []
 
 

@@ -10,7 +10,7 @@ import pytest
 from corosync_ring import corosync_ring, unavailable
 from followed_ring import Followed, followed_ring
 
-from kvorum.cluster.status import explain_view, look
+from kvorum.cluster.status import explain_view, read_cluster_view
 from kvorum.corosync import Cfg, Configuration
 
 pytestmark = [
@@ -39,7 +39,7 @@ def test_an_edit_is_refused_or_applied_everywhere_and_an_outdated_node_is_reject
     two.follows([1, 2], 2, timeout_s=5)
     print(f"in force after {time.monotonic() - begun:.2f} s")
     with two.ring.inside(2):
-        view = look()
+        view = read_cluster_view()
     assert (view.local.total, view.local.quorum) == (3, 2)
 
     two.kill(2)
@@ -64,7 +64,7 @@ def test_a_version_that_costs_quorum_is_reverted(two: Followed) -> None:
     two.follows([1], 4, timeout_s=40)
     assert [node.votes for node in local(two, 1).nodes] == [2, 1]
     with two.ring.inside(1):
-        assert look().local.quorate
+        assert read_cluster_view().local.quorate
     two.says(1, "note version 3 of corosync.conf was reverted")
 
 
@@ -102,7 +102,7 @@ def test_our_quorum_table_matches_votequorum() -> None:
             ring.wait_members(count, list(ring.nodes))
             for number in (1, count):
                 with ring.inside(number):
-                    view = look()
+                    view = read_cluster_view()
                 assert (view.local.total, view.local.quorum) == (count, quorum)
                 told = explain_view(view)
                 assert (told.total, told.needed, told.may_fail) == (count, quorum, count - quorum)

@@ -56,4 +56,4 @@ print(state.read_text().strip())
 def test_the_machine_is_reset_when_its_feeder_dies_hangs_or_asks(machine: Vm, seconds: int, end: str) -> None:
     machine.run("tee", "/tmp/feeder.py", input=OPEN + end)
     machine.shell(f"/usr/lib/kvorum/bin/python /tmp/feeder.py {seconds} >/dev/null 2>&1 &")
-    assert machine.ended(120) == "guest-reset"
+    assert machine.wait_for_shutdown(120) == "guest-reset"

@@ -20,7 +20,7 @@ from lab_cluster import NODES, SHARED, Cluster, address
 from test_migration import wait_count
 from test_move_disk import path_of
 
-from kvorum.lab.demo import Demonstration, Stage
+from kvorum.lab.demo import DemoCluster, Demonstration
 from kvorum.lab.image import build
 
 DISKS, STOPPED, TEMPLATE, CLONE, BROKEN = 701, 702, 710, 711, 720
@@ -198,9 +198,9 @@ def make_guests(world: World) -> None:
 
 def make_walker(cluster: Cluster) -> Demonstration:
     """Creates the guest that runs a counter, on the shared storage, without starting it."""
-    stage = Stage(cluster.lab)
+    stage = DemoCluster(cluster.lab)
     stage.nodes = list(NODES)
-    stage.open_network()
+    stage.add_guest_route()
     return Demonstration.create(stage)
 
 

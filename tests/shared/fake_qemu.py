@@ -32,8 +32,8 @@ class Qemu:
         self.status = status
         self.end_reason = ""
         self.trouble = ""
-        self.answers = asyncio.Event()
-        self.answers.set()
+        self.responsive = asyncio.Event()
+        self.responsive.set()
         self.obeys = True
         """Whether the guest shuts down when its power button is pressed."""
         self.migration = "none"

@@ -12,7 +12,7 @@ from typing import Any
 import guests_world
 
 from kvorum.core.errors import Unreachable
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.interface import Caller, Identity, Peers, Router, Services, Work
 from kvorum.server import packages
@@ -43,7 +43,7 @@ class Ha(HighAvailability):
     def __init__(self) -> None:
         self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
 
-    def work(self, wanted: Wanted) -> Work | None:
+    def work(self, wanted: HaRequest) -> Work | None:
         async def run(log: object) -> None:
             self.asked.append((wanted.action, wanted.vmid, wanted.target))
 

@@ -108,8 +108,8 @@ class NodeView(Store):
     async def hold(self, name: str, owner: str, seconds: float) -> float:
         return await self._shared.hold(name, owner, seconds)
 
-    async def let_go(self, name: str, owner: str) -> None:
-        await self._shared.let_go(name, owner)
+    async def release_lease(self, name: str, owner: str) -> None:
+        await self._shared.release_lease(name, owner)
 
     def holder(self, name: str) -> str | None:
         return self._shared.holder(name)

@@ -43,10 +43,10 @@ class ImagesWorld:
 
     async def next_daemon(self) -> None:
         """Runs the recovery that the daemon runs at start-up."""
-        await self.node.unfinished.settle_earlier()
-        await self.node.snapshots.settle_earlier()
-        await self.node.templates.settle_earlier()
-        await self.node.unfinished.settle_earlier()
+        await self.node.unfinished.recover_interrupted()
+        await self.node.snapshots.recover_interrupted()
+        await self.node.templates.recover_interrupted()
+        await self.node.unfinished.recover_interrupted()
 
     @property
     def texts(self) -> dict[int, str]:

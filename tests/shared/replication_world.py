@@ -11,7 +11,7 @@ from guests_world import Lines, World
 
 import kvorum
 from kvorum.core.errors import Unreachable
-from kvorum.core.features import note, note_path, own
+from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.interface import Peers, plain, to_json
@@ -47,7 +47,7 @@ class DirectPeers(Peers):
             request = msgspec.json.decode(str(values["request"]), type=Request)
             return as_answered(await self.receiver.begin(request))
         if what == "record":
-            async with self.receiver.alone(job):
+            async with self.receiver.exclusive(job):
                 return as_answered(self.receiver.replicas.read(job))
         if what == "newest":
             replica = self.receiver.replicas.read(job)
@@ -81,7 +81,9 @@ class Replication:
         lines = ["memory: 32", "vga: none", "scsihw: virtio-scsi-pci", f"smbios1: uuid={UUID}"]
         lines.append(f"vmgenid: {UUID}")
         for node in self.world.nodes:
-            await self.world.shared.write(note_path(node), note(own(kvorum.__version__)))
+            await self.world.shared.write(
+                version_file_path(node), render_version_file(own_advertised(kvorum.__version__))
+            )
         kind = self.source.storages.get("local")
         for key, format in zip(KEYS, ("qcow2", "raw"), strict=True):
             volume = await kind.allocate(100, 16 * MIB, format)
@@ -102,12 +104,12 @@ class Replication:
 
     async def idle(self) -> None:
         """Waits for the clean-up after the last run. The volumes stay open."""
-        async with self.receiver.alone("100-0", while_served=True):
+        async with self.receiver.exclusive("100-0", while_served=True):
             return
 
     async def settled(self) -> None:
         """Waits for the clean-up after the last run, and until the volumes are closed."""
-        async with self.receiver.alone("100-0"):
+        async with self.receiver.exclusive("100-0"):
             return
 
     async def close(self) -> None:

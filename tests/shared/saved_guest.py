@@ -32,10 +32,10 @@ class News:
         self.good: list[int] = []
         self.jobs: list[tuple[list[Result], str]] = []
 
-    async def saved(self, vmid: int, began: float) -> None:
+    async def record_success(self, vmid: int, began: float) -> None:
         self.good.append(vmid)
 
-    async def ended(self, recipients: object, results: list[Result], command: str, why: str) -> None:
+    async def notify_ended(self, recipients: object, results: list[Result], command: str, why: str) -> None:
         self.jobs.append((results, why))
 
 

@@ -31,7 +31,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from kvorum.store import Expect, File, Write
-from kvorum.store.disk.database import take
+from kvorum.store.disk.database import apply_record
 from kvorum.store.protocol import (
     PAUSE_SECONDS,
     Answer,
@@ -102,7 +102,7 @@ class Disk:
         self.stored = Stored(tree=Tree())
 
     def write(self, record: Record) -> None:
-        take(self.stored, record)
+        apply_record(self.stored, record)
 
     def read(self) -> Stored:
         old = self.stored

@@ -32,7 +32,7 @@ def wait_too_short(patch: Patch) -> None:
 
 
 def confirm_a_fenced_node(patch: Patch) -> None:
-    patch.setattr(Echoes, "show", lambda self, records: self._shown.update(records))
+    patch.setattr(Echoes, "apply_records", lambda self, records: self._shown.update(records))
 
 
 def obey_what_may_be_rolled_back(patch: Patch) -> None:
@@ -40,7 +40,7 @@ def obey_what_may_be_rolled_back(patch: Patch) -> None:
 
 
 def count_a_lease_from_the_echo(patch: Patch) -> None:
-    hear = Lease.hear
+    hear = Lease.receive_beat
 
     def generous(self: Lease, beat: Beat) -> None:
         before = self.until
@@ -48,7 +48,7 @@ def count_a_lease_from_the_echo(patch: Patch) -> None:
         if self.until > before:
             self.until += self._timing.lease
 
-    patch.setattr(Lease, "hear", generous)
+    patch.setattr(Lease, "receive_beat", generous)
 
 
 def renew_a_lease_without_a_majority(patch: Patch) -> None:
@@ -77,13 +77,13 @@ def believe_a_failed_agent(patch: Patch) -> None:
 
 
 def believe_an_agent_for_ever(patch: Patch) -> None:
-    see = crm.see
+    see = crm.observe_node
 
     def forgetful(name: str, shown: crm.Shown, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
         last = shown.records[name].version if powered_off and name in shown.records else 0
         return see(name, shown, *facts, powered_off=last, **more)
 
-    patch.setattr(host, "see", forgetful)
+    patch.setattr(host, "observe_node", forgetful)
     patch.setattr(Power, "due", _due_without_a_version)
     patch.setattr(Power, "to_switch_on", lambda self, lost: [node for node in self.off if node not in lost])
 
@@ -99,7 +99,7 @@ def trust_in_guests_without_a_watchdog(patch: Patch) -> None:
         return amend(self, sid, **{key: value for key, value in values.items() if value is not False})
 
     patch.setattr(Round, "amend", trusting)
-    patch.setattr(agent, "_counts_on", lambda status: status.state in agent.IN_TRANSITION)
+    patch.setattr(agent, "_relies_on_watchdog", lambda status: status.state in agent.IN_TRANSITION)
 
 
 def disarm_by_what_may_be_rolled_back(patch: Patch) -> None:

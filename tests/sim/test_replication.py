@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.core import durable
-from kvorum.replication.replica import Point, Replica, Send, how
+from kvorum.replication.replica import Point, Replica, Send, send_mode
 from kvorum.replication.replicas import Disk, Replicas, Volumes
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("CI") else "40"))
@@ -165,7 +165,7 @@ class Walk:
                     replica,
                     key,
                     blocks,
-                    how(replica, key, fresh=key in fresh, incremental=key in known),
+                    send_mode(replica, key, fresh=key in fresh, incremental=key in known),
                     known,
                 )
                 self.change()

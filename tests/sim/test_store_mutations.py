@@ -20,7 +20,7 @@ from kvorum.store.protocol.datagram_sequencer import DatagramSequencer
 from kvorum.store.protocol.leases import Leases
 from kvorum.store.protocol.replication import Replication
 from kvorum.store.protocol.requests import Requests
-from kvorum.store.protocol.sequence_buffer import Kept, SequenceBuffer
+from kvorum.store.protocol.sequence_buffer import RetainedMessage, SequenceBuffer
 from kvorum.store.protocol.sequencer import Sequencer
 from kvorum.store.protocol.view_change import ViewChange
 
@@ -61,18 +61,18 @@ def go_by_quorum_alone(patch: Patch) -> None:
 
     def lax(states: dict, ballots: dict) -> views.Verdict:
         verdict = judge(states, ballots)
-        return views.Verdict(verdict.count.firm, verdict.count, verdict.reason, verdict.newest)
+        return views.Verdict(verdict.count.exclusive_majority, verdict.count, verdict.reason, verdict.newest)
 
     patch.setattr(views, "judge", lax)
 
 
 def count_the_qdevice_at_once(patch: Patch) -> None:
-    patch.setattr(views.Count, "firm", property(lambda count: count.quorate))
+    patch.setattr(views.Count, "exclusive_majority", property(lambda count: count.quorate))
 
 
 def send_all_again_after_a_change(patch: Patch) -> None:
     def resume(self: Requests, origin: object, version: int) -> None:
-        self._flying.clear()
+        self._in_flight.clear()
         self._after = 0
         self._unsent = deque(self._pending)
 
@@ -121,7 +121,7 @@ def never_repeat_a_lost_append(patch: Patch) -> None:
 
 
 def never_repeat_a_lost_proposal(patch: Patch) -> None:
-    patch.setattr(Requests, "unjudged", property(lambda self: []))
+    patch.setattr(Requests, "unsequenced", property(lambda self: []))
 
 
 def take_changes_as_they_come(patch: Patch) -> None:
@@ -136,7 +136,9 @@ def take_changes_as_they_come(patch: Patch) -> None:
 def order_changes_as_they_come(patch: Patch) -> None:
     admit = SequenceBuffer.admit
 
-    def hasty(self: SequenceBuffer, view: int, sender: int, message: messages.Propose) -> Iterator[Kept]:
+    def hasty(
+        self: SequenceBuffer, view: int, sender: int, message: messages.Propose
+    ) -> Iterator[RetainedMessage]:
         return admit(self, view, sender, replace(message, after=self._admitted[sender]))
 
     patch.setattr(SequenceBuffer, "admit", hasty)
@@ -148,9 +150,9 @@ def go_on_with_the_order_of_an_earlier_view(patch: Patch) -> None:
 
 def send_more_before_the_last_are_everywhere(patch: Patch) -> None:
     def landed(self: Requests, seq: int, place: int) -> None:
-        self._flying = deque(one for one in self._flying if one.message.changes[-1].seq > seq)
+        self._in_flight = deque(one for one in self._in_flight if one.message.changes[-1].seq > seq)
 
-    patch.setattr(Requests, "landed", landed)
+    patch.setattr(Requests, "mark_sequenced", landed)
 
 
 def give_leases_where_nobody_remembers(patch: Patch) -> None:

@@ -18,7 +18,14 @@ from itertools import combinations
 
 import pytest
 
-from kvorum.cluster.config_rollback import COME_BACK_S, Seen, Trial, Verdict, decide, taken_back
+from kvorum.cluster.config_rollback import (
+    ROLLBACK_AFTER_S,
+    CorosyncState,
+    Trial,
+    Verdict,
+    decide,
+    prepare_rollback,
+)
 from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
 
 CHANGES = [
@@ -88,7 +95,7 @@ class World:
         )
         return 2 * votes > expected
 
-    def meet(self) -> None:
+    def form_memberships(self) -> None:
         """Form a membership on each side of the partition.
 
         Nodes that run an older configuration are expelled. If the side has quorum, its stores are synced.
@@ -109,19 +116,19 @@ class World:
     def cut_power(self, numbers: tuple[int, ...]) -> None:
         for number in numbers:
             self.nodes[number].up, self.nodes[number].running = False, None
-        self.meet()
+        self.form_memberships()
 
     def split(self, numbers: tuple[int, ...]) -> None:
         one = frozenset(numbers)
         self.sides = [one, frozenset(self.nodes) - one]
-        self.meet()
+        self.form_memberships()
 
     def mend(self) -> None:
         self.sides = [frozenset(self.nodes)]
         for node in self.nodes.values():
             if not node.up:
                 node.up, node.running, node.since = True, node.file, self.now
-        self.meet()
+        self.form_memberships()
 
     # The steps of each node's pvedaemon
 
@@ -167,20 +174,20 @@ class World:
             return False
         node.file = node.running = best
         node.trial, node.since = None, self.now
-        self.meet()
+        self.form_memberships()
         return True
 
     def _try_on(self, node: Node, side: frozenset[int]) -> bool:
         if node.trial is None or node.running is None:
             return False
         present = frozenset(m.number for m in self.members(side))
-        seen = Seen(node.running.config_version, self.quorate(side), present)
+        seen = CorosyncState(node.running.config_version, self.quorate(side), present)
         match decide(node.trial, seen, self.now - node.since):
             case Verdict.KEEP:
                 node.trial = None
                 return True
             case Verdict.TAKE_BACK:
-                text, node.trial = taken_back(node.trial)
+                text, node.trial = prepare_rollback(node.trial)
                 node.file = node.running = Configuration.read(text)
                 return True
             case Verdict.WAIT:
@@ -263,10 +270,10 @@ def test_a_change_of_votes_is_atomic_when_cut_at_any_step(
             w.watch()
         (w.cut_power if kind == "power" else w.split)(numbers)
         w.watch()
-        w.run(COME_BACK_S + 10)
+        w.run(ROLLBACK_AFTER_S + 10)
         w.mend()
         w.watch()
-        w.run(COME_BACK_S + 10)
+        w.run(ROLLBACK_AFTER_S + 10)
         assert len(w.votes()) == 1 and w.votes() <= {before, after}, (walk, w)
         assert all(n.running and n.running.text == n.file.text for n in w.nodes.values()), (walk, w)
         assert {n.store.text for n in w.nodes.values()} == {w.nodes[1].file.text}, (walk, w)
@@ -279,7 +286,7 @@ def again(w: World, after: tuple[int, ...]) -> None:
     now = w.nodes[1].file
     new = configuration(after, now.config_version + 1)
     write(w, new, len(w.nodes))
-    w.run(COME_BACK_S + 10)
+    w.run(ROLLBACK_AFTER_S + 10)
     assert w.votes() == {after} and w.quorate(w.sides[0])
 
 

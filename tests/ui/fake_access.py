@@ -9,7 +9,7 @@ from urllib.parse import quote, unquote
 from aiohttp import web
 from fake_world import PASSWORD, WORLD, Json, World, data, refuse
 
-from kvorum.access.webauthn import RelyingParty, creation_options, new_key, request_options, used_key
+from kvorum.access.webauthn import RelyingParty, creation_options, new_key, request_options, verify_assertion
 
 SITE = RelyingParty("localhost", "Kvorum")
 
@@ -42,7 +42,7 @@ def _key_signed(world: World, ticket: str, answer: str) -> bool:
     if kind != "webauthn":
         return False
     asked = json.loads(unquote(ticket.split(":")[1].removeprefix("!tfa!")))
-    return used_key(SITE, world.keys, asked["webauthn"]["publicKey"]["challenge"], value) is not None
+    return verify_assertion(SITE, world.keys, asked["webauthn"]["publicKey"]["challenge"], value) is not None
 
 
 async def domains(request: web.Request) -> web.Response:

@@ -4,8 +4,9 @@
      "path": "/nodes/n1/qemu/100/status/start", "parameters": {"timeout": "30", "password": null},
      "status": 200, "task": "UPID:…"}
 
-A line names the request's parameters, but shows their values only for the parameters in ``SHOWN``, which
-are known to contain no secrets. So a new parameter can't reveal a secret by mistake.
+A line names the request's parameters, but shows their values only for the parameters in
+``LOGGED_PARAMETERS``, which are known to contain no secrets. So a new parameter can't reveal a secret by
+mistake.
 
 To keep unauthenticated clients from filling the log, their failed calls are logged at most once a minute for
 each address. The field ``more`` says how many failures were skipped since that address's previous line.
@@ -30,21 +31,21 @@ from kvorum.interface import NOBODY, Auditor, Identity
 
 log = logging.getLogger(__name__)
 
-LARGEST_BYTES = 16 << 20
-KEPT = 4
+ROTATE_AT_BYTES = 16 << 20
+ROTATED_FILES = 4
 """The number of rotated files to keep: ``audit.log.1`` and so on."""
 LONGEST_VALUE = 256
-LONGEST_SENTENCE = 1000
+MAX_OUTCOME_CHARS = 1000
 LONGEST_LINE = 4096
 MAX_PARAMETERS = 64
-STRANGERS_S = 60.0
-MAX_STRANGERS = 1000
+ANONYMOUS_LOG_INTERVAL_S = 60.0
+MAX_ANONYMOUS_NETWORKS = 1000
 """The maximum number of addresses whose unauthenticated failures are counted separately.
 
 Further addresses share one counter.
 """
 
-SHOWN = frozenset(
+LOGGED_PARAMETERS = frozenset(
     re.findall(
         r"[^,]+",
         "allow-move,append,archive,bwlimit,default,delete,digest,enable,expire,filename,force,format,groupid,"
@@ -66,7 +67,7 @@ class AuditLog(Auditor):
     def __init__(self, path: Path, clock: Clock = wall_clock) -> None:
         self._path = path
         self._clock = clock
-        self._strangers: dict[str, tuple[float, int]] = {}
+        self._anonymous_failures: dict[str, tuple[float, int]] = {}
         """The rate limit's state for failed, unauthenticated calls.
 
         Each client network maps to a pair: the time of its last logged failure, and the number of failures
@@ -86,7 +87,7 @@ class AuditLog(Auditor):
 
         If the line can't be written, for example on a full disk, the error is logged and not raised.
         """
-        more = self._more(identity, status)
+        more = self._rate_limit(identity, status)
         if more is None:
             return
         when = datetime.fromtimestamp(self._clock(), UTC).isoformat(timespec="milliseconds")
@@ -97,13 +98,13 @@ class AuditLog(Auditor):
             "method": verb,
             "path": path,
             "parameters": {
-                name: value[:LONGEST_VALUE] if name in SHOWN else None
+                name: value[:LONGEST_VALUE] if name in LOGGED_PARAMETERS else None
                 for name, value in list(parameters.items())[:MAX_PARAMETERS]
             },
             "status": status,
         }
         if outcome:
-            entry["task" if outcome.startswith("UPID:") else "error"] = outcome[:LONGEST_SENTENCE]
+            entry["task" if outcome.startswith("UPID:") else "error"] = outcome[:MAX_OUTCOME_CHARS]
         if more:
             entry["more"] = more
         line = msgspec.json.encode(entry)
@@ -116,7 +117,7 @@ class AuditLog(Auditor):
         except OSError as error:
             log.error("can't write a change by %s to the audit log: %s", identity.name, error.strerror)
 
-    def _more(self, identity: Identity, status: int) -> int | None:
+    def _rate_limit(self, identity: Identity, status: int) -> int | None:
         """Rate-limit the log lines for failed, unauthenticated calls.
 
         Returns ``None`` if this call must not be logged. Otherwise, returns the value for the field ``more``:
@@ -126,27 +127,34 @@ class AuditLog(Auditor):
         if identity.user != NOBODY.user or status == HTTPStatus.OK:
             return 0
         now, network = self._clock(), network_of(identity.address)
-        if network not in self._strangers and len(self._strangers) >= MAX_STRANGERS:
-            self._strangers = {each: it for each, it in self._strangers.items() if now - it[0] < STRANGERS_S}
-            network = network if len(self._strangers) < MAX_STRANGERS else ""
-        since, unsaid = self._strangers.get(network, (-STRANGERS_S, 0))
-        if 0 <= now - since < STRANGERS_S:
-            self._strangers[network] = since, unsaid + 1
+        if (
+            network not in self._anonymous_failures
+            and len(self._anonymous_failures) >= MAX_ANONYMOUS_NETWORKS
+        ):
+            self._anonymous_failures = {
+                each: it
+                for each, it in self._anonymous_failures.items()
+                if now - it[0] < ANONYMOUS_LOG_INTERVAL_S
+            }
+            network = network if len(self._anonymous_failures) < MAX_ANONYMOUS_NETWORKS else ""
+        since, unsaid = self._anonymous_failures.get(network, (-ANONYMOUS_LOG_INTERVAL_S, 0))
+        if 0 <= now - since < ANONYMOUS_LOG_INTERVAL_S:
+            self._anonymous_failures[network] = since, unsaid + 1
             return None
-        self._strangers[network] = now, 0
+        self._anonymous_failures[network] = now, 0
         return unsaid
 
     def _append(self, line: bytes) -> None:
         descriptor = open_log(self._path)
         try:
-            full = append(descriptor, line) >= LARGEST_BYTES
+            full = append(descriptor, line) >= ROTATE_AT_BYTES
         finally:
             os.close(descriptor)
         if full:
             self._rotate()
 
     def _rotate(self) -> None:
-        for number in range(KEPT - 1, 0, -1):
+        for number in range(ROTATED_FILES - 1, 0, -1):
             older = self._numbered(number)
             if older.exists():
                 older.replace(self._numbered(number + 1))

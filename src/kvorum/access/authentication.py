@@ -19,7 +19,7 @@ from kvorum.access.keys import Keys
 from kvorum.access.openid.state import Attempt, seal, unseal
 from kvorum.access.signing import Clock, verified, wall_clock
 from kvorum.access.tickets import (
-    NODE_WORD_COUNTS_S,
+    NODE_TICKET_MAX_VALIDITY_S,
     Login,
     NodeCall,
     SpiceTicket,
@@ -28,14 +28,14 @@ from kvorum.access.tickets import (
     console_ticket,
     console_ticket_valid,
     node_ticket,
-    node_ticket_trouble,
-    parameters_number,
+    node_ticket_error,
     parameters_signature,
     spice_ticket,
     spice_ticket_of,
     ticket_login,
     ticket_node,
     user_ticket,
+    verified_nonce,
 )
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import Identity
@@ -44,7 +44,7 @@ INVALID_TICKET = "permission denied - invalid PVE ticket"
 NO_TOKEN = "no such API token '{}', or its value is wrong"  # noqa: S105  # an error message
 INVALID_CSRF = "Permission denied - invalid csrf token"
 
-_REMEMBERED = 1024
+_MAX_CACHED_LOGINS = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
 """How long root can still renew an old ticket when the node joins or leaves a cluster, in seconds."""
@@ -81,7 +81,7 @@ class Authentication:
 
         It is kept here because a join replaces the file that records logouts.
         """
-        self._said: dict[str, float] = {}
+        self._seen_nonces: dict[str, float] = {}
         """The nonces of recently accepted calls from other nodes, each with its time.
 
         Used to detect replays.
@@ -107,7 +107,7 @@ class Authentication:
             public, now = self._keys.public, self._clock()
             node = ticket_node(public, credentials.node_ticket, call, now) if call else None
             if node is None:
-                raise AuthenticationError(node_ticket_trouble(public, credentials.node_ticket, now))
+                raise AuthenticationError(node_ticket_error(public, credentials.node_ticket, now))
             if call is not None and not self._keys.may_call(node, call):
                 raise AuthenticationError(f"the cluster has no node '{node}', so its request is refused")
             return Identity(user=f"{node}@node", node=node, address=address)
@@ -118,7 +118,7 @@ class Authentication:
         user = self.ticket_user(credentials.ticket)
         if user is None:
             raise AuthenticationError(INVALID_TICKET)
-        if changes and not csrf_valid(self._keys.www, user, credentials.csrf, self._clock()):
+        if changes and not csrf_valid(self._keys.csrf_secret, user, credentials.csrf, self._clock()):
             raise AuthenticationError(INVALID_CSRF)
         return Identity(user=user, address=address)
 
@@ -132,7 +132,7 @@ class Authentication:
         if not self._authority.active(identity.name):
             return False
         login = self._login(sent.ticket) if sent.ticket else None
-        return not sent.ticket or (login is not None and not self._is_ended(login))
+        return not sent.ticket or (login is not None and not self._is_logged_out(login))
 
     def ticket_user(self, ticket: str) -> str | None:
         """Returns the user of a valid ticket, or ``None``.
@@ -140,7 +140,7 @@ class Authentication:
         A ticket of a deleted or disabled user is not valid.
         """
         login = self._login(ticket)
-        if login is None or not login.valid(self._clock()) or self._is_ended(login):
+        if login is None or not login.valid(self._clock()) or self._is_logged_out(login):
             return None
         return login.user if self._authority.active(login.user) else None
 
@@ -154,7 +154,7 @@ class Authentication:
         realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
-        self._former_logout = self._keys.ended.get(_ROOT, 0)
+        self._former_logout = self._keys.logout_times.get(_ROOT, 0)
 
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
         """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.
@@ -169,9 +169,9 @@ class Authentication:
         login = ticket_login(verified(keys, ticket) or "")
         if login is None or login.user != user or not login.valid(now):
             return False
-        return login.issued >= self._former_logout and not self._is_ended(login)
+        return login.issued >= self._former_logout and not self._is_logged_out(login)
 
-    def known_token(self, credentials: Credentials) -> None:
+    def require_active_token(self, credentials: Credentials) -> None:
         """Raise ``AuthenticationError`` unless the API token exists and is active.
 
         Its secret is not checked.
@@ -183,7 +183,7 @@ class Authentication:
     def _token_identity(self, sent: str, address: str) -> Identity:
         name, _, secret = sent.partition("=")
         user, mark, token = name.partition("!")
-        if not (mark and self._keys.tokens.fits(name, secret) and self._authority.active(name)):
+        if not (mark and self._keys.tokens.verify_secret(name, secret) and self._authority.active(name)):
             raise AuthenticationError(NO_TOKEN.format(name[:100]))
         return Identity(user=user, token=token, address=address)
 
@@ -194,14 +194,14 @@ class Authentication:
         """
         now = self._clock()
         # The last logout may have been recorded by a node whose clock is ahead. An older ticket is invalid.
-        issued = max(now, self._keys.ended.get(user, 0))
-        return user_ticket(self._keys.private, user, issued), csrf_token(self._keys.www, user, now)
+        issued = max(now, self._keys.logout_times.get(user, 0))
+        return user_ticket(self._keys.private, user, issued), csrf_token(self._keys.csrf_secret, user, now)
 
     def challenge(self, user: str, challenge: str) -> tuple[str, str]:
         """Returns a challenge ticket and a CSRF token for a user who has yet to give a second factor."""
         now = self._clock()
         return challenge_ticket(self._keys.private, user, challenge, now), csrf_token(
-            self._keys.www, user, now
+            self._keys.csrf_secret, user, now
         )
 
     def challenge_of(self, ticket: str, user: str) -> str | None:
@@ -211,12 +211,12 @@ class Authentication:
     def key_challenge(self, user: str) -> str:
         """Returns a WebAuthn challenge with which only ``user`` can register a security key."""
         random = secrets.token_urlsafe(16)
-        return f"{random}:{csrf_token(self._keys.www, f'webauthn:{random}:{user}', self._clock())}"
+        return f"{random}:{csrf_token(self._keys.csrf_secret, f'webauthn:{random}:{user}', self._clock())}"
 
     def key_challenge_valid(self, challenge: str, user: str) -> bool:
         """Returns whether ``challenge`` was issued for ``user`` by ``key_challenge`` and is still valid."""
         random, _, token = challenge.partition(":")
-        return csrf_valid(self._keys.www, f"webauthn:{random}:{user}", token, self._clock())
+        return csrf_valid(self._keys.csrf_secret, f"webauthn:{random}:{user}", token, self._clock())
 
     def console_ticket(self, user: str, path: str) -> str:
         """Returns a ticket for the console of the object at ``path``."""
@@ -264,7 +264,7 @@ class Authentication:
         """
         if not sent.parameters_signature and not needed:
             return
-        number = parameters_number(self._keys.public, sent.parameters_signature, sent.node_ticket, parameters)
+        number = verified_nonce(self._keys.public, sent.parameters_signature, sent.node_ticket, parameters)
         if number is None:
             raise AuthenticationError(
                 "a request of a node was modified in transit: its parameters are not signed"
@@ -272,14 +272,16 @@ class Authentication:
         if not once:
             return
         now = self._clock()
-        for old in [each for each, taken in self._said.items() if now - taken > NODE_WORD_COUNTS_S]:
-            del self._said[old]
-        if number in self._said:
+        for old in [
+            each for each, taken in self._seen_nonces.items() if now - taken > NODE_TICKET_MAX_VALIDITY_S
+        ]:
+            del self._seen_nonces[old]
+        if number in self._seen_nonces:
             raise AuthenticationError("a request of a node was sent twice; only the first one is accepted")
-        self._said[number] = now
+        self._seen_nonces[number] = now
 
-    def _is_ended(self, login: Login) -> bool:
-        return login.issued < self._keys.ended.get(login.user, 0)
+    def _is_logged_out(self, login: Login) -> bool:
+        return login.issued < self._keys.logout_times.get(login.user, 0)
 
     def _login(self, ticket: str) -> Login | None:
         generation = self._keys.generation
@@ -292,7 +294,7 @@ class Authentication:
         statement = verified(self._keys.public, ticket)
         login = ticket_login(statement) if statement is not None else None
         if login is not None:
-            if len(self._logins) >= _REMEMBERED:
+            if len(self._logins) >= _MAX_CACHED_LOGINS:
                 self._logins.pop(next(iter(self._logins)))
             self._logins[ticket] = login
         return login

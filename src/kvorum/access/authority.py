@@ -25,7 +25,7 @@ class AccessAuthority(Authority):
     @property
     def config(self) -> UserConfig:
         """The current user.cfg, parsed again only when its content changes."""
-        return self._present().config
+        return self._current_permissions().config
 
     def active(self, name: str) -> bool:
         """Returns whether a user or token (``user@realm!token``) exists, is enabled and has not expired."""
@@ -37,26 +37,26 @@ class AccessAuthority(Authority):
     def rights(self, identity: Identity) -> Callable[[str, str], bool]:
         if identity.node is not None:
             return lambda path, privilege: False
-        permissions = self._present().of(identity.name, self._clock()).permissions
+        permissions = self._current_permissions().of(identity.name, self._clock()).permissions
         return lambda path, privilege: privilege in permissions(path)
 
     def permissions(self, identity: Identity, path: str) -> Privileges:
         """Returns all privileges of a caller on a path."""
         if identity.node is not None:
             return NOTHING  # a node's ticket gives no privileges of a user
-        return self._present().of(identity.name, self._clock()).permissions(path)
+        return self._current_permissions().of(identity.name, self._clock()).permissions(path)
 
     def named_paths(self, identity: Identity) -> frozenset[str]:
         """Returns the paths of the caller's ACL entries, including the entries of the caller's groups.
 
         If the caller has privileges on a pool, the paths of the pool's guests and storages are included too.
         """
-        return self._present().of(identity.name, self._clock()).named_paths()
+        return self._current_permissions().of(identity.name, self._clock()).named_paths()
 
     def groups(self, user: str) -> frozenset[str] | None:
         return self.config.groups_of(user) if user in self.config.users else None
 
-    def _present(self) -> Permissions:
+    def _current_permissions(self) -> Permissions:
         return self._permissions.of(self._store.read(user_cfg.FILE))
 
 

@@ -14,14 +14,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
-from kvorum.access.edits import add_members, remove_guest, remove_user, the_user
+from kvorum.access.edits import add_members, remove_guest, remove_user, require_user
 from kvorum.access.files import domains_cfg, secrets_cfg, tfa_cfg, user_cfg
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
 from kvorum.core.errors import Conflict
-from kvorum.store import Expect, Operation, Store, Write, expect_digest, revise
+from kvorum.store import Expect, Operation, Store, Write, expect_digest, transact_with_retry
 
 ATTEMPTS = 8
 """The maximum number of attempts. An attempt fails if someone else changes the files in the meantime."""
@@ -63,7 +63,7 @@ def forget_user(draft: Draft, user: str) -> None:
 
     Raises ``KvorumError`` if there is no such user, and ``Conflict`` for root.
     """
-    tokens = the_user(draft.users, user).tokens
+    tokens = require_user(draft.users, user).tokens
     draft.users = remove_user(draft.users, user)
     name, _, realm = user.rpartition("@")
     if realm == "pve" and name in draft.passwords.secrets:
@@ -115,7 +115,7 @@ async def change(
         others = [Expect.as_read(name, file) for name, file in files.items() if name != path or not digest]
         return [*writes, *also()], [*expected, *others], result
 
-    return await revise(store, plan, who=who, attempts=ATTEMPTS)
+    return await transact_with_retry(store, plan, who=who, attempts=ATTEMPTS)
 
 
 class _Rendered(Protocol):

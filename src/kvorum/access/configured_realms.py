@@ -27,7 +27,7 @@ def find_realm(store: Store, name: str) -> DirectoryRealm | None:
     return directory_realm(store, name) if entry is not None and entry.type in DIRECTORIES else None
 
 
-def known_as(store: Store, user: str, users: frozenset[str]) -> str:
+def canonical_user_id(store: Store, user: str, users: frozenset[str]) -> str:
     """Returns the user id as it is spelled in ``users``, for realms that ignore case.
 
     For example, ``JOE@corp`` becomes ``joe@corp``. The id is returned unchanged if its realm is

@@ -30,7 +30,7 @@ def add_user(config: UserConfig, name: str, user: User, groups: Iterable[str]) -
 
 def update_user(config: UserConfig, name: str, changes: Mapping[str, object]) -> UserConfig:
     """Change the attributes of a user."""
-    user = the_user(config, name)
+    user = require_user(config, name)
     if name == ROOT and (changes.get("enable") is False or changes.get("expire")):
         raise ParameterError({"enable": f"'{ROOT}' can't be disabled, and can't have an expiry date"})
     changed = replace(user, **changes)  # type: ignore[arg-type]  # the keys are User's fields
@@ -39,7 +39,7 @@ def update_user(config: UserConfig, name: str, changes: Mapping[str, object]) ->
 
 def remove_user(config: UserConfig, name: str) -> UserConfig:
     """Remove a user with its tokens, permissions and memberships."""
-    the_user(config, name)
+    require_user(config, name)
     if name == ROOT:
         raise Conflict(f"'{ROOT}' can't be removed")
     return replace(
@@ -66,14 +66,14 @@ def set_groups(config: UserConfig, name: str, groups: Iterable[str], *, append: 
 
 def put_token(config: UserConfig, user: str, name: str, token: Token) -> UserConfig:
     """Add or replace a token of a user."""
-    owner = the_user(config, user)
+    owner = require_user(config, user)
     return replace(config, users={**config.users, user: replace(owner, tokens={**owner.tokens, name: token})})
 
 
 def remove_token(config: UserConfig, user: str, name: str) -> UserConfig:
     """Remove a token and its permissions."""
-    the_token(config, user, name)
-    owner = the_user(config, user)
+    require_token(config, user, name)
+    owner = require_user(config, user)
     return replace(
         config,
         users={**config.users, user: replace(owner, tokens=_without(owner.tokens, name))},
@@ -85,7 +85,7 @@ def put_group(config: UserConfig, name: str, comment: str | None, *, new: bool) 
     """Create a group, or set its comment."""
     if new and name in config.groups:
         raise Conflict(f"group '{name}' already exists")
-    group = Group() if new else the_group(config, name)
+    group = Group() if new else require_group(config, name)
     if comment is not None:
         group = replace(group, comment=comment)
     return replace(config, groups={**config.groups, name: group})
@@ -93,7 +93,7 @@ def put_group(config: UserConfig, name: str, comment: str | None, *, new: bool) 
 
 def remove_group(config: UserConfig, name: str) -> UserConfig:
     """Remove a group and its permissions."""
-    the_group(config, name)
+    require_group(config, name)
     return replace(
         config,
         groups=_without(config.groups, name),
@@ -101,7 +101,7 @@ def remove_group(config: UserConfig, name: str) -> UserConfig:
     )
 
 
-_FORMER = {
+_OBSOLETE_PRIVILEGES = {
     "VM.Monitor": "use VM.GuestAgent.Audit for the guest agent, and Sys.Audit for QEMU's monitor",
 }
 """Obsolete privileges that older guides mention, each with a hint on what to use instead."""
@@ -115,7 +115,7 @@ def put_role(
     for privilege in sorted(wanted - PRIVILEGES):
         near = ", ".join(difflib.get_close_matches(privilege, PRIVILEGES, 3, 0.75))
         meant = f"did you mean {near}?" if near else "'pveum role list' shows all"
-        meant = f"; {_FORMER.get(privilege, meant)}"
+        meant = f"; {_OBSOLETE_PRIVILEGES.get(privilege, meant)}"
         raise ParameterError({"privs": f"invalid privilege '{privilege}'{meant}"})
     if name in BUILT_IN:
         raise Conflict(f"role '{name}' is built in and can't be changed; create your own role")
@@ -138,7 +138,7 @@ def remove_role(config: UserConfig, name: str) -> UserConfig:
     return replace(config, roles=_without(config.roles, name), grants=grants)
 
 
-def give(
+def grant_roles(
     config: UserConfig, path: str, whos: Iterable[str], roles: Iterable[str], *, propagate: bool
 ) -> UserConfig:
     """Grant roles on a path to users, tokens and ``@groups``."""
@@ -147,12 +147,12 @@ def give(
     for grant in sorted(given):
         if grant.role not in known:
             raise ParameterError({"roles": f"role '{grant.role}' does not exist"})
-        _require_who(config, grant.who)
+        _require_grantee(config, grant.who)
     other = frozenset(replace(grant, propagate=not propagate) for grant in given)
     return replace(config, grants=(config.grants - other) | given)
 
 
-def take(config: UserConfig, path: str, whos: Iterable[str], roles: Iterable[str]) -> UserConfig:
+def revoke_roles(config: UserConfig, path: str, whos: Iterable[str], roles: Iterable[str]) -> UserConfig:
     """Revoke roles on a path."""
     pairs = frozenset((who, role) for who in whos for role in roles)
     grants = frozenset(g for g in config.grants if g.path != path or (g.who, g.role) not in pairs)
@@ -166,7 +166,7 @@ def put_pool(config: UserConfig, name: str, comment: str | None, *, new: bool) -
         raise Conflict(f"pool '{name}' already exists")
     if new and parent and parent not in config.pools:
         raise KvorumError(f"parent pool '{parent}' does not exist")
-    pool = Pool() if new else the_pool(config, name)
+    pool = Pool() if new else require_pool(config, name)
     if comment is not None:
         pool = replace(pool, comment=comment)
     return replace(config, pools={**config.pools, name: pool})
@@ -180,7 +180,7 @@ def add_members(
     A guest can be in only one pool. If a guest is already in another pool, this raises ``Conflict``. With
     ``move``, the guest is moved instead.
     """
-    pool, added = the_pool(config, name), frozenset(vms)
+    pool, added = require_pool(config, name), frozenset(vms)
     pools = dict(config.pools)
     for other, held in config.pools.items():
         both = held.vms & added
@@ -197,7 +197,7 @@ def add_members(
 
 def remove_members(config: UserConfig, name: str, vms: Iterable[int], storages: Iterable[str]) -> UserConfig:
     """Remove guests and storages from a pool."""
-    pool = the_pool(config, name)
+    pool = require_pool(config, name)
     for vmid in sorted(frozenset(vms) - pool.vms):
         raise Conflict(f"VM {vmid} is not a pool member")
     for storage in sorted(frozenset(storages) - pool.storages):
@@ -230,47 +230,49 @@ def _is_on_guest(grant: Grant, vmid: int) -> bool:
 
 def remove_pool(config: UserConfig, name: str) -> UserConfig:
     """Remove an empty pool and the permissions on it."""
-    pool = the_pool(config, name)
+    pool = require_pool(config, name)
     if pool.vms or pool.storages or any(other.startswith(f"{name}/") for other in config.pools):
         raise Conflict(f"pool '{name}' is not empty; remove its members and the pools in it first")
     grants = frozenset(g for g in config.grants if g.path != f"/pool/{name}")
     return replace(config, pools=_without(config.pools, name), grants=grants)
 
 
-def the_user(config: UserConfig, name: str) -> User:
+def require_user(config: UserConfig, name: str) -> User:
     """Returns a user. Raises ``KvorumError`` if it does not exist."""
-    return _the(config.users, name, f"no such user ('{name}')")
+    return _require_entry(config.users, name, f"no such user ('{name}')")
 
 
-def the_token(config: UserConfig, user: str, name: str) -> Token:
+def require_token(config: UserConfig, user: str, name: str) -> Token:
     """Returns a token of a user. Raises ``KvorumError`` if it does not exist."""
-    return _the(the_user(config, user).tokens, name, f"no such token '{name}' for user '{user}'")
+    return _require_entry(
+        require_user(config, user).tokens, name, f"no such token '{name}' for user '{user}'"
+    )
 
 
-def the_group(config: UserConfig, name: str) -> Group:
+def require_group(config: UserConfig, name: str) -> Group:
     """Returns a group. Raises ``KvorumError`` if it does not exist."""
-    return _the(config.groups, name, f"group '{name}' does not exist")
+    return _require_entry(config.groups, name, f"group '{name}' does not exist")
 
 
-def the_pool(config: UserConfig, name: str) -> Pool:
+def require_pool(config: UserConfig, name: str) -> Pool:
     """Returns a pool. Raises ``KvorumError`` if it does not exist."""
-    return _the(config.pools, name, f"pool '{name}' does not exist")
+    return _require_entry(config.pools, name, f"pool '{name}' does not exist")
 
 
-def _the(table: Mapping[str, T], name: str, sentence: str) -> T:
+def _require_entry(table: Mapping[str, T], name: str, sentence: str) -> T:
     found = table.get(name)
     if found is None:
         raise KvorumError(sentence)
     return found
 
 
-def _require_who(config: UserConfig, who: str) -> None:
+def _require_grantee(config: UserConfig, who: str) -> None:
     user, _, token = who.partition("!")
     if who.startswith("@"):
         if who[1:] not in config.groups:
             raise ParameterError({"groups": f"group '{who[1:]}' does not exist"})
     elif token:
-        the_token(config, user, token)
+        require_token(config, user, token)
     elif user not in config.users:
         raise ParameterError({"users": f"no such user ('{user}')"})
 

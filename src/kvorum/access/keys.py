@@ -81,7 +81,7 @@ class Keys:
         return self._tokens.of(self._store.read(TOKENS))
 
     @property
-    def ended(self) -> Mapping[str, int]:
+    def logout_times(self) -> Mapping[str, int]:
         """The Unix time at which each user was last logged out everywhere. Older tickets are invalid."""
         return self._ended.of(self._store.read(sessions.FILE))
 
@@ -90,7 +90,7 @@ class Keys:
         return may_call(self._store, node, call)
 
     @property
-    def www(self) -> bytes:
+    def csrf_secret(self) -> bytes:
         """The secret for CSRF tokens. Raises ``AuthenticationError`` if there is none."""
         file = self._store.read(WWW)
         if file is None or not file.data.strip():

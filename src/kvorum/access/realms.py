@@ -83,7 +83,7 @@ class PamRealm(Realm):
         try:
             # A thread can't be killed. The semaphore limits how many threads a hanging PAM module can block.
             async with asyncio.timeout(PAM_TIMEOUT_S), self._at_once:
-                fine = await asyncio.to_thread(_ask_pam, user, password, self._service)
+                fine = await asyncio.to_thread(_pam_authenticate, user, password, self._service)
         except TimeoutError:
             raise DeadlineExceeded(f"PAM did not answer within {PAM_TIMEOUT_S:.0f} s") from None
         if not fine:
@@ -122,7 +122,7 @@ class PamRealm(Realm):
             )
 
 
-def _ask_pam(user: str, password: str, service: str) -> bool:
+def _pam_authenticate(user: str, password: str, service: str) -> bool:
     import pam  # type: ignore[import-untyped]  # imported here since it loads libpam
 
     return bool(pam.PamAuthenticator().authenticate(user, password, service=service, resetcreds=False))
@@ -144,7 +144,7 @@ class PveRealm(Realm):
         file = self._store.read(SHADOW)
         kept = Shadow.parse(file.text if file is not None else "").secrets.get(user)
         async with self._at_once:  # each hash needs 64 MiB
-            fine = await asyncio.to_thread(fits, kept or _nobodys_hash(), password)
+            fine = await asyncio.to_thread(verify_password, kept or _dummy_hash(), password)
         if not fine or kept is None:
             raise AuthenticationError(FAILURE)
 
@@ -167,7 +167,7 @@ def hash_password(password: str) -> str:
     return PasswordHasher(memory_cost=HASH_MEMORY_KIB).hash(password.encode("utf-8", "surrogatepass"))
 
 
-def fits(kept: str, password: str) -> bool:
+def verify_password(kept: str, password: str) -> bool:
     """Returns whether ``password`` matches the hash ``kept``. A hash that is not argon2 never matches."""
     from argon2 import PasswordHasher
     from argon2.exceptions import Argon2Error, InvalidHashError
@@ -179,7 +179,7 @@ def fits(kept: str, password: str) -> bool:
 
 
 @functools.cache
-def _nobodys_hash() -> str:
+def _dummy_hash() -> str:
     """Returns a dummy hash, so that refusing an unknown user takes as long as refusing a wrong password."""
     return hash_password(secrets.token_urlsafe())
 

@@ -14,7 +14,7 @@ import pyotp
 from kvorum.access.changes import Draft, change, read_factors
 from kvorum.access.files.tfa_cfg import Recovery, TotpFactor, UserFactors
 from kvorum.access.signing import Clock, wall_clock
-from kvorum.access.webauthn import RelyingParty, request_options, used_key
+from kvorum.access.webauthn import RelyingParty, request_options, verify_assertion
 from kvorum.core.errors import AuthenticationError, NoQuorum
 from kvorum.store import Store
 
@@ -25,7 +25,7 @@ WINDOW = 1
 """The tolerated clock difference between a TOTP generator and this node, in time steps (usually 30 s)."""
 FAILURES_UNTIL_LOCKED = 8
 RECOVERY_KEYS = 10
-_LOW = 3
+_LOW_RECOVERY_KEYS = 3
 _MAX_REMEMBERED = 10_000
 
 
@@ -47,11 +47,11 @@ class SecondFactor:
         password alone.
         """
         factors = read_factors(self._store).of(user)
-        if not factors.asked_for:
+        if not factors.is_required:
             return None
         asked: dict[str, object] = {"totp": any(f.enable for f in factors.totp) and not factors.locked}
         if left := factors.recovery_left:
-            asked["recovery"] = "low" if left <= _LOW else "available"
+            asked["recovery"] = "low" if left <= _LOW_RECOVERY_KEYS else "available"
         party = RelyingParty.of(self._store) if factors.webauthn else None
         if party is not None and (options := request_options(party, factors.webauthn)) is not None:
             asked["webauthn"] = options
@@ -68,14 +68,14 @@ class SecondFactor:
         is refused with ``NoQuorum``. A wrong answer raises ``AuthenticationError``.
         """
         factors = read_factors(self._store).of(user)
-        after = self._taken(user, factors, kind, answer, asked)
+        after = self._with_answer_used(user, factors, kind, answer, asked)
         if after is None:
             await self._count_failure(user, kind)
             raise AuthenticationError(FAILURE)
         self._failures.pop(user, None)
 
         def note(draft: Draft) -> None:
-            again = self._taken(user, draft.factors.of(user), kind, answer, asked)
+            again = self._with_answer_used(user, draft.factors.of(user), kind, answer, asked)
             if again is None:
                 raise AuthenticationError(FAILURE)
             draft.factors = draft.factors.put(user, again)
@@ -87,7 +87,7 @@ class SecondFactor:
                 raise
         self._remember(user, after)
 
-    def _taken(
+    def _with_answer_used(
         self, user: str, factors: UserFactors, kind: str, answer: str, asked: str
     ) -> UserFactors | None:
         """Returns the user's factors with this answer marked as used, or ``None`` if the answer is wrong."""
@@ -99,7 +99,7 @@ class SecondFactor:
             return None
         for index, factor in enumerate(factors.totp):
             last = max(factor.last_count, self._used.get((user, factor.id), 0))
-            count = matching_count(factor, answer, self._clock(), last) if factor.enable else None
+            count = matching_time_step(factor, answer, self._clock(), last) if factor.enable else None
             if count is not None:
                 changed = replace(factor, last_count=count)
                 return replace(factors, totp=(*factors.totp[:index], changed, *factors.totp[index + 1 :]))
@@ -110,7 +110,7 @@ class SecondFactor:
         challenge = _challenge_for_keys(asked)
         if party is None or challenge is None or challenge in self._answered:
             return None
-        used = used_key(party, factors.webauthn, challenge, answer)
+        used = verify_assertion(party, factors.webauthn, challenge, answer)
         if used is None:
             return None
         keys = tuple(used if key.id == used.id else key for key in factors.webauthn)
@@ -157,7 +157,7 @@ def _challenge_for_keys(asked: str) -> str | None:
     return str(challenge)
 
 
-def matching_count(factor: TotpFactor, answer: str, now: float, last: int) -> int | None:
+def matching_time_step(factor: TotpFactor, answer: str, now: float, last: int) -> int | None:
     """Returns the TOTP time step for which ``answer`` is the right code.
 
     ``last`` is the step of the last accepted code, and only later steps can match. Returns ``None`` if no

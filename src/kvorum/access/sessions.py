@@ -15,7 +15,7 @@ import msgspec
 
 from kvorum.access.signing import CLOCK_TOLERANCE_S, Clock, wall_clock
 from kvorum.access.tickets import TICKET_LIFETIME_S
-from kvorum.store import Expect, File, Operation, Store, Write, revise
+from kvorum.store import Expect, File, Operation, Store, Write, transact_with_retry
 
 FILE = "sessions.json"
 _ATTEMPTS = 5
@@ -40,4 +40,4 @@ async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_
         text = json.dumps(entries, indent=1, sort_keys=True) + "\n"
         return [Write.of(FILE, text)], [Expect.as_read(FILE, file)], None
 
-    await revise(store, plan, who=who, attempts=_ATTEMPTS)
+    await transact_with_retry(store, plan, who=who, attempts=_ATTEMPTS)

@@ -43,7 +43,7 @@ from kvorum.core.spice_names import PREFIX
 
 TICKET_LIFETIME_S = 2 * 3600
 NODE_TICKET_LIFETIME_S = 60
-NODE_WORD_COUNTS_S = NODE_TICKET_LIFETIME_S + 2 * CLOCK_TOLERANCE_S
+NODE_TICKET_MAX_VALIDITY_S = NODE_TICKET_LIFETIME_S + 2 * CLOCK_TOLERANCE_S
 """The longest time for which a node's ticket can be valid, including the tolerated clock skew."""
 CHALLENGE_LIFETIME_S = 300
 _CHALLENGE = "PVE:!tfa!"
@@ -96,7 +96,7 @@ def challenge_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, now: 
     """Returns the challenge in this user's second-factor ticket, or ``None`` if it is invalid or expired."""
     statement = verified(keys, ticket, user) or ""
     prefix, _, issued = statement.rpartition(":")
-    if not prefix.startswith(_CHALLENGE) or not _counts(issued, now, CHALLENGE_LIFETIME_S):
+    if not prefix.startswith(_CHALLENGE) or not _is_fresh(issued, now, CHALLENGE_LIFETIME_S):
         return None
     return unquote(prefix.removeprefix(_CHALLENGE))
 
@@ -111,7 +111,7 @@ def console_ticket_valid(
 ) -> bool:
     """Returns whether this is a valid ticket of this user for the console at ``path``."""
     prefix, _, issued = (verified(keys, ticket, f"{user}:{path}") or "").partition(":")
-    return prefix == "PVEVNC" and _counts(issued, now, CONSOLE_TICKET_LIFETIME_S)
+    return prefix == "PVEVNC" and _is_fresh(issued, now, CONSOLE_TICKET_LIFETIME_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +141,7 @@ def spice_ticket_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -
         signed = base64.b32decode(encoded.upper() + "=" * (-len(encoded) % 8))
     except binascii.Error:
         return None
-    fresh = _counts(issued, now, CONSOLE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S)
+    fresh = _is_fresh(issued, now, CONSOLE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S)
     return SpiceTicket(int(vmid), node, session) if fresh and signed_by(keys, signed, text) else None
 
 
@@ -176,7 +176,7 @@ def parameters_signature(
     return sign(key, f"parameters:{number}", f"{ticket}\0{_digest(parameters)}")
 
 
-def parameters_number(
+def verified_nonce(
     keys: Sequence[rsa.RSAPublicKey], word: str, ticket: str, parameters: Sequence[tuple[str, str]]
 ) -> str | None:
     """Verify the signature of a call's parameters, and return the signature's nonce.
@@ -199,10 +199,10 @@ def ticket_node(keys: Sequence[rsa.RSAPublicKey], ticket: str, call: NodeCall, n
     parts = statement.split(":") if statement else []
     if len(parts) != 5 or parts[0] != "node" or parts[2:4] != [call.to, call.digest]:
         return None
-    return parts[1] if _counts(parts[4], now, NODE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S) else None
+    return parts[1] if _is_fresh(parts[4], now, NODE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S) else None
 
 
-def node_ticket_trouble(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -> str:
+def node_ticket_error(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -> str:
     """Returns the error message for an invalid node ticket. It mentions clock skew if that is the cause."""
     statement = verified(keys, ticket)
     parts = statement.split(":") if statement else []
@@ -216,7 +216,7 @@ def node_ticket_trouble(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: floa
     )
 
 
-def _counts(issued: str, now: float, until_s: float) -> bool:
+def _is_fresh(issued: str, now: float, until_s: float) -> bool:
     """Returns whether the timestamp ``issued`` is at most ``until_s`` seconds old.
 
     The result is also false if the timestamp is more than ``CLOCK_TOLERANCE_S`` in the future.

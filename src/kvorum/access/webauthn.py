@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MAX_KEYS = 10
 """The maximum number of keys per user. The challenge ticket of a login lists them all."""
-_ANSWERED = 16
+_MAX_ANSWERED_CHALLENGES = 16
 _TIMEOUT_MS = 120_000
 _DATACENTER = "datacenter.cfg"
 _NOT_SET = (
@@ -156,7 +156,7 @@ def request_options(party: RelyingParty, keys: Sequence[SecurityKey]) -> dict[st
     return dict(options)
 
 
-def used_key(
+def verify_assertion(
     party: RelyingParty, keys: Sequence[SecurityKey], challenge: str, answer: str
 ) -> SecurityKey | None:
     """Verify a security key's answer to a login challenge, and return that key.
@@ -182,7 +182,7 @@ def used_key(
     went_back = (counter or key.counter) and counter <= key.counter
     if went_back or challenge in key.answered:
         return None
-    return replace(key, counter=counter, answered=(*key.answered, challenge)[-_ANSWERED:])
+    return replace(key, counter=counter, answered=(*key.answered, challenge)[-_MAX_ANSWERED_CHALLENGES:])
 
 
 def _credentials(keys: Sequence[SecurityKey]) -> list[AttestedCredentialData]:

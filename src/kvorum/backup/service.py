@@ -15,7 +15,7 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
-from kvorum.backup.vzdump.news import BackupNews
+from kvorum.backup.vzdump.news import BackupReporter
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -32,7 +32,7 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
 from kvorum.storage import Storages
 from kvorum.store import Store
-from kvorum.tasks.scheduler import LocalMemory, Scheduler
+from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler
 
 
 @asynccontextmanager
@@ -50,7 +50,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     backups = GuestBackups(manager, storages, services.get(PointsInTime), holds)
     notifier, conditions = services.find(Notifier), services.find(Conditions)
     defaults = DefaultsFile()
-    news = BackupNews(store, notifier, defaults) if notifier is not None else None
+    news = BackupReporter(store, notifier, defaults) if notifier is not None else None
     services.add(BackupJobs, BackupJobs(manager, backups, news))
     if conditions is not None:
         watch.register(conditions, store)
@@ -64,11 +64,11 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         try:
             await start_job(services, store, job)
         except (KvorumError, ValueError) as error:
-            if news is not None and watch.saves_here(store, job):
-                await news.not_started(job, str(error))
+            if news is not None and watch.covers_local_guests(store, job):
+                await news.notify_not_started(job, str(error))
             raise
 
-    scheduler = Scheduler(store, JOB_TYPE, LocalMemory(paths.state / "backup-jobs.json"), start)
+    scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(paths.state / "backup-jobs.json"), start)
     work = [
         keep_running("recovery of backups", recovery.run),
         keep_running("backup jobs", scheduler.run),

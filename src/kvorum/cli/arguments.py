@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from kvorum.cli.failures import UsageFailure, meant
+from kvorum.cli.failures import UsageFailure, did_you_mean
 from kvorum.cli.table import Entry, MethodEntry, Parameter
 
 _TRUE = frozenset(("1", "on", "yes", "true"))
@@ -65,12 +65,12 @@ _LISTS = frozenset((
 ))  # fmt: skip
 """The string parameters that hold comma-separated lists. Repeating such an option appends to its list."""
 PASSWORDS = ("password", "server-password")
-TYPED = "\0"
+PROMPT = "\0"
 """The placeholder for a ``--password`` that was given without a value. The user is then prompted for it."""
 _LONG_DASHES = "\u2012\u2013\u2014\u2015\u2212"
 
 
-class Given:
+class ParsedArguments:
     """A parsed command line: the parameters as strings, the positional words, and the output format."""
 
     def __init__(self) -> None:
@@ -79,15 +79,15 @@ class Given:
         self.positions: list[str] = []
 
 
-def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = None) -> Given:
+def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = None) -> ParsedArguments:
     """Parse the arguments and options of a command.
 
     ``defaults`` has values for placeholders in the method's path, such as ``{node}``. They apply if the user
     gave no value. Raises ``UsageFailure`` for unknown options, missing values, and a wrong number of
     arguments.
     """
-    given = read_words(entry.method, words, entry.name)
-    _take_positions(entry, given)
+    given = parse_options(entry.method, words, entry.name)
+    _assign_positionals(entry, given)
     for name, value in entry.fixed.items():
         given.parameters[name] = value
     for name, value in (defaults or {}).items():
@@ -96,9 +96,9 @@ def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = N
     return given
 
 
-def read_words(method: MethodEntry, words: list[str], about: str = "") -> Given:
+def parse_options(method: MethodEntry, words: list[str], about: str = "") -> ParsedArguments:
     """Parse the options. Other words are added to ``positions`` in order. Raises ``UsageFailure``."""
-    given, rest = Given(), list(words)
+    given, rest = ParsedArguments(), list(words)
     while rest:
         word = rest.pop(0)
         if word == "--":
@@ -115,10 +115,10 @@ def read_words(method: MethodEntry, words: list[str], about: str = "") -> Given:
             value = text if equals else _value(method, name, rest, about)
             _put(given, parameter, name, value)
             if name in _SWITCHES and parameter.type == "boolean":
-                given.presentation = _present(given.presentation, name, value, [], about)
+                given.presentation = _parse_common_option(given.presentation, name, value, [], about)
         else:
             value_or_none = text if equals else None
-            given.presentation = _present(
+            given.presentation = _parse_common_option(
                 given.presentation, name, value_or_none, rest, about, method.parameters
             )
     return given
@@ -158,8 +158,8 @@ def _full_name(method: MethodEntry, name: str, about: str) -> str:
 def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
     """Remove the value of an option from the front of ``rest``, and return it.
 
-    If the user gave no value, the result is "1" for a boolean and ``TYPED`` for a password. Some methods also
-    accept options that are not in the table of commands. Without a value, those count as booleans too.
+    If the user gave no value, the result is "1" for a boolean and ``PROMPT`` for a password. Some methods
+    also accept options that are not in the table of commands. Without a value, those count as booleans too.
     """
     parameter = method.parameter(name)
     if parameter is not None and parameter.type == "boolean":
@@ -172,13 +172,13 @@ def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
     ):
         return "1"
     if name in PASSWORDS and not (rest and not _is_known(method, rest[0])):
-        return TYPED
+        return PROMPT
     if not rest:
         raise UsageFailure(f"400 option '{name}' requires an argument", about)
     return rest.pop(0)
 
 
-def _put(given: Given, parameter: Parameter, name: str, value: str) -> None:
+def _put(given: ParsedArguments, parameter: Parameter, name: str, value: str) -> None:
     """Store the value of an option.
 
     If an option is repeated, the new value is appended for a list or an array. For all other types, it
@@ -195,7 +195,7 @@ def _put(given: Given, parameter: Parameter, name: str, value: str) -> None:
         given.parameters[name] = value
 
 
-def _present(
+def _parse_common_option(
     presentation: Presentation,
     name: str,
     value: str | None,
@@ -216,10 +216,12 @@ def _present(
         on = value is None or value.lower() in _TRUE
         changed: dict[str, Any] = {attribute: when_on if on else not when_on}
         return presentation._replace(**changed)
-    raise UsageFailure(f"Unknown option: {name}{meant(name, known)}\n400 unable to parse option", about)
+    raise UsageFailure(
+        f"Unknown option: {name}{did_you_mean(name, known)}\n400 unable to parse option", about
+    )
 
 
-def _take_positions(entry: Entry, given: Given) -> None:
+def _assign_positionals(entry: Entry, given: ParsedArguments) -> None:
     """Assign the positional words to the command's arguments, in order.
 
     An argument is skipped if the user has already given it as an option.

@@ -26,7 +26,7 @@ def missing_answers(method: MethodEntry, given: Given, read: Read | None = None)
 
     Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
     """
-    wanted = [p for p in method.parameters.values() if p.ask and p.name not in given and _lacking(p, given)]
+    wanted = [p for p in method.parameters.values() if p.ask and p.name not in given and _is_needed(p, given)]
     return {parameter.name: _answer(parameter, given, read or _read) for parameter in wanted}
 
 
@@ -61,7 +61,7 @@ def typed_password(option: str) -> str:
     return _read(f"Enter {option.replace('-', ' ').title()}: ")
 
 
-def _lacking(parameter: Parameter, given: Given) -> bool:
+def _is_needed(parameter: Parameter, given: Given) -> bool:
     if parameter.unless:
         return not any(name in given for name in parameter.unless)
     return parameter.required

@@ -12,7 +12,7 @@ from pathlib import Path
 from kvorum.cli.failures import CommandFailure, UsageFailure
 
 Parameters = Mapping[str, str | list[str]]
-_PLACE = "/var/tmp"  # noqa: S108  # the files in it are in private folders
+_TEMP_DIR = "/var/tmp"  # noqa: S108  # the files in it are in private folders
 """The directory for temporary files. It is not /tmp, because backups are large and /tmp is often a tmpfs."""
 
 
@@ -24,7 +24,7 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
     """
     if sys.stdin.isatty():
         raise UsageFailure("400 archive: '-' is standard input, but nothing is piped into it")
-    with tempfile.TemporaryDirectory(prefix="qmrestore-", dir=_PLACE) as folder:
+    with tempfile.TemporaryDirectory(prefix="qmrestore-", dir=_TEMP_DIR) as folder:
         archive = Path(folder) / "standard-input.vma"
         with archive.open("wb") as file:
             shutil.copyfileobj(sys.stdin.buffer, file, 1 << 20)
@@ -43,7 +43,7 @@ def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> in
         raise UsageFailure("400 --stdout writes the backup of one VM; give one VM id")
     if sys.stdout.isatty():
         raise UsageFailure("400 --stdout writes the backup itself; redirect it to a file or a pipe")
-    place = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _PLACE)
+    place = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _TEMP_DIR)
     with tempfile.TemporaryDirectory(prefix="vzdump-", dir=place) as folder:
         if status := run({**others, "dumpdir": folder}):
             return status

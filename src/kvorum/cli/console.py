@@ -17,10 +17,10 @@ from kvorum.cli.failures import CommandFailure, UsageFailure
 from kvorum.cli.websocket import WebSocketClient
 
 _CHUNK_BYTES = 4 << 10
-_TAKEN = b"OK"
+_ACCEPTED = b"OK"
 
 
-def talk(daemon: Path, path: str, offer: object, escape: str = "") -> int:
+def attach_console(daemon: Path, path: str, offer: object, escape: str = "") -> int:
     """Connect a guest's console to standard input and output, and return the exit status.
 
     ``offer`` is the API's answer with the console's port and ticket. ``escape`` is the character that ends a
@@ -36,7 +36,7 @@ def talk(daemon: Path, path: str, offer: object, escape: str = "") -> int:
     try:
         if terminal:
             console.send(f"{offer['user']}:{offer['ticket']}\n".encode())
-            first = _once_taken(console)
+            first = _wait_until_accepted(console)
             ending = escape_character(escape or "^O")
             hint = f" (press Ctrl+{chr(ending[0] | 0x40)} to exit)" if ending else ""
             print(f"starting serial terminal{hint}", file=sys.stderr, flush=True)
@@ -71,15 +71,15 @@ def framed(keys: bytes) -> bytes:
     return b"0:%d:%s" % (len(keys), keys)
 
 
-def _once_taken(console: WebSocketClient) -> bytes:
+def _wait_until_accepted(console: WebSocketClient) -> bytes:
     """Wait until the server confirms the connection with ``OK``, and return any output that followed."""
     said = b""
-    while len(said) < len(_TAKEN):
+    while len(said) < len(_ACCEPTED):
         messages = console.receive()
         if messages is None:
             raise CommandFailure(console.reason or "the console did not accept the connection")
         said += b"".join(messages)
-    return said.removeprefix(_TAKEN)
+    return said.removeprefix(_ACCEPTED)
 
 
 def _exchange(console: WebSocketClient, wrap: Callable[[bytes], bytes], *, escape: bytes) -> None:

@@ -26,14 +26,14 @@ from kvorum.interface import Command, Method, NodeOnly, declared
 from kvorum.interface.openapi import directories
 
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
-_WITHOUT = frozenset(("cli", "lab"))
+_SKIPPED_PACKAGES = frozenset(("cli", "lab"))
 
 
 def all_methods() -> tuple[Method, ...]:
     """Import the ``methods`` of every package and return the declared methods."""
     for package in sorted(m.name for m in pkgutil.iter_modules(kvorum.__path__) if m.ispkg):
         name = f"kvorum.{package}.methods"
-        if package in _WITHOUT or importlib.util.find_spec(name) is None:
+        if package in _SKIPPED_PACKAGES or importlib.util.find_spec(name) is None:
             continue
         module = importlib.import_module(name)
         for part in pkgutil.iter_modules(getattr(module, "__path__", [])):
@@ -57,7 +57,7 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
         entries[key] = _method(method)
         for command in method.commands:
             program, _, name = command.name.partition(" ")
-            _enter(commands, program, name, _command(command, key, entries[key]))
+            _add_command(commands, program, name, _command(command, key, entries[key]))
             for alias in command.aliases:
                 aliases.setdefault(program, {})[alias.removeprefix(f"{program} ")] = name
     _check_confirmations(entries)
@@ -73,7 +73,7 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
         if local.parameters:
             entries[key]["parameters"] = {name: dict(part) for name, part in local.parameters.items()}
             entry["arguments"] = list(local.arguments)
-        _enter(commands, program, name, entry)
+        _add_command(commands, program, name, entry)
     return {"methods": entries, "commands": commands, "aliases": aliases}
 
 
@@ -112,7 +112,7 @@ def _compact(value: object) -> str:
     return json.dumps(value, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
 
 
-def _enter(commands: dict[str, dict[str, Any]], program: str, name: str, entry: dict[str, Any]) -> None:
+def _add_command(commands: dict[str, dict[str, Any]], program: str, name: str, entry: dict[str, Any]) -> None:
     if "" in (name, *commands.get(program, ())) and commands.get(program):
         raise ValueError(f"'{program}' is a command itself, and has others beside: one of them needs a name")
     if name in commands.setdefault(program, {}):

@@ -47,7 +47,7 @@ class CallRefused(CommandFailure):
         super().__init__("\n".join(lines))
 
 
-def meant(word: str, known: Iterable[str], prefix: str = "--") -> str:
+def did_you_mean(word: str, known: Iterable[str], prefix: str = "--") -> str:
     """Returns a suggestion for a misspelled word, such as ``; did you mean --memory?``, or ""."""
     from difflib import get_close_matches
 

@@ -33,7 +33,7 @@ _FILES_OR_VOLUMES = {("qm", "archive"), ("qm", "manifest"), ("qm", "source"), ("
 _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 
 
-def contents(program: str, parameters: Mapping[str, str | list[str]]) -> dict[str, str | list[str]]:
+def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> dict[str, str | list[str]]:
     """Returns the parameters with each file name replaced by its absolute path or by the file's content.
 
     Raises ``UsageFailure`` if a file can't be read.
@@ -60,7 +60,7 @@ def _content(name: str, value: str) -> str:
 
     try:
         text = plain_text.decode(Path(value).expanduser().read_bytes())
-        return plain_text.readable(plain_text.unmarked(text)[1])
+        return plain_text.readable(plain_text.split_bom(text)[1])
     except (OSError, UnicodeDecodeError, RuntimeError) as error:
         why = getattr(error, "strerror", None) or error
         raise UsageFailure(f"400 {name}: can't read the file '{value}': {why}") from error

@@ -23,7 +23,7 @@ FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
 DAEMON_RESTART_S = 30.0
 """Seconds that the command waits for an unreachable daemon. The daemon restarts at an upgrade or a join."""
-LINES_A_CALL = 500
+LINES_PER_CALL = 500
 
 OK, FAILED, LEFT = 0, 255, 130
 
@@ -56,21 +56,21 @@ def follow(
     user left it running. Raises ``DaemonSilent`` if the daemon is unreachable for longer than
     ``DAEMON_RESTART_S``.
     """
-    watched = _Watched(client, upid, pause, lines or sys.stdout)
+    watched = _TaskFollower(client, upid, pause, lines or sys.stdout)
     with _bar() as bar:
         try:
-            return _end(watched.run(bar, quiet))
+            return _exit_status(watched.run(bar, quiet))
         except KeyboardInterrupt:
             print("asking the task to stop (press Ctrl-C again to leave it running)", file=sys.stderr)
         try:
             watched.stop()
-            return _end(watched.run(bar, quiet))
+            return _exit_status(watched.run(bar, quiet))
         except KeyboardInterrupt:
             print(f"the task keeps running: {upid}", file=sys.stderr)
             return LEFT
 
 
-def _end(status: str) -> int:
+def _exit_status(status: str) -> int:
     """Returns the exit status for the status of a task."""
     if status == "OK":
         return OK
@@ -78,7 +78,7 @@ def _end(status: str) -> int:
     return OK if status.startswith("WARNINGS:") else FAILED
 
 
-class _Watched:
+class _TaskFollower:
     """Follows one task, and remembers how many of its log lines were printed."""
 
     def __init__(self, client: Client, upid: str, pause: Callable[[float], None], lines: TextIO) -> None:
@@ -103,7 +103,7 @@ class _Watched:
         while True:
             if (ended := self._listen(bar, quiet)) is not None:
                 return ended
-            status = self._ask(self._path + "/status")
+            status = self._get_with_retry(self._path + "/status")
             assert isinstance(status, dict)
             new = self._show(quiet)
             if status.get("status") == "stopped":
@@ -145,14 +145,16 @@ class _Watched:
         """Print the new lines; returns whether there were any."""
         before = self._shown
         while True:
-            rows = self._ask(self._path + "/log", {"start": str(self._shown), "limit": str(LINES_A_CALL)})
+            rows = self._get_with_retry(
+                self._path + "/log", {"start": str(self._shown), "limit": str(LINES_PER_CALL)}
+            )
             lines = [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
             for row in lines:
                 self._line(row, quiet)
-            if len(lines) < LINES_A_CALL:
+            if len(lines) < LINES_PER_CALL:
                 return self._shown > before
 
-    def _ask(self, path: str, parameters: dict[str, str] | None = None) -> object:
+    def _get_with_retry(self, path: str, parameters: dict[str, str] | None = None) -> object:
         """Make a call, and repeat it while the daemon restarts.
 
         Raises ``DaemonSilent`` after ``DAEMON_RESTART_S``.

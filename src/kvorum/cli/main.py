@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import TextIO
 
 from kvorum.cli import local, own_options, small_programs, usage
-from kvorum.cli.arguments import PASSWORDS, TYPED, Presentation, parse
+from kvorum.cli.arguments import PASSWORDS, PROMPT, Presentation, parse
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CommandFailure, UsageFailure, meant
-from kvorum.cli.file_parameters import contents
+from kvorum.cli.failures import CommandFailure, UsageFailure, did_you_mean
+from kvorum.cli.file_parameters import resolve_files
 from kvorum.cli.table import Entry, MethodEntry, Table
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -65,7 +65,7 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
         return CommandFailure.exit_status
 
 
-def places() -> Paths:
+def node_paths() -> Paths:
     """Returns the node's file paths. They are below ``KVORUM_ROOT`` if that variable is set."""
     root = os.environ.get(ROOT_VARIABLE)
     return Paths.under(Path(root)) if root else Paths.system()
@@ -104,7 +104,7 @@ class _Run:
             if {"help", "--help", "-h"} & set(words):
                 print(small_programs.USAGE[self._program], end="")
             else:
-                client = Client(places().daemon_socket)
+                client = Client(node_paths().daemon_socket)
                 print(small_programs.PROGRAMS[self._program](words, client, local_node()), end="")
             return 0
         table = Table.load() if self._program != "pvesh" else None
@@ -152,8 +152,8 @@ class _Run:
         if entry.method.verb == local.VERB:
             print(local.text(entry.method.path, given.parameters), end="")
             return 0
-        given.parameters = contents(self._program, given.parameters)
-        for name in (name for name in PASSWORDS if given.parameters.get(name) == TYPED):
+        given.parameters = resolve_files(self._program, given.parameters)
+        for name in (name for name in PASSWORDS if given.parameters.get(name) == PROMPT):
             from kvorum.cli.ask import typed_password
 
             given.parameters[name] = typed_password(name)
@@ -179,7 +179,7 @@ class _Run:
         lines: TextIO | None = None,
     ) -> int:
         """Call the command's method and show its answer. The log of a task goes to ``lines``."""
-        client = Client(places().daemon_socket)
+        client = Client(node_paths().daemon_socket)
         if any(parameter.ask or parameter.confirm for parameter in entry.method.parameters.values()):
             from kvorum.cli.ask import confirmed_values, missing_answers
 
@@ -191,16 +191,18 @@ class _Run:
         if entry.output == "console":
             from kvorum.cli import console
 
-            return console.talk(client.path, path, answer, escape)
+            return console.attach_console(client.path, path, answer, escape)
         return self._finish(client, entry, answer, presentation._replace(columns=entry.method.columns), lines)
 
     def _pvesh(self, command: str, words: list[str]) -> int:
         from kvorum.cli import pvesh
 
-        table, client = Table.load(), Client(places().daemon_socket)
+        table, client = Table.load(), Client(node_paths().daemon_socket)
         known = [name for name in (*pvesh.VERBS, "ls", "usage") if name.startswith(command)]
         if len(known) != 1:
-            raise UsageFailure(f"unknown command 'pvesh {command}'{meant(command, pvesh.VERBS, 'pvesh ')}")
+            raise UsageFailure(
+                f"unknown command 'pvesh {command}'{did_you_mean(command, pvesh.VERBS, 'pvesh ')}"
+            )
         if known[0] == "usage":
             print(pvesh.usage(table, words), end="")
             return 0
@@ -231,11 +233,11 @@ class _Run:
             print(render(entry, answer, shown), end="", flush=True)
             return follow(client, answer, quiet=shown.quiet, lines=sys.stderr)
         if not shown.quiet:
-            from kvorum.cli.output import remarks, render
+            from kvorum.cli.output import render, result_warnings
 
             encoding = (sys.stdout.encoding or "").lower().replace("-", "")
             print(render(entry, answer, shown._replace(box=encoding == "utf8")), end="", flush=True)
-            for remark in remarks(entry, answer):
+            for remark in result_warnings(entry, answer):
                 print(remark, file=sys.stderr)
         return 0
 

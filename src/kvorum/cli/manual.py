@@ -67,8 +67,8 @@ def commands(table: Table, program: str) -> list[Command]:
     for name in table.names(program):
         entry = table.entry(program, name)
         arguments = [entry.method.parameter(each.removesuffix("...")) for each in entry.arguments]
-        described = {f"<{each.name}>": text for each in arguments if each and (text := _meaning(each))}
-        described |= {f"--{each.name} {kind(each)}": _meaning(each) for each in options(entry)}
+        described = {f"<{each.name}>": text for each in arguments if each and (text := _description(each))}
+        described |= {f"--{each.name} {kind(each)}": _description(each) for each in options(entry)}
         found.append(Command(synopsis(entry), entry.method.summary, described))
     return found
 
@@ -107,7 +107,7 @@ def page(name: str, program: Program, commands: Sequence[Command], version: str)
     return "\n".join([*lines, ".SH SEE ALSO", others, ".PP", _escaped(f"{DOCUMENTS}/{program.manual}"), ""])
 
 
-def _meaning(parameter: Parameter) -> str:
+def _description(parameter: Parameter) -> str:
     default = "" if parameter.default in (None, "", []) else f"Default: {parameter.default}."
     return f"{parameter.description.rstrip()} {default}".strip()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-_ITSELF = "The nodes call this themselves in Proxmox VE. Kvorum's nodes use their API instead."
+_INTERNAL_COMMAND = "The nodes call this themselves in Proxmox VE. Kvorum's nodes use their API instead."
 _CERTIFICATES = (
     "Kvorum does not order certificates. Get one with certbot or acme.sh, and install it with "
     "'pvenode cert set CERTIFICATE KEY'."
@@ -16,10 +16,10 @@ _VOLUMES = (
     "Kvorum does not copy single volumes to a stream. Use 'vzdump' and 'qmrestore', or copy the file that "
     "'pvesm path VOLUME' names."
 )
-SENTENCES: Mapping[str, str] = {
+MESSAGES: Mapping[str, str] = {
     "pvecm addnode": "Run 'pvecm add ADDRESS' on the new node, with the address of a node of the cluster.",
     "pvecm keygen": "'pvecm create' makes the key of the cluster, and 'pvecm keys renew-corosync' a new one.",
-    "pvecm mtunnel": _ITSELF,
+    "pvecm mtunnel": _INTERNAL_COMMAND,
     "pvenode acme": _CERTIFICATES,
     "pvesm apiinfo": f"Kvorum has no plugins for storages. {_TYPES}",
     "pvesm export": _VOLUMES,
@@ -34,21 +34,21 @@ SENTENCES: Mapping[str, str] = {
     "pvesm scan lvm": _STORAGES,
     "pvesm scan lvmthin": _STORAGES,
     "pvesm scan pbs": _STORAGES,
-    "pvesr finalize-local-job": _ITSELF,
-    "pvesr prepare-local-job": _ITSELF,
-    "pvesr set-state": _ITSELF,
+    "pvesr finalize-local-job": _INTERNAL_COMMAND,
+    "pvesr prepare-local-job": _INTERNAL_COMMAND,
+    "pvesr set-state": _INTERNAL_COMMAND,
     "pvesubscription delete": _SUBSCRIPTION,
     "pvesubscription set": _SUBSCRIPTION,
     "pvesubscription set-offline-key": _SUBSCRIPTION,
     "pvesubscription update": _SUBSCRIPTION,
-    "qm cleanup": _ITSELF,
-    "qm dbus-vmstate": _ITSELF,
+    "qm cleanup": _INTERNAL_COMMAND,
+    "qm dbus-vmstate": _INTERNAL_COMMAND,
     "qm enroll-efi-keys": (
         "Kvorum does not add keys to an EFI disk. Make a new one with the present keys: "
         "'qm set VMID --efidisk0 STORAGE:1,efitype=4m,pre-enrolled-keys=1'. The boot entries are lost."
     ),
-    "qm mtunnel": _ITSELF,
-    "qm nbdstop": _ITSELF,
+    "qm mtunnel": _INTERNAL_COMMAND,
+    "qm nbdstop": _INTERNAL_COMMAND,
     "qm remote-migrate": (
         "Kvorum does not migrate VMs to other clusters. Back the VM up with 'vzdump', copy the backup there, "
         "and restore it with 'qmrestore'."
@@ -56,7 +56,7 @@ SENTENCES: Mapping[str, str] = {
 }
 
 
-def sentence(program: str, words: Sequence[str]) -> str:
+def unsupported_message(program: str, words: Sequence[str]) -> str:
     """Returns the message for an unsupported command, or "" if ``words`` don't begin with one."""
-    found = (SENTENCES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
+    found = (MESSAGES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
     return next((text for text in found if text), "")

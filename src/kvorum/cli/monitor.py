@@ -6,7 +6,7 @@ import sys
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, UsageFailure
-from kvorum.cli.main import local_node, places
+from kvorum.cli.main import local_node, node_paths
 
 _LEAVE = frozenset(("quit", "q", "exit"))
 """The words that leave ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""
@@ -20,7 +20,7 @@ def talk(vmid: str, command: str = "") -> str:
     """
     if not vmid.isdigit():
         raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")
-    client = Client(places().daemon_socket)
+    client = Client(node_paths().daemon_socket)
     path = f"/nodes/{quote(local_node())}/qemu/{vmid}"
     if command:
         return str(client.call("POST", f"{path}/monitor", {"command": command}))

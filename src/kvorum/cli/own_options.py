@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping
 
-from kvorum.cli.arguments import Given
+from kvorum.cli.arguments import ParsedArguments
 from kvorum.cli.table import Entry, Table
 
 _FLAGS = frozenset(("mail", "use_ssh"))
@@ -53,7 +53,7 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
 }
 
 
-def _prune(table: Table, entry: Entry, given: Given) -> Entry:
+def _prune(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
     kept = [f"keep-{each}" for each in ("all", *_KEEP)]
     rules = [f"{name}={given.parameters.pop(name)}" for name in kept if name in given.parameters]
     if rules:
@@ -63,25 +63,25 @@ def _prune(table: Table, entry: Entry, given: Given) -> Entry:
     return entry._replace(method=table.method("GET", entry.method.path))
 
 
-def _factors(table: Table, entry: Entry, given: Given) -> Entry:
+def _factors(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
     return (
         entry if "userid" in given.parameters else entry._replace(method=table.method("GET", "/access/tfa"))
     )
 
 
-def _execute(table: Table, entry: Entry, given: Given) -> Entry:
+def _execute(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
     if given.parameters.pop("pass-stdin", "0") == "1":
         given.parameters["input-data"] = sys.stdin.read()
     return entry
 
 
-def _terminal(table: Table, entry: Entry, given: Given) -> Entry:
+def _terminal(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
     if port := given.parameters.pop("iface", None):
         given.parameters["serial"] = port
     return entry
 
 
-_CONVERTERS: Mapping[str, Callable[[Table, Entry, Given], Entry]] = {
+_CONVERTERS: Mapping[str, Callable[[Table, Entry, ParsedArguments], Entry]] = {
     "pvesm prune-backups": _prune,
     "pveum user tfa list": _factors,
     "qm guest exec": _execute,
@@ -89,7 +89,7 @@ _CONVERTERS: Mapping[str, Callable[[Table, Entry, Given], Entry]] = {
 }
 
 
-def converted(table: Table, entry: Entry, given: Given) -> Entry:
+def converted(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
     """Translate the command-line-only options in ``given`` to API parameters, in place.
 
     Returns the entry of the command to run. An option can change the entry's API method. For example, ``pvesm

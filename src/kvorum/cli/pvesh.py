@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum.cli.arguments import PASSWORDS, TYPED, Presentation, read_words
+from kvorum.cli.arguments import PASSWORDS, PROMPT, Presentation, parse_options
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, CommandFailure, UsageFailure
 from kvorum.cli.table import Entry, MethodEntry, Parameter, Table
@@ -94,10 +94,12 @@ def call(
     if found is None:
         raise NoSuchHandler(f"No '{command}' handler defined for '{words[0]}'")
     method, bound = found
-    given = read_words(method, [word for word in words[1:] if word not in ("--noproxy", "-noproxy")], command)
+    given = parse_options(
+        method, [word for word in words[1:] if word not in ("--noproxy", "-noproxy")], command
+    )
     if given.positions:
         raise UsageFailure("400 too many arguments", command)
-    for name in (name for name in PASSWORDS if given.parameters.get(name) == TYPED):
+    for name in (name for name in PASSWORDS if given.parameters.get(name) == PROMPT):
         from kvorum.cli.ask import typed_password
 
         given.parameters[name] = typed_password(name)
@@ -170,7 +172,7 @@ def usage(table: Table, words: list[str]) -> str:
     ``--verbose``. ``--returns`` adds the JSON schema of the answer. Raises ``UsageFailure`` for invalid
     arguments, and ``NoSuchHandler`` if no method matches.
     """
-    asked = read_words(_USAGE, words, "usage")
+    asked = parse_options(_USAGE, words, "usage")
     if len(asked.positions) != 1:
         raise UsageFailure(f"400 {'not enough' if not asked.positions else 'too many'} arguments", "usage")
     path, named = asked.positions[0], asked.parameters.get("command")
@@ -186,7 +188,7 @@ def usage(table: Table, words: list[str]) -> str:
             verbose = asked.presentation.verbose or named is not None
             text = command_help(entry) if verbose else f"USAGE: {synopsis(entry)}\n"
             if asked.parameters.get("returns") == "1":
-                text += f"\nReturns: {_returned(method)}\n"
+                text += f"\nReturns: {_response_schema(method)}\n"
             texts.append(text)
     if not texts:
         raise NoSuchHandler(f"No '{commands[0]}' handler defined for '{path}'")
@@ -198,7 +200,7 @@ _USAGE = MethodEntry(
 )
 
 
-def _returned(method: MethodEntry) -> str:
+def _response_schema(method: MethodEntry) -> str:
     """Returns the JSON schema of a method's answer from the OpenAPI document."""
     import json
 

@@ -14,7 +14,7 @@ from typing import BinaryIO, TypeAlias
 
 from kvorum.cli.client import quote
 
-SILENT_S = 40.0
+IDLE_TIMEOUT_S = 40.0
 """Seconds of silence after which the daemon counts as gone. It normally sends something every 15 s."""
 _MAX_LINE = 1 << 20
 
@@ -40,7 +40,7 @@ def task_events(path: Path, upid: str, shown: int) -> Iterator[Event]:
         f"Last-Event-ID: {shown}",
     ]
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
-        connection.settimeout(SILENT_S)
+        connection.settimeout(IDLE_TIMEOUT_S)
         try:
             connection.connect(str(path))
             connection.sendall("\r\n".join([*request, "", ""]).encode())

@@ -18,7 +18,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvorum.cli import missing_commands
-from kvorum.cli.failures import CommandFailure, UsageFailure, meant
+from kvorum.cli.failures import CommandFailure, UsageFailure, did_you_mean
 
 FILE = Path(__file__).with_name("commands.json")
 
@@ -152,7 +152,7 @@ class Table:
         A subcommand may be shortened to any unique prefix. Raises ``UsageFailure`` if the command is unknown
         or ambiguous, and ``CommandFailure`` for a Proxmox VE command that Kvorum does not have.
         """
-        if sentence := missing_commands.sentence(program, words):
+        if sentence := missing_commands.unsupported_message(program, words):
             raise CommandFailure(sentence)
         names = {tuple(name.split()): name for name in self._commands.get(program, {})}
         names |= {tuple(alias.split()): name for alias, name in self._aliases.get(program, {}).items()}
@@ -174,7 +174,7 @@ class Table:
             exact = {p: t for p, t in fitting.items() if p[depth] == word}
             near, names = {parts[depth] for parts in names}, exact or fitting
             if not names:
-                hint = meant(word, sorted(near), " ".join([program, *words[:depth], ""]))
+                hint = did_you_mean(word, sorted(near), " ".join([program, *words[:depth], ""]))
                 raise UsageFailure(f"unknown command '{program} {' '.join(words[: depth + 1])}'{hint}")
             if len(heads := {p[depth] for p in names}) > 1 and len(set(names.values())) > 1:
                 raise UsageFailure(

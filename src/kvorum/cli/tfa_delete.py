@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure
-from kvorum.cli.main import places
+from kvorum.cli.main import node_paths
 
 
 def delete(userid: str, id: str | None = None) -> str:
@@ -17,7 +17,7 @@ def delete(userid: str, id: str | None = None) -> str:
         raise CommandFailure("the user id is empty; give one such as anna@pve")
     if id == "":
         raise CommandFailure(f"the factor's id is empty; 'pveum user tfa list {userid}' shows the ids")
-    client, path = Client(places().daemon_socket), f"/access/tfa/{quote(userid)}"
+    client, path = Client(node_paths().daemon_socket), f"/access/tfa/{quote(userid)}"
     if id:
         client.call("DELETE", f"{path}/{quote(id)}")
         return ""

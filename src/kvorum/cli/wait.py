@@ -7,7 +7,7 @@ import select
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure, UsageFailure
-from kvorum.cli.main import local_node, places
+from kvorum.cli.main import local_node, node_paths
 
 
 def until_stopped(vmid: str, timeout: str = "") -> str:
@@ -19,7 +19,7 @@ def until_stopped(vmid: str, timeout: str = "") -> str:
     for name, value in (("vmid", vmid), ("timeout", timeout or "0")):
         if not value.isdigit():
             raise UsageFailure(f"400 Parameter verification failed.\n{name}: '{value}' is not a whole number")
-    client = Client(places().daemon_socket)
+    client = Client(node_paths().daemon_socket)
     status = client.call("GET", f"/nodes/{quote(local_node())}/qemu/{vmid}/status/current")
     pid = status.get("pid") if isinstance(status, dict) else None
     if not isinstance(pid, int) or pid <= 0:

@@ -47,7 +47,7 @@ class WebSocketClient:
         try:
             self._socket.connect(str(path))
             self._socket.sendall("\r\n".join([*head, "", ""]).encode())
-            self._opened()
+            self._read_handshake()
         except OSError as error:
             self._socket.close()
             raise DaemonSilent(
@@ -95,7 +95,7 @@ class WebSocketClient:
                 found.append(content)
         return found
 
-    def _opened(self) -> None:
+    def _read_handshake(self) -> None:
         while b"\r\n\r\n" not in self._rest:
             # Read a 101 response byte by byte, so that the frames after it stay in the socket for ``select``.
             data = self._socket.recv(1 if _SWITCHING.startswith(self._rest[: len(_SWITCHING)]) else 1 << 16)
@@ -106,7 +106,7 @@ class WebSocketClient:
         status = head.split(b"\r\n", 1)[0].decode("utf-8", "replace").split(" ", 2)
         if status[1:2] != ["101"]:
             code = int(status[1]) if status[1:2] and status[1].isdigit() else 500
-            raise CallRefused(code, _sentence(rest) or " ".join(status[2:]))
+            raise CallRefused(code, _error_message(rest) or " ".join(status[2:]))
         self._rest.clear()
 
     def _frame(self) -> tuple[int, bytes] | None:
@@ -147,7 +147,7 @@ class WebSocketClient:
         self._socket.sendall(bytes([0x80 | code]) + size + mask + masked)
 
 
-def _sentence(body: bytes) -> str:
+def _error_message(body: bytes) -> str:
     """Returns the message in the body of an error response, or "" if it has none."""
     try:
         content = json.loads(body)

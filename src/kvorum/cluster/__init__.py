@@ -5,7 +5,7 @@ The exported names are imported lazily, because ``pvecm status`` needs few of th
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.first_use import first_use
+from kvorum.core.first_use import lazy_getattr
 
 if TYPE_CHECKING:
     from kvorum.cluster.certificates import fingerprint
@@ -27,7 +27,7 @@ __all__ = [
     "status_text",
 ]
 
-__getattr__ = first_use(
+__getattr__ = lazy_getattr(
     __name__,
     {
         "certificates": "fingerprint",

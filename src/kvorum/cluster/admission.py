@@ -13,7 +13,7 @@ from kvorum.cluster.link_options import Link, addresses
 from kvorum.corosync import Configuration, ConfiguredNode
 
 JOIN_API_VERSION = 1
-CLOCK_APART_S = 30.0
+MAX_CLOCK_SKEW_S = 30.0
 """The largest clock difference, in seconds, that is allowed between a joining node and the cluster."""
 
 
@@ -92,12 +92,12 @@ def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: b
 
 
 def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
-    """Returns a refusal if this node's clock differs from the peer's by more than ``CLOCK_APART_S``.
+    """Returns a refusal if this node's clock differs from the peer's by more than ``MAX_CLOCK_SKEW_S``.
 
     With a larger difference, login tickets and logs would carry wrong times. ``ahead_s`` is how far the
     peer's clock is ahead, or ``None`` if that is unknown.
     """
-    if ahead_s is None or abs(ahead_s) <= CLOCK_APART_S:
+    if ahead_s is None or abs(ahead_s) <= MAX_CLOCK_SKEW_S:
         return []
     way = "behind" if ahead_s > 0 else "ahead of"
     return [
@@ -106,7 +106,7 @@ def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
     ]
 
 
-def check_failed(refusals: Sequence[str]) -> str:
+def format_refusals(refusals: Sequence[str]) -> str:
     """Returns the refusals as one error message, in the format that users know from ``pvecm add``."""
     lines = ["detected the following error(s):", *(f"* {text}" for text in refusals)]
     return "\n".join(["Check if node may join a cluster failed!", *lines])
@@ -123,13 +123,13 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
     given = addresses(request.links)
     if not given:
         if len(configuration.links) > 1:
-            refusals.append(links_needed(configuration.links))
+            refusals.append(link_mismatch_message(configuration.links))
         elif request.address:
             given = {0: request.address}
         else:
             refusals.append(f"node '{request.node}' sent no address; use --link0")
     elif tuple(given) != configuration.links:
-        refusals.append(links_needed(configuration.links))
+        refusals.append(link_mismatch_message(configuration.links))
     present = configuration.node(request.node)
     if present is not None:
         same = request.force and (
@@ -143,7 +143,7 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
             f"can't add existing node '{request.node}'; remove it first (pvecm delnode), or repeat its "
             "join with --force and the same id, votes and addresses"
         )
-    refusals += _taken(configuration, request, given)
+    refusals += _in_use_refusals(configuration, request, given)
     if refusals:
         return None, refusals
     new = ConfiguredNode(
@@ -165,7 +165,7 @@ def _version_refusals(request: Admission) -> list[str]:
     ]
 
 
-def _taken(configuration: Configuration, request: Admission, given: Mapping[int, str]) -> list[str]:
+def _in_use_refusals(configuration: Configuration, request: Admission, given: Mapping[int, str]) -> list[str]:
     others = [node for node in configuration.nodes if node.name != request.node]
     return address_refusals({node.name: node.addresses for node in others}, given) + [
         f"nodeid {request.nodeid} is already used by node '{node.name}'"
@@ -174,7 +174,7 @@ def _taken(configuration: Configuration, request: Admission, given: Mapping[int,
     ]
 
 
-def links_needed(links: Collection[int]) -> str:
+def link_mismatch_message(links: Collection[int]) -> str:
     """Returns the refusal for a node whose links differ from the cluster's."""
     wanted = " ".join(f"--link{link} ADDRESS" for link in links)
     return f"the cluster has link {', '.join(map(str, links))}; set exactly {wanted}"

@@ -67,7 +67,7 @@ def make_node(
     certificate = (
         _builder(issuer.subject, subject, key.public_key(), x509.random_serial_number(), now, NODE_DAYS)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(x509.SubjectAlternativeName(_alternatives(node, fqdn, addresses)), critical=False)
+        .add_extension(x509.SubjectAlternativeName(_subject_alt_names(node, fqdn, addresses)), critical=False)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]),
             critical=False,
@@ -91,7 +91,9 @@ def renewed(authority: Pair, node: str, present: bytes, now: datetime.datetime) 
     return make_node(authority, node, fqdn, [str(a) for a in names.get_values_for_type(x509.IPAddress)], now)
 
 
-def serves(pair: Pair, authority: bytes, node: str, addresses: Sequence[str], now: datetime.datetime) -> bool:
+def is_still_valid(
+    pair: Pair, authority: bytes, node: str, addresses: Sequence[str], now: datetime.datetime
+) -> bool:
     """Returns whether a node's certificate can stay in use.
 
     The certificate must match its key, be signed by ``authority``, and remain valid for more than
@@ -116,10 +118,10 @@ def serves(pair: Pair, authority: bytes, node: str, addresses: Sequence[str], no
 @lru_cache(maxsize=128)
 def fingerprint(certificate: bytes) -> str:
     """Returns the SHA-256 fingerprint of a PEM certificate, ``AA:BB:…``; raises ``CertificateError``."""
-    return colons(_certificate(certificate).fingerprint(hashes.SHA256()))
+    return format_fingerprint(_certificate(certificate).fingerprint(hashes.SHA256()))
 
 
-def colons(digest: bytes) -> str:
+def format_fingerprint(digest: bytes) -> str:
     """Formats a digest as a fingerprint: ``AA:BB:…``."""
     return digest.hex(":").upper()
 
@@ -162,7 +164,7 @@ def _builder(
     )
 
 
-def _alternatives(node: str, fqdn: str, addresses: Sequence[str]) -> list[x509.GeneralName]:
+def _subject_alt_names(node: str, fqdn: str, addresses: Sequence[str]) -> list[x509.GeneralName]:
     ips = dict.fromkeys(["127.0.0.1", "::1", *(_canonical(a) for a in addresses)])
     names = dict.fromkeys(["localhost", node, *([fqdn] if fqdn else []), f"{node}.nodes.kvorum"])
     return [*(x509.IPAddress(ipaddress.ip_address(ip)) for ip in ips), *(x509.DNSName(n) for n in names)]

@@ -8,9 +8,9 @@ There are two cases:
 
 In both cases, a node that has been removed from the cluster stays removed.
 
-Kvorum counts the versions that it writes automatically (``Written``). After ``MOST_IN_A_ROW`` automatic
-versions in a row, it writes no more until an admin changes the file. This limit prevents an endless loop in
-which automatic changes undo each other.
+Kvorum counts the versions that it writes automatically (``AutoVersionRecord``). After ``MAX_IN_A_ROW``
+automatic versions in a row, it writes no more until an admin changes the file. This limit prevents an endless
+loop in which automatic changes undo each other.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from dataclasses import dataclass
 
 from kvorum.corosync import Configuration, Running
 
-MOST_IN_A_ROW = 5
+MAX_IN_A_ROW = 5
 
 
-def taken_in(
+def config_to_adopt(
     stored: Configuration | None, runs: Configuration, removed: Collection[str]
 ) -> Configuration | None:
     """Returns the corosync.conf that the store should adopt, or ``None`` if the store needs no change.
@@ -44,7 +44,7 @@ def taken_in(
     return kept.with_version(runs.config_version + 1)
 
 
-def given_back(runs: Configuration, refused: Configuration) -> Configuration | None:
+def replacement_for_refused(runs: Configuration, refused: Configuration) -> Configuration | None:
     """Returns the configuration to use instead of ``refused``, which Corosync would not load.
 
     The replacement is the running configuration ``runs`` with a higher version number. If ``refused`` drops
@@ -64,7 +64,7 @@ def without(configuration: Configuration, names: Collection[str]) -> Configurati
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class AutoVersionRecord:
     """The record that a node publishes when it writes a version of corosync.conf automatically.
 
     ``in_a_row`` counts the automatic versions since an admin last changed the file, including this one.
@@ -78,10 +78,10 @@ class Written:
         return f"{self.version} {self.in_a_row}".encode()
 
     @classmethod
-    def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> Written | None:
+    def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
         """Returns the entry to publish when version ``new`` automatically replaces version ``stored``.
 
-        Returns ``None`` if ``MOST_IN_A_ROW`` automatic versions have already been written in a row.
+        Returns ``None`` if ``MAX_IN_A_ROW`` automatic versions have already been written in a row.
         ``published`` maps each node to its last entry. If none of these entries is for version ``stored``,
         that version came from an admin, and the count starts again.
         """
@@ -90,4 +90,4 @@ class Written:
             version, _, count = value.decode("ascii", "replace").partition(" ")
             if version == str(stored) and count.isdigit():
                 counts.append(int(count))
-        return cls(new, max(counts) + 1) if max(counts) < MOST_IN_A_ROW else None
+        return cls(new, max(counts) + 1) if max(counts) < MAX_IN_A_ROW else None

@@ -17,15 +17,15 @@ from typing import Protocol
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.cluster.host import Host
 from kvorum.cluster.links.pending_change import FILE as LINK_CHANGE
-from kvorum.cluster.links.pending_change import UnderWay
-from kvorum.cluster.links.readdress import stands_aside
+from kvorum.cluster.links.pending_change import PendingLinkChange
+from kvorum.cluster.links.readdress import is_temporarily_removed
 from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.interface import Peers
 from kvorum.store import Store
 
-STARTS_MOST = 6
+MAX_STARTS = 6
 """The maximum number of attempts to start Corosync with a new, unconfirmed version of corosync.conf."""
 CUT_OFF_S = 10.0
 """Seconds without quorum before a node asks its peers for a newer corosync.conf.
@@ -33,14 +33,14 @@ CUT_OFF_S = 10.0
 The delay only applies while the node's Corosync is running.
 """
 ASK_S = 3.0
-ASKED = "/kvorum/cluster/configuration"
+CONFIG_API_PATH = "/kvorum/cluster/configuration"
 _logger = logging.getLogger(__name__)
 
 
-class Followed(Protocol):
+class LocalConfiguration(Protocol):
     """Gives access to this node's corosync.conf. ``CorosyncConfiguration`` implements it."""
 
-    def in_force(self) -> Configuration | None:
+    def effective_config(self) -> Configuration | None:
         """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
         ...
 
@@ -48,7 +48,7 @@ class Followed(Protocol):
         """Returns whether this version came from the store and is not confirmed yet."""
         ...
 
-    def take(self, configuration: Configuration) -> None:
+    def install_config(self, configuration: Configuration) -> None:
         """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
         ...
 
@@ -63,7 +63,7 @@ class CatchingUp:
         corosync: LocalCorosync,
         peers: Peers | None,
         changing: Callable[[], bool],
-        followed: Followed,
+        followed: LocalConfiguration,
     ) -> None:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._changing, self._followed = changing, followed
@@ -74,16 +74,16 @@ class CatchingUp:
     def aside(self) -> bool:
         """Returns whether this node is temporarily removed from corosync.conf for an address change."""
         under, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
-        if under is None or file is None or (own := self._followed.in_force()) is None:
+        if under is None or file is None or (own := self._followed.effective_config()) is None:
             return False
         try:
-            change, now = UnderWay.read(under.text).change, Configuration.read(file.text)
+            change, now = PendingLinkChange.read(under.text).change, Configuration.read(file.text)
         except (ValueError, DocumentError):
             return False  # the node that finishes the link change reports this error
         newer = now.config_version > own.config_version and now.cluster_name == own.cluster_name
-        return newer and stands_aside(change, self._store.node, now)
+        return newer and is_temporarily_removed(change, self._store.node, now)
 
-    async def stand_aside(self) -> None:
+    async def pause_for_readdress(self) -> None:
         """Stop Corosync while this node's address is being changed, so that no peer sees the old address."""
         if not self.aside() or self._changing():
             return
@@ -116,16 +116,16 @@ class CatchingUp:
         if self._peers is None or not self._host.authkey.exists() or self._changing():
             return
         runs = await asyncio.to_thread(self._corosync.version) is not None
-        if runs and (not cut_off or (await asyncio.to_thread(self._corosync.see)).quorate):
+        if runs and (not cut_off or (await asyncio.to_thread(self._corosync.read_state)).quorate):
             return
-        own = await asyncio.to_thread(self._followed.in_force)
+        own = await asyncio.to_thread(self._followed.effective_config)
         if own is None:
             return
         best = await self._newest(own, self._peers)
-        if best is own and (runs or not self._untried(own)):
+        if best is own and (runs or not self._may_retry_start(own)):
             return
         if best.node(self._store.node) is None:
-            if not by_another_name(own, best, self._store.node):
+            if not is_renamed(own, best, self._store.node):
                 _logger.error("the cluster's configuration no longer has this node '%s'", self._store.node)
             return
         if self._changing():
@@ -138,9 +138,9 @@ class CatchingUp:
         )
         try:
             if best is own:
-                self._starts = own.config_version, self._started(own) + 1
+                self._starts = own.config_version, self._start_count(own) + 1
             else:
-                self._followed.take(best)
+                self._followed.install_config(best)
             await self._host.restart_corosync()
         except (KvorumError, OSError) as error:
             _logger.error("corosync.conf: %s", error)
@@ -152,7 +152,9 @@ class CatchingUp:
             if node.name == self._store.node:
                 continue
             try:
-                theirs = Configuration.read(str(await peers.call(node.name, "GET", ASKED, timeout=ASK_S)))
+                theirs = Configuration.read(
+                    str(await peers.call(node.name, "GET", CONFIG_API_PATH, timeout=ASK_S))
+                )
             except KvorumError as error:
                 _logger.info("can't ask %s for its version of corosync.conf: %s", node.name, error)
                 continue
@@ -160,16 +162,16 @@ class CatchingUp:
                 best = theirs
         return best
 
-    def _untried(self, own: Configuration) -> bool:
-        """Returns whether ``own`` is unconfirmed and has had fewer than ``STARTS_MOST`` start attempts."""
-        return self._followed.on_trial(own) and self._started(own) < STARTS_MOST
+    def _may_retry_start(self, own: Configuration) -> bool:
+        """Returns whether ``own`` is unconfirmed and has had fewer than ``MAX_STARTS`` start attempts."""
+        return self._followed.on_trial(own) and self._start_count(own) < MAX_STARTS
 
-    def _started(self, own: Configuration) -> int:
+    def _start_count(self, own: Configuration) -> int:
         version, count = self._starts
         return count if version == own.config_version else 0
 
 
-def by_another_name(old: Configuration | None, new: Configuration, node: str) -> bool:
+def is_renamed(old: Configuration | None, new: Configuration, node: str) -> bool:
     """Returns whether the new configuration has this node under another name. A renamed node keeps its id."""
     listed = old.node(node) if old is not None else None
     return listed is not None and any(one.nodeid == listed.nodeid for one in new.nodes)

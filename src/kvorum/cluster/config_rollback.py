@@ -19,7 +19,7 @@ from enum import Enum
 
 from kvorum.corosync import Configuration
 
-COME_BACK_S = 20.0
+ROLLBACK_AFTER_S = 20.0
 """How long to wait for quorum before a new version is rolled back, in seconds."""
 JOIN_S = 90.0
 """How long to wait for quorum if the new version adds a node, in seconds.
@@ -44,12 +44,12 @@ class Trial:
 
     After a rollback, ``version`` is the new version number that was given to the restored text ``before``.
     """
-    patience_s: float = COME_BACK_S
+    patience_s: float = ROLLBACK_AFTER_S
     """How long to wait for quorum before this version is rolled back, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class CorosyncState:
     """What this node's Corosync reports now."""
 
     version: int | None
@@ -67,7 +67,7 @@ class Verdict(Enum):
     TAKE_BACK = "take back"
 
 
-def decide(trial: Trial, seen: Seen, waited_s: float) -> Verdict:
+def decide(trial: Trial, seen: CorosyncState, waited_s: float) -> Verdict:
     """Returns whether to keep the version on trial, roll it back, or wait.
 
     ``waited_s`` is the time since the reload, or since the daemon's restart if that was later.
@@ -93,7 +93,7 @@ def had_majority(text: str, present: frozenset[int]) -> bool:
     return 2 * here > configuration.total_votes
 
 
-def taken_back(trial: Trial) -> tuple[str, Trial]:
+def prepare_rollback(trial: Trial) -> tuple[str, Trial]:
     """Returns the old corosync.conf with a new version number, and the trial marked as rolled back."""
     version = trial.version + 1
     return Configuration.read(trial.before).with_version(version).text, replace(

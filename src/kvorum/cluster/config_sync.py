@@ -18,9 +18,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from kvorum.cluster.config_adoption import given_back, taken_in
-from kvorum.cluster.config_catch_up import CatchingUp, by_another_name
-from kvorum.cluster.config_rollback import COME_BACK_S, JOIN_S, Trial, Verdict, decide, taken_back
+from kvorum.cluster.config_adoption import config_to_adopt, replacement_for_refused
+from kvorum.cluster.config_catch_up import CatchingUp, is_renamed
+from kvorum.cluster.config_rollback import JOIN_S, ROLLBACK_AFTER_S, Trial, Verdict, decide, prepare_rollback
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.host import Host
 from kvorum.cluster.leave import removed
@@ -29,16 +29,16 @@ from kvorum.cluster.own_versions import OwnVersions, readable
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration, DocumentError, Running, judge
-from kvorum.corosync.fixed import moved
+from kvorum.corosync.fixed import changed_addresses
 from kvorum.interface import Peers
 from kvorum.store import Store
-from kvorum.store.fuse.corosync_conf import RUNNING, number
+from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
 
-VERSION_KEY = RUNNING
+VERSION_KEY = RUNNING_VERSION_KEY
 STAGED_KEY = "corosync-config-staged"
 RUNS_KEY = "corosync-config-runs"
-"""The key under which each node publishes a digest of its running configuration (``Running.mark``)."""
-TELL_EVERY_S = 10.0
+"""The key under which each node publishes a digest of its running configuration (``Running.digest``)."""
+PUBLISH_EVERY_S = 10.0
 TRIAL_EVERY_S = 1.0
 STAGE_S = 5.0
 """Seconds to wait for the other nodes to write a new corosync.conf to disk, before Corosync is reloaded."""
@@ -98,7 +98,7 @@ class CorosyncConfiguration:
         """Returns an instance that uses the store, host and state directory of ``cluster``."""
 
         def changing() -> bool:
-            return cluster.changing.locked() or cluster.journal.there()
+            return cluster.changing.locked() or cluster.journal.has_unfinished()
 
         trial = cluster.paths.state / "corosync-trial.json"
         return cls(cluster.store, cluster.host, trial, peers, note, changing, corosync)
@@ -114,11 +114,11 @@ class CorosyncConfiguration:
         await asyncio.sleep(0)  # the watch has to start before the store is first read
         try:
             while True:
-                await self.apply_and_tell()
-                await self.try_on()
-                await _logging_errors(self.take_in, self._own.note_refusals)
-                await _logging_errors(self.catching_up.stand_aside, self.catching_up.catch_up)
-                done, _ = await asyncio.wait([pending], timeout=self._pause())
+                await self.apply_and_publish()
+                await self.check_trial()
+                await _logging_errors(self.adopt_running, self._own.note_refusals)
+                await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
+                done, _ = await asyncio.wait([pending], timeout=self._poll_interval_s())
                 if done:
                     changed = pending.result()
                     pending = asyncio.ensure_future(anext(changes))
@@ -127,13 +127,13 @@ class CorosyncConfiguration:
         finally:
             pending.cancel()
 
-    def _pause(self) -> float:
+    def _poll_interval_s(self) -> float:
         if self.catching_up.aside():
             return TRIAL_EVERY_S
         if self._trial is None:
-            return TELL_EVERY_S
-        young = time.monotonic() - self._since < self._trial.patience_s + TELL_EVERY_S
-        return TRIAL_EVERY_S if young else TELL_EVERY_S
+            return PUBLISH_EVERY_S
+        young = time.monotonic() - self._since < self._trial.patience_s + PUBLISH_EVERY_S
+        return TRIAL_EVERY_S if young else PUBLISH_EVERY_S
 
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
@@ -147,25 +147,25 @@ class CorosyncConfiguration:
         except KvorumError as error:
             _logger.info("corosync.conf changed, but the change can't be confirmed: %s", error)
 
-    async def apply_and_tell(self) -> None:
+    async def apply_and_publish(self) -> None:
         """Apply the store's configuration if it is newer, and publish the running version. Logs errors."""
-        await _logging_errors(self._apply, self._tell)
+        await _logging_errors(self._apply, self._publish_running)
 
     async def _apply(self) -> None:
         try:
             staged = await asyncio.to_thread(self.stage)
         except AddressMoved as error:
-            await self._give_back(error.version)
+            await self._replace_refused(error.version)
             return
         if staged is not None:
-            await self._together(staged)
+            await self._wait_until_staged(staged)
         await self._reload()
 
-    async def _tell(self) -> None:
+    async def _publish_running(self) -> None:
         running = await asyncio.to_thread(self._corosync.running)
         if running is not None:
-            await self._store.publish(VERSION_KEY, str(running.version).encode(), ttl=3 * TELL_EVERY_S)
-            await self._store.publish(RUNS_KEY, running.mark().encode(), ttl=3 * TELL_EVERY_S)
+            await self._store.publish(VERSION_KEY, str(running.version).encode(), ttl=3 * PUBLISH_EVERY_S)
+            await self._store.publish(RUNS_KEY, running.digest().encode(), ttl=3 * PUBLISH_EVERY_S)
 
     def apply(self) -> bool:
         """Write a newer configuration from the store to disk, and reload Corosync.
@@ -186,29 +186,29 @@ class CorosyncConfiguration:
         file = self._store.read(CONFIGURATION)
         if file is None or not self._host.configuration.exists() or file.data == self._refused:
             return None
-        old, new = self.in_force(), Configuration.read(file.text)
+        old, new = self.effective_config(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
             return None  # ``take_in`` handles a store whose version is not newer
-        if old is not None and any(moved(old, new)):
+        if old is not None and any(changed_addresses(old, new)):
             raise AddressMoved(new)
         judgement = judge(old, file.text, spread=True)
         if judgement.errors:
             raise KvorumError("; ".join(judgement.errors))
         if new.node(self._store.node) is None:
-            if by_another_name(old, new, self._store.node) or self.catching_up.aside():
+            if is_renamed(old, new, self._store.node) or self.catching_up.aside():
                 return None  # a rename or an address change of this node applies the version itself
             raise KvorumError(f"the cluster's configuration no longer has this node '{self._store.node}'")
         if (local := self.local()) is not None and local.text == file.text:
             return None  # the file is already on disk and only has to be reloaded
         if old is not None:
             joins = any(old.node(node.name) is None for node in new.nodes)
-            self._begin(Trial(new.config_version, old.text, patience_s=JOIN_S if joins else COME_BACK_S))
+            self._begin(Trial(new.config_version, old.text, patience_s=JOIN_S if joins else ROLLBACK_AFTER_S))
         self._host.write_configuration(file.text)
         return new.config_version
 
-    async def _together(self, version: int) -> None:
+    async def _wait_until_staged(self, version: int) -> None:
         """Wait until every online node has the version on disk, so that one reload applies it everywhere."""
-        await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * TELL_EVERY_S)
+        await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * PUBLISH_EVERY_S)
         until = time.monotonic() + STAGE_S
         while self._lacking(version) and time.monotonic() < until:  # noqa: ASYNC110
             await asyncio.sleep(0.02)  # the store has no event for published values
@@ -221,7 +221,10 @@ class CorosyncConfiguration:
             for member in self._store.membership.members
             if member.online
             and member.name != self._store.node
-            and max(number(staged.get(member.name)), number(running.get(member.name))) < version
+            and max(
+                parse_config_version(staged.get(member.name)), parse_config_version(running.get(member.name))
+            )
+            < version
         ]
 
     async def _reload(self) -> None:
@@ -259,16 +262,16 @@ class CorosyncConfiguration:
         trial, refused = self._trial, self.local()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
             return
-        runs = await asyncio.to_thread(self.in_force)
-        if runs is not None and given_back(runs, refused) is not None:
+        runs = await asyncio.to_thread(self.effective_config)
+        if runs is not None and replacement_for_refused(runs, refused) is not None:
             self._host.write_configuration(runs.text)
             self._end()
-            await self._give_back(refused)
+            await self._replace_refused(refused)
 
-    async def _give_back(self, refused: Configuration) -> None:
+    async def _replace_refused(self, refused: Configuration) -> None:
         """Write the running configuration to the store, in place of a version that Corosync refuses."""
-        runs, file = await asyncio.to_thread(self.in_force), self._store.read(CONFIGURATION)
-        better = given_back(runs, refused) if runs is not None else None
+        runs, file = await asyncio.to_thread(self.effective_config), self._store.read(CONFIGURATION)
+        better = replacement_for_refused(runs, refused) if runs is not None else None
         if better is None or file is None or file.text != refused.text:
             return
         self._refused = file.data
@@ -278,7 +281,7 @@ class CorosyncConfiguration:
 
     # Versions that an admin activated by hand
 
-    async def take_in(self) -> None:
+    async def adopt_running(self) -> None:
         """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
 
         This happens after an admin has edited the file on each node and restarted Corosync.
@@ -290,11 +293,11 @@ class CorosyncConfiguration:
         stored = readable(file.text)
         if not all(self._runs_too(node, runs) for node in others):
             if stored is not None and stored.config_version == runs.version:
-                await self._join_the_others(stored, runs, others)
+                await self._switch_to_stored(stored, runs, others)
             return
-        text = await asyncio.to_thread(self.in_force)
+        text = await asyncio.to_thread(self.effective_config)
         gone = removed.names(self._store.read(removed.FILE))
-        new = taken_in(stored, text, gone) if text is not None else None
+        new = config_to_adopt(stored, text, gone) if text is not None else None
         if new is None:
             return
         try:
@@ -306,7 +309,7 @@ class CorosyncConfiguration:
         except KvorumError as error:
             _logger.warning("corosync.conf: %s", error)
 
-    async def _join_the_others(self, stored: Configuration, runs: Running, others: list[str]) -> None:
+    async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
         """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
 
         The two texts have the same version number but differ in content. This happens if an admin edits the
@@ -334,48 +337,48 @@ class CorosyncConfiguration:
         """
         mark = self._store.published(RUNS_KEY).get(node)
         if mark is not None:
-            return mark.decode("ascii", "replace") == runs.mark()
-        return number(self._store.published(VERSION_KEY).get(node)) == runs.version
+            return mark.decode("ascii", "replace") == runs.digest()
+        return parse_config_version(self._store.published(VERSION_KEY).get(node)) == runs.version
 
-    def in_force(self) -> Configuration | None:
+    def effective_config(self) -> Configuration | None:
         """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
         running, local = self._corosync.running(), self.local()
         if running is None:
             return local
         file = self._store.read(CONFIGURATION)
         texts = [file.text if file is not None else "", self._trial.before if self._trial is not None else ""]
-        return running.text_among([local, *(readable(text) for text in texts)])
+        return running.find_matching([local, *(readable(text) for text in texts)])
 
     # Versions on trial
 
-    async def try_on(self) -> None:
+    async def check_trial(self) -> None:
         """Confirm a new version of corosync.conf, or roll it back if the cluster has no quorum with it."""
         trial = self._trial
         if trial is None:
             return
         try:
             if trial.taken_back:
-                await self._bring_to_store(trial)
+                await self._store_rollback(trial)
                 return
-            seen = await asyncio.to_thread(self._corosync.see)
+            seen = await asyncio.to_thread(self._corosync.read_state)
             match decide(trial, seen, time.monotonic() - self._since):
                 case Verdict.KEEP:
                     self._end()
                 case Verdict.TAKE_BACK:
-                    await asyncio.to_thread(self._take_back, trial)
+                    await asyncio.to_thread(self._roll_back, trial)
                 case Verdict.WAIT:
                     pass
         except (KvorumError, OSError) as error:
             _logger.warning("corosync.conf: %s", error)
 
-    def _take_back(self, trial: Trial) -> None:
-        text, after = taken_back(trial)
-        _logger.error("corosync.conf: %s", _no_quorum_by(trial))
+    def _roll_back(self, trial: Trial) -> None:
+        text, after = prepare_rollback(trial)
+        _logger.error("corosync.conf: %s", _rollback_message(trial))
         self._begin(after)
         self._host.write_configuration(text)
         self._reload_if_behind()
 
-    async def _bring_to_store(self, trial: Trial) -> None:
+    async def _store_rollback(self, trial: Trial) -> None:
         """Write the restored configuration to the store after a rollback, as soon as there is quorum.
 
         Nothing is written if another node has already done so.
@@ -387,7 +390,7 @@ class CorosyncConfiguration:
         stored = readable(file.text)
         if stored is None or stored.config_version < local.config_version:
             before = replace(trial, version=trial.version - 1)
-            await self._own.replace(file, local, _no_quorum_by(before))
+            await self._own.replace(file, local, _rollback_message(before))
         self._end()
 
     # Files on disk
@@ -403,7 +406,7 @@ class CorosyncConfiguration:
         """Returns whether this version came from the store and is not confirmed yet."""
         return self._trial is not None and self._trial.version == configuration.config_version
 
-    def take(self, configuration: Configuration) -> None:
+    def install_config(self, configuration: Configuration) -> None:
         """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
         self._host.write_configuration(configuration.text)
         self._end()
@@ -441,7 +444,7 @@ async def _logging_errors(*steps: Callable[[], Awaitable[None]]) -> None:
             _logger.warning("corosync.conf: %s", error)
 
 
-def _no_quorum_by(trial: Trial) -> str:
+def _rollback_message(trial: Trial) -> str:
     return (
         f"version {trial.version} of corosync.conf was reverted, because the cluster had no quorum with "
         f"it within {trial.patience_s:g} s"

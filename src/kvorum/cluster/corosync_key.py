@@ -24,12 +24,12 @@ from kvorum.store import Delete, Expect, Store, Write
 KEY = "priv/corosync-authkey.next"
 COPY = "/kvorum/nodes/{node}/corosync-key"
 
-Followed = Callable[[Store, int], Awaitable[list[str]]]
+WaitUntilApplied = Callable[[Store, int], Awaitable[list[str]]]
 """A function that waits until all nodes run a version of corosync.conf, and returns the nodes that don't."""
 
 
 async def renew_corosync_key(
-    store: Store, host: Host, peers: Peers, followed: Followed, who: str, log: Callable[[str], None]
+    store: Store, host: Host, peers: Peers, followed: WaitUntilApplied, who: str, log: Callable[[str], None]
 ) -> None:
     """Replace the key on all nodes. Raises ``KvorumError``, which names any node that does not take part."""
     named = _configuration(store).totem.get("keyfile")
@@ -64,7 +64,7 @@ def copy_key(store: Store, host: Host, step: str) -> None:
     host.write_next_authkey(file.data)
 
 
-async def _settle(store: Store, peers: Peers, followed: Followed, who: str) -> None:
+async def _settle(store: Store, peers: Peers, followed: WaitUntilApplied, who: str) -> None:
     """Copy the active key to ``authkey`` on all nodes, and remove ``keyfile`` from corosync.conf."""
     await _on_all(store, peers, "adopt")
     await _write(store, followed, None, who)
@@ -81,7 +81,7 @@ async def _on_all(store: Store, peers: Peers, step: str) -> None:
             ) from None
 
 
-async def _write(store: Store, followed: Followed, keyfile: str | None, who: str) -> None:
+async def _write(store: Store, followed: WaitUntilApplied, keyfile: str | None, who: str) -> None:
     """Write a corosync.conf with this ``keyfile`` (or without one), and wait until all nodes run it."""
     file = store.read(CONFIGURATION)
     assert file is not None, "the callers have read it"

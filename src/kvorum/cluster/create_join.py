@@ -84,7 +84,7 @@ def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
     return Cluster(store, paths, host or Host(store, paths), journal, withdrawals)
 
 
-def refuse_meanwhile(cluster: Cluster) -> None:
+def check_no_cluster_change(cluster: Cluster) -> None:
     """Raise ``Conflict`` if a create, join, leave or rename of this node is running or awaits recovery."""
     found = cluster.journal.load()
     if found is not None:
@@ -99,7 +99,7 @@ def refuse_meanwhile(cluster: Cluster) -> None:
 @asynccontextmanager
 async def changing(cluster: Cluster) -> AsyncIterator[None]:
     """Hold the lock for a create, join, leave or rename. Raises ``Conflict`` if one is already running."""
-    refuse_meanwhile(cluster)
+    check_no_cluster_change(cluster)
     async with cluster.changing:
         cluster.begun.set()
         try:
@@ -308,15 +308,15 @@ async def recover(cluster: Cluster, log: Log) -> None:
         return
     kind, state, notes = found
     if kind == CREATE.kind:
-        await _go_on(CREATE, Creation(cluster, notes), cluster.journal, notes, log, state)
+        await _resume(CREATE, Creation(cluster, notes), cluster.journal, notes, log, state)
     elif kind == JOIN.kind:
-        from kvorum.cluster.peer import NotedPeer  # loads aiohttp, which is rarely needed
+        from kvorum.cluster.peer import JournaledPeer  # loads aiohttp, which is rarely needed
 
-        joining = Joining(cluster, NotedPeer(cluster.store.node, notes), notes)
-        await _go_on(_join_plan(notes), joining, cluster.journal, notes, log, state)
+        joining = Joining(cluster, JournaledPeer(cluster.store.node, notes), notes)
+        await _resume(_join_plan(notes), joining, cluster.journal, notes, log, state)
 
 
-async def _go_on(
+async def _resume(
     plan: Plan[C], upon: C, journal: Journal, notes: dict[str, str], log: Log, state: State
 ) -> None:
     state = interrupted(plan, state, f"the {plan.kind} was interrupted, because pvedaemon ended")

@@ -29,10 +29,10 @@ def missing_address(paths: Paths, node: str) -> str:
         configuration = Configuration.read((paths.corosync / "corosync.conf").read_text())
     except (OSError, UnicodeDecodeError, DocumentError):
         return ""
-    return not_here(configuration, node, local_addresses())
+    return missing_address_message(configuration, node, local_addresses())
 
 
-def not_here(configuration: Configuration, node: str, here: Collection[str]) -> str:
+def missing_address_message(configuration: Configuration, node: str, here: Collection[str]) -> str:
     """Returns a message if one of the node's addresses in corosync.conf is not in ``here``, else "". Pure.
 
     ``here`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped, because
@@ -58,7 +58,7 @@ def not_here(configuration: Configuration, node: str, here: Collection[str]) -> 
     )
 
 
-def by_hand(paths: Paths, runs: int) -> str:
+def manual_edit_advice(paths: Paths, runs: int) -> str:
     """Returns advice for the admin if Corosync runs a newer corosync.conf than the store has, else "".
 
     ``runs`` is the config_version that Corosync runs on this node.

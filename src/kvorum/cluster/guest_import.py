@@ -23,7 +23,7 @@ _VOLUME = re.compile(
     re.MULTILINE,
 )
 _VMID = re.compile(r"[1-9]\d{2,8}")
-MOST_BYTES = 1 << 20
+MAX_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, l
     ), refusals
 
 
-def left_behind(cluster: str, own: str, node: str) -> list[str]:
+def lost_storage_warnings(cluster: str, own: str, node: str) -> list[str]:
     """Returns a message for each of the node's storages that the cluster lacks after the join.
 
     Each message includes the command that adds the storage again. ``cluster`` is the text of the cluster's
@@ -123,7 +123,7 @@ def left_behind(cluster: str, own: str, node: str) -> list[str]:
     ]
 
 
-def settings_left_behind(store: Store) -> list[str]:
+def lost_settings_warnings(store: Store) -> list[str]:
     """Returns messages that list this node's backup jobs, HA resources and pools, which a join discards."""
 
     def entries(path: str) -> tuple[sections.Section, ...]:

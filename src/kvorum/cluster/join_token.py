@@ -27,14 +27,14 @@ from kvorum.core.errors import AuthenticationError, ParameterError
 FILE = "priv/join-tokens.json"
 PREFIX = "kvorum-join-"
 SECRET_BYTES = 16
-MOST = 100
+MAX_TOKENS = 100
 """The maximum number of tokens in the file. Beyond that, the oldest are removed."""
 KEPT_S = 86_400
 """Seconds for which an expired token is kept, so that an error can say "expired" instead of "not valid"."""
 
 
 @dataclass(frozen=True, slots=True)
-class Ticket:
+class JoinToken:
     """The decoded content of a join token: where to connect, which certificate to expect, and the secret."""
 
     address: str
@@ -50,7 +50,7 @@ class Ticket:
         return PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
 
 
-def read_ticket(text: str) -> Ticket:
+def parse_token(text: str) -> JoinToken:
     """Parse a token's text; raises ``ParameterError``."""
     wrong = ParameterError({"token": "is not a complete join token; copy the whole output of 'pvecm token'"})
     coded = text.strip().removeprefix(PREFIX)
@@ -65,11 +65,11 @@ def read_ticket(text: str) -> Ticket:
         raise wrong from None
     if version != 1 or len(digest) != 32 or len(secret) != SECRET_BYTES:
         raise wrong
-    return Ticket(address, digest.hex(":").upper(), links, secret.hex())
+    return JoinToken(address, digest.hex(":").upper(), links, secret.hex())
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class TokenRecord:
     """The cluster's record of a join token."""
 
     id: str
@@ -87,28 +87,30 @@ class Kept:
 class Tokens:
     """The contents of the file with all tokens."""
 
-    rows: tuple[Kept, ...] = field(default=())
+    rows: tuple[TokenRecord, ...] = field(default=())
 
     @classmethod
     def read(cls, text: str) -> Tokens:
         """Parse the file. A file that can't be read counts as empty."""
         try:
-            return cls(tuple(Kept(**row) for row in json.loads(text)))
+            return cls(tuple(TokenRecord(**row) for row in json.loads(text)))
         except (ValueError, TypeError):
             return cls()
 
     def text(self) -> str:
         return json.dumps([asdict(row) for row in self.rows], indent=1) + "\n"
 
-    def made(self, by: str, minutes: int, now: float, secret: str | None = None) -> tuple[Tokens, Kept, str]:
+    def with_new_token(
+        self, by: str, minutes: int, now: float, secret: str | None = None
+    ) -> tuple[Tokens, TokenRecord, str]:
         """Create a token. Returns the updated list, the new token's record, and its secret.
 
         The record contains only a hash of the secret.
         """
         secret = secret or new_secret()
-        kept = Kept(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
+        kept = TokenRecord(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
         rows = [row for row in self.rows if row.expires > now - KEPT_S]
-        return Tokens((*rows, kept)[-MOST:]), kept, secret
+        return Tokens((*rows, kept)[-MAX_TOKENS:]), kept, secret
 
     def revoked(self, id: str) -> Tokens:
         """Remove a token. Raises ``ParameterError`` if there is none with this id."""
@@ -122,7 +124,7 @@ class Tokens:
         """Returns the list without the tokens that ``node`` used to join. Called when the node leaves."""
         return Tokens(tuple(row for row in self.rows if row.node != node))
 
-    def check(self, secret: str, now: float, node: str = "") -> Kept:
+    def check(self, secret: str, now: float, node: str = "") -> TokenRecord:
         """Returns the token with this secret.
 
         Raises ``AuthenticationError`` if the token is unknown, has expired, or was used by a node other than
@@ -145,7 +147,7 @@ class Tokens:
             )
         return found
 
-    def check_open(self, secret: str, now: float) -> Kept:
+    def check_allowing_used(self, secret: str, now: float) -> TokenRecord:
         """Returns the token with this secret. Unlike ``check``, this also accepts a token that was used.
 
         It serves the first requests of a join, which don't contain the node's name.
@@ -153,12 +155,12 @@ class Tokens:
         used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
         return self.check(secret, now, used)
 
-    def brought(self, secret: str, node: str) -> bool:
+    def was_used_by(self, secret: str, node: str) -> bool:
         """Returns whether a node joined with this token. The token may have expired since."""
         digest = _hash(secret)
         return any(row.node == node and hmac.compare_digest(row.hash, digest) for row in self.rows)
 
-    def used_by(self, kept: Kept, node: str, now: float) -> Tokens:
+    def bind_to_node(self, kept: TokenRecord, node: str, now: float) -> Tokens:
         """Bind the token to the node that joined with it."""
         bound = replace(kept, node=node, used=int(now))
         return Tokens(tuple(bound if row.id == kept.id else row for row in self.rows))
@@ -169,7 +171,7 @@ def new_secret() -> str:
     return secrets.token_hex(SECRET_BYTES)
 
 
-def states(rows: Sequence[Kept], now: float) -> list[dict[str, object]]:
+def states(rows: Sequence[TokenRecord], now: float) -> list[dict[str, object]]:
     """Returns the rows for ``pvecm tokens``. They contain neither secrets nor hashes."""
     return [
         {

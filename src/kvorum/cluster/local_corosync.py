@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 
-from kvorum.cluster.config_rollback import Seen
-from kvorum.cluster.status import look
+from kvorum.cluster.config_rollback import CorosyncState
+from kvorum.cluster.status import read_cluster_view
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone, Running
 
@@ -34,14 +34,14 @@ class LocalCorosync:
         except (CorosyncError, ValueError):
             return None
 
-    def see(self) -> Seen:
+    def read_state(self) -> CorosyncState:
         """Returns the running config_version, the quorum state, and the nodes in this node's partition."""
         try:
-            view = look()
+            view = read_cluster_view()
         except CorosyncError:
-            return Seen(None)
+            return CorosyncState(None)
         present = frozenset(member.nodeid for member in view.members)
-        return Seen(int(view.config_version), view.local.quorate, present)
+        return CorosyncState(int(view.config_version), view.local.quorate, present)
 
     def reload(self) -> None:
         """Make Corosync reload its files, on all nodes at once.

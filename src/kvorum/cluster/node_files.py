@@ -13,7 +13,7 @@ import psutil
 
 from kvorum.cluster import certificates
 from kvorum.cluster.certificates import Pair
-from kvorum.cluster.page_certificate import shown
+from kvorum.cluster.page_certificate import active_certificate_name
 from kvorum.core.errors import Conflict
 from kvorum.core.paths import Paths
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
@@ -100,7 +100,7 @@ def local_addresses() -> list[str]:
 
 def node_fingerprint(store: Store, node: str) -> str:
     """Returns the SHA-256 fingerprint of the certificate that a node's web interface uses, or "" if none."""
-    file = store.read(f"nodes/{node}/{shown(store, node)}.pem")
+    file = store.read(f"nodes/{node}/{active_certificate_name(store, node)}.pem")
     return certificates.fingerprint(file.data) if file else ""
 
 
@@ -162,7 +162,7 @@ def _node_certificate(
     certificate, key = draft.store.read(f"{path}.pem"), draft.store.read(f"{path}.key")
     if certificate is not None and key is not None and not renew:
         pair = Pair(certificate.data, key.data)
-        if certificates.serves(pair, authority.certificate, node, addresses, _now()):
+        if certificates.is_still_valid(pair, authority.certificate, node, addresses, _now()):
             return
     made = certificates.make_node(authority, node, fqdn, addresses, _now())
     draft.write(f"{path}.key", made.key)

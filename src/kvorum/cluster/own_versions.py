@@ -1,7 +1,7 @@
 """Writes the versions of corosync.conf that Kvorum makes automatically, such as rollbacks, to the store.
 
 The module also reports why a version was refused. Kvorum writes only a limited number of automatic versions
-in a row (``config_adoption.Written``).
+in a row (``config_adoption.AutoVersionRecord``).
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from kvorum.cluster.config_adoption import MOST_IN_A_ROW, Written
+from kvorum.cluster.config_adoption import MAX_IN_A_ROW, AutoVersionRecord
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration, DocumentError
@@ -44,10 +44,10 @@ class OwnVersions:
         """
         stored = readable(file.text)
         version = stored.config_version if stored is not None else 0
-        written = Written.next(version, new.config_version, self._store.published(WRITTEN_KEY))
+        written = AutoVersionRecord.next(version, new.config_version, self._store.published(WRITTEN_KEY))
         if written is None:
             said = (
-                f"Kvorum changed corosync.conf {MOST_IN_A_ROW} times in a row without an administrator's "
+                f"Kvorum changed corosync.conf {MAX_IN_A_ROW} times in a row without an administrator's "
                 f"change, so it stopped at version {version}; write the correct version to "
                 "/etc/pve/corosync.conf"
             )

@@ -1,8 +1,8 @@
 """Keeps the web interface's certificate when a node joins, so that browsers still trust it.
 
 If an admin has installed a certificate (``pveproxy-ssl``), the node keeps it under the same name. If not, the
-node's previous certificate is saved as ``former-ssl`` in its folder, and is used until ``take`` removes it.
-Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
+node's previous certificate is saved as ``former-ssl`` in its folder, and is used until ``delete_former``
+removes it. Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ FORMER = "former-ssl"
 NODE = "pve-ssl"
 
 
-def shown(store: Store, node: str) -> str:
+def active_certificate_name(store: Store, node: str) -> str:
     """Returns which certificate the web interface of a node uses: ``OWN``, ``FORMER`` or ``NODE``."""
     names = store.names(f"nodes/{node}")
     for name in (OWN, FORMER):
@@ -27,7 +27,7 @@ def shown(store: Store, node: str) -> str:
 
 def page_certificate(store: Store) -> dict[str, str]:
     """Returns the web interface's certificate and key as entries for the join's journal."""
-    name = shown(store, store.node)
+    name = active_certificate_name(store, store.node)
     files = [store.read(f"nodes/{store.node}/{name}.{end}") for end in ("pem", "key")]
     if files[0] is None or files[1] is None:
         return {}
@@ -53,7 +53,7 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
         )
 
 
-async def take(store: Store, node: str, who: str) -> bool:
+async def delete_former(store: Store, node: str, who: str) -> bool:
     """Delete the certificate that a node kept from before its join (``former-ssl``).
 
     The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there

@@ -17,9 +17,9 @@ from collections.abc import Mapping
 from kvorum.cluster.admission import (
     JOIN_API_VERSION,
     address_refusals,
-    check_failed,
     clock_refusals,
-    links_needed,
+    format_refusals,
+    link_mismatch_message,
 )
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.reachability import Ring, reach_refusals, silent_links
@@ -59,11 +59,11 @@ async def check_cluster(
     refusals += address_refusals(others, own)
     links = sorted({link for ring in rings.values() for link in ring})
     if links != sorted(own):
-        refusals.append(links_needed(links))
+        refusals.append(link_mismatch_message(links))
     elif not refusals:
         refusals += reach_refusals(own, others, await silent_links(own, others))
     if refusals:
-        raise Conflict(check_failed(refusals))
+        raise Conflict(format_refusals(refusals))
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:
@@ -132,7 +132,7 @@ class RemotePeer:
             await self._remote.call("POST", f"/kvorum/cluster/nodes/{self._node}/withdraw")
 
 
-class NotedPeer:
+class JournaledPeer:
     """The admitting node of an interrupted join. Its address comes from the journal, and no login is used."""
 
     def __init__(self, node: str, notes: Mapping[str, str], port: int = PORT) -> None:

@@ -14,7 +14,7 @@ from typing import Self
 
 import aiohttp
 
-from kvorum.cluster.certificates import colons
+from kvorum.cluster.certificates import format_fingerprint
 from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 PORT = 8006
@@ -37,7 +37,7 @@ async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0
         raise Unreachable(f"can't connect to {host}:{port}: {str(error) or 'no answer in time'}") from None
     try:
         connection = writer.get_extra_info("ssl_object")
-        return colons(hashlib.sha256(connection.getpeercert(True)).digest())
+        return format_fingerprint(hashlib.sha256(connection.getpeercert(True)).digest())
     finally:
         writer.close()
 
@@ -65,7 +65,7 @@ class RemoteNode:
         """Seconds by which the peer's clock is ahead of this node's, or ``None`` before the first answer."""
 
     async def __aenter__(self) -> Self:
-        connector = aiohttp.TCPConnector(socket_factory=_watched)
+        connector = aiohttp.TCPConnector(socket_factory=_keepalive_socket)
         self._session = aiohttp.ClientSession(timeout=_LIMIT, connector=connector)
         try:
             if self._password is not None:
@@ -92,12 +92,12 @@ class RemoteNode:
                     raise AuthenticationError(f"{self.host}: {response.reason}")
                 body = await response.json(content_type=None) if response.status < 600 else {}
                 if response.status != 200:
-                    raise KvorumError(f"{self.host}: {_sentence(body, response.reason)}")
+                    raise KvorumError(f"{self.host}: {_error_message(body, response.reason)}")
                 return body.get("data") if isinstance(body, dict) else None
         except aiohttp.ServerFingerprintMismatch as error:
             raise KvorumError(
                 f"{self.host} has an unexpected certificate: its fingerprint is "
-                f"{colons(error.got)} instead of {self._fingerprint}; compare it with "
+                f"{format_fingerprint(error.got)} instead of {self._fingerprint}; compare it with "
                 "'pvenode cert info' on that node"
             ) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
@@ -122,7 +122,7 @@ class RemoteNode:
             self.clock_ahead_s = None
 
 
-def _watched(info: aiohttp.AddrInfoType) -> socket.socket:
+def _keepalive_socket(info: aiohttp.AddrInfoType) -> socket.socket:
     """Returns a socket that uses TCP keepalive to fail after ``GONE_S`` seconds without an answer (tcp(7)).
 
     A peer that has lost power sends nothing, not even a reset. Without keepalive, a caller would wait for the
@@ -140,7 +140,7 @@ def _watched(info: aiohttp.AddrInfoType) -> socket.socket:
     return made
 
 
-def _sentence(body: object, reason: str | None) -> str:
+def _error_message(body: object, reason: str | None) -> str:
     message = str(body.get("message") or "").strip() if isinstance(body, dict) else ""
     errors = body.get("errors") if isinstance(body, dict) else None
     details = "; ".join(f"{k}: {v}" for k, v in errors.items()) if isinstance(errors, dict) else ""

@@ -145,7 +145,7 @@ class Journal:
         found = self._intent.read()
         return (found.kind, found.state, found.notes) if found is not None else None
 
-    def there(self) -> bool:
+    def has_unfinished(self) -> bool:
         """Returns whether there is an unfinished plan."""
         return self._intent.path.exists()
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
-from kvorum.cluster.config_followed import wait_until_followed
+from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.config_sync import VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on, recover
 from kvorum.cluster.leave.returned import watch_for_removal
@@ -80,13 +80,13 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("watch links and clocks", Watcher(store, warn).watch),
     ]
     if (peers := services.find(Peers)) is not None:
-        vote = CorosyncVote(lambda version: wait_until_followed(store, version))
+        vote = CorosyncVote(lambda version: wait_until_applied(store, version))
         changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
         services.add(Changer, changer)
         recovery.register("change of the QDevice", lambda: finish_device(changer), changer.left)
-        relinker = Relinker(store, peers, lambda version: wait_until_followed(store, version))
+        relinker = Relinker(store, peers, lambda version: wait_until_applied(store, version))
         services.add(Relinker, relinker)
-        work.append(keep_running("recovery of link changes", lambda: relinker.tend(_warn)))
+        work.append(keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)))
     work.append(keep_running("recovery of cluster changes", recovery.run))
     async with cancelled_on_exit(*work):
         yield
@@ -109,20 +109,20 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
                 restart_daemon(0.0, cluster.changing)
         except (KvorumError, OSError) as error:
             _logger.error("%s", error)
-    unsaid = await _say_until_a_change_begins(cluster, _warn)
+    unsaid = await _send_pending_withdrawals(cluster, _warn)
     try:
         return cluster.journal.load() is not None or unsaid
     except KvorumError:
         return unsaid  # an admin has to look at the unreadable journal
 
 
-async def _say_until_a_change_begins(cluster: Cluster, log: Callable[[str], None]) -> bool:
+async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
     """Send the pending withdrawals of failed joins. Returns whether any are still pending.
 
     Sending stops as soon as a new change begins, because an old withdrawal must not cancel a new join.
     """
     cluster.begun.clear()
-    said = asyncio.ensure_future(cluster.withdrawals.say(_say_withdrawal, log))
+    said = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))
     begun = asyncio.ensure_future(cluster.begun.wait())
     try:
         await asyncio.wait([said, begun], return_when=asyncio.FIRST_COMPLETED)
@@ -132,10 +132,10 @@ async def _say_until_a_change_begins(cluster: Cluster, log: Callable[[str], None
         begun.cancel()
 
 
-async def _say_withdrawal(withdrawal: Withdrawal) -> None:
-    from kvorum.cluster.peer import NotedPeer  # loads aiohttp, which is rarely needed
+async def _send_withdrawal(withdrawal: Withdrawal) -> None:
+    from kvorum.cluster.peer import JournaledPeer  # loads aiohttp, which is rarely needed
 
-    await NotedPeer(withdrawal.node, asdict(withdrawal)).withdraw()
+    await JournaledPeer(withdrawal.node, asdict(withdrawal)).withdraw()
 
 
 async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> None:

@@ -19,7 +19,7 @@ from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreAccess
 from kvorum.cluster.quorum.explanation import no_quorum
 from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import NodeVersion, NodeVersions, note_path, noted
+from kvorum.core.features import NodeVersion, NodeVersions, parse_version_file, version_file_path
 from kvorum.core.paths import Paths
 from kvorum.corosync import (
     QDEVICE_NODEID,
@@ -85,9 +85,9 @@ def status_text() -> str:
     Raises ``KvorumError`` outside a cluster, and ``CorosyncGone`` if Corosync is not running.
     """
     _require_cluster()
-    view = _look_or_say_why()
+    view = _read_view_or_explain()
     lost = "" if view.local.quorate else _missing_address()
-    word, ha, refused, warned = store_word(Paths.system().etc_pve)
+    word, ha, refused, warned = read_store_status(Paths.system().etc_pve)
     shape = replace(view.shape, ha=ha)
     if shape.device is not None and shape.device.host:
         from kvorum.cluster.qdevice.guests import node_of_guest_at
@@ -96,7 +96,7 @@ def status_text() -> str:
         shape = replace(shape, device=replace(shape.device, guest_on=node))
     told = explain_view(replace(view, shape=shape), word)
     said = [*refused_edits(refused), *warned]
-    if word.writable and (alone := _put_by_hand(int(view.config_version))):
+    if word.writable and (alone := _manual_edit_advice(int(view.config_version))):
         said.append(alone)
     blocks = [status_block(view, time.time()), quorum_block(told, said, first=lost)]
     if lines := link_lines(view.others, view.links):
@@ -107,26 +107,27 @@ def status_text() -> str:
 def nodes_text() -> str:
     """Returns the output of ``pvecm nodes``. Raises the errors of ``status_text``."""
     _require_cluster()
-    return nodes_block(_look_or_say_why())
+    return nodes_block(_read_view_or_explain())
 
 
-def _look_or_say_why() -> ClusterView:
-    """Returns the cluster's state, like ``look``, but with a more helpful error if Corosync is stopped.
+def _read_view_or_explain() -> ClusterView:
+    """Returns the cluster's state, like ``read_cluster_view``, but with a more helpful error if Corosync is
+    stopped.
 
     The error names any address from corosync.conf that this node no longer has.
     """
     try:
-        return look()
+        return read_cluster_view()
     except CorosyncGone as error:
         if lost := _missing_address():
             raise CorosyncGone(error.call, error.name, f"corosync does not run here. {lost}") from error
         raise
 
 
-def _put_by_hand(version: int) -> str:
-    from kvorum.cluster.exclusion import by_hand
+def _manual_edit_advice(version: int) -> str:
+    from kvorum.cluster.exclusion import manual_edit_advice
 
-    return by_hand(Paths.system(), version)
+    return manual_edit_advice(Paths.system(), version)
 
 
 def _missing_address() -> str:
@@ -135,7 +136,7 @@ def _missing_address() -> str:
     return missing_address(Paths.system(), socket.gethostname().partition(".")[0])
 
 
-def look() -> ClusterView:
+def read_cluster_view() -> ClusterView:
     """Returns the cluster's state from the local Corosync. Raises ``CorosyncGone`` if Corosync is stopped."""
     seen: list[tuple[RingId, tuple[int, ...]]] = []
     with (
@@ -181,7 +182,9 @@ def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explana
     return explain(view.shape, quorate=view.local.quorate, store=store)
 
 
-def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
+def read_store_status(
+    etc_pve: Path, wait_s: float = STORE_S
+) -> tuple[StoreAccess, bool, dict[str, str], list[str]]:
     """Returns the information from /etc/pve that ``pvecm status`` shows in addition to Corosync's state.
 
     The result is a tuple of four values:
@@ -209,7 +212,7 @@ def store_word(etc_pve: Path, wait_s: float = STORE_S) -> tuple[StoreAccess, boo
         cluster = json.loads(members)["cluster"]
         word = StoreAccess(bool(cluster["quorate"]), str(cluster.get("reason", "")))
         warned = [str(one) for one in cluster.get("warnings", [])]
-        if difference := versions.difference():
+        if difference := versions.version_mismatch_message():
             warned.append(difference)
         return word, ha, dict(cluster.get("refused", {})), warned
     except (ValueError, KeyError, TypeError):
@@ -233,7 +236,9 @@ def _noted_versions(etc_pve: Path) -> NodeVersions:
     found = []
     for node in sorted(path.name for path in etc_pve.glob("nodes/*")):
         try:
-            found.append(NodeVersion(node, True, noted((etc_pve / note_path(node)).read_text())))
+            found.append(
+                NodeVersion(node, True, parse_version_file((etc_pve / version_file_path(node)).read_text()))
+            )
         except (OSError, UnicodeDecodeError):
             continue  # the node has not recorded a version yet
     return NodeVersions(tuple(found))

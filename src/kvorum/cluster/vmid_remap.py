@@ -120,7 +120,7 @@ async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[st
         if kinds[id.storage].entry.shared and volume.volid not in named:
             continue
         try:
-            names[volume.volid] = str(kinds[id.storage].handed_to(id, int(vmids[str(volume.vmid)])))
+            names[volume.volid] = str(kinds[id.storage].reassigned_name(id, int(vmids[str(volume.vmid)])))
         except StorageError as error:
             refusals.append(str(error))
     if refusals:

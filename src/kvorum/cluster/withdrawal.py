@@ -83,7 +83,7 @@ class Withdrawals:
 
         self._write([one for one in self.read() if not obsolete(one)])
 
-    async def say(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
+    async def send_pending(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
         """Try once to send each pending withdrawal. Returns whether any are still pending."""
         left = []
         for one in self.read():

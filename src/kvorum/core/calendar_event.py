@@ -21,7 +21,7 @@ This covers even a rare date such as a Monday on 29 February, which recurs every
 """
 
 _WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
-_WORDS = {
+_SHORTHANDS = {
     "minutely": "*:*",
     "hourly": "*:00",
     "daily": "00:00",
@@ -36,7 +36,7 @@ _WORDS = {
 _NUMBERS = re.compile(r"(?P<first>\*|\d+)(?:\.\.(?P<last>\d+))?(?:/(?P<step>\d+))?")
 
 
-def _form() -> str:
+def _build_pattern() -> str:
     """Returns a regular expression for schedules. It also matches reversed ranges, such as ``17..8``."""
 
     def numbers(one: str) -> str:
@@ -49,11 +49,11 @@ def _form() -> str:
     date = f"(?:{year}-)?{month}-{numbers('(?:0?[1-9]|[12][0-9]|3[01])')}"
     hour, minute = numbers("(?:[01]?[0-9]|2[0-3])"), numbers("[0-5]?[0-9]")
     time = f"(?:{hour}:)?{minute}(?::{minute})?"
-    words = "|".join(_WORDS)
+    words = "|".join(_SHORTHANDS)
     return f"{words}|(?:{days} )?(?:{date} )?{time}|{days}(?: {date})?|{date}"
 
 
-FORM = _form()
+SCHEDULE_PATTERN = _build_pattern()
 
 Values = frozenset[int]
 
@@ -79,7 +79,7 @@ class CalendarEvent:
         """Parse a schedule. Raises ``ValueError`` with a message that names the invalid part."""
         if not text.strip() or len(text) > MAX_LENGTH:
             raise ValueError(f"a schedule has 1 to {MAX_LENGTH} characters, such as '*/15' or 'sat 02:00'")
-        parts = _WORDS.get(text.strip().lower(), text.strip().lower()).split()
+        parts = _SHORTHANDS.get(text.strip().lower(), text.strip().lower()).split()
         weekdays: Values | None = None
         date: tuple[Values | None, Values, Values] | None = None
         time: tuple[Values, Values, Values] | None = None

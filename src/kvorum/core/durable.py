@@ -16,7 +16,7 @@ from typing import ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
-DRAFT = ".new"
+TEMP_SUFFIX = ".new"
 """The suffix of the temporary file that ``write`` renames into place. If a power failure leaves such a file
 behind, it is safe to remove."""
 
@@ -41,7 +41,7 @@ def write(path: Path, data: bytes, mode: int = 0o600) -> None:
     if not path.parent.is_dir():
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         sync_folder(path.parent.parent)
-    draft = path.with_name(path.name + DRAFT)
+    draft = path.with_name(path.name + TEMP_SUFFIX)
     draft.unlink(missing_ok=True)
     try:
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)

@@ -5,14 +5,15 @@ it before the first use. ``kvorum.store.node_versions`` reads the nodes' feature
 
     versions = node_versions(store)
     if not versions.all_have(HIGH_AVAILABILITY):
-        raise KvorumError(versions.wanting(HIGH_AVAILABILITY))
+        raise KvorumError(versions.missing_feature_message(HIGH_AVAILABILITY))
         # High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0.
 
-Each node publishes its version and features under the key ``RECORD``. A node of version 0.1.0 publishes no
-features, so it supports nothing in ``FEATURES``. The same goes for a node that has never published anything.
+Each node publishes its version and features under the key ``NODE_RECORD_KEY``. A node of version 0.1.0
+publishes no features, so it supports nothing in ``FEATURES``. The same goes for a node that has never
+published anything.
 
 An offline node is judged by the features that it last published, because it may come back without an upgrade.
-The store keeps these features in the node's version.json (``note_path``).
+The store keeps these features in the node's version.json (``version_file_path``).
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 
-RECORD = "node"
+NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
 
 
@@ -80,46 +81,47 @@ class NodeVersions:
 
     def all_have(self, feature: Feature) -> bool:
         """Returns whether all nodes, including offline ones, support the feature."""
-        return not self._without(feature)
+        return not self._nodes_lacking(feature)
 
-    def wanting(self, feature: Feature) -> str:
+    def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
-        without = self._without(feature)
+        without = self._nodes_lacking(feature)
         if not without:
             return ""
         here = [one for one in without if one.online]
         away = [one for one in without if not one.online]
-        parts = [_have(here)] if here else []
-        parts += [f"{one.node} is off and {_last(one.told)}" for one in away]
+        parts = [_describe_versions(here)] if here else []
+        parts += [f"{one.node} is off and {_describe_last_version(one.told)}" for one in away]
         said = f"{feature.title} needs Kvorum {feature.since} on all nodes; {', '.join(parts)}."
         if away:
             names = " and ".join(one.node for one in away)
             said += f" Upgrade {names} after the next start, or remove it from the cluster (pvecm delnode)."
         return said
 
-    def difference(self) -> str:
+    def version_mismatch_message(self) -> str:
         """Returns a message that names the nodes with an older version, or "" if all versions are equal."""
         known = [one for one in self.nodes if one.told.version]
-        newest = max((one.told.version for one in known), key=_numbers, default="")
+        newest = max((one.told.version for one in known), key=_version_key, default="")
         older = [one for one in known if one.told.version != newest]
         if not older:
             return ""
         latest = [one for one in known if one.told.version == newest]
         return (
-            f"The nodes have different versions of Kvorum: {_have(latest)}, {_have(older)}. "
+            f"The nodes have different versions of Kvorum: {_describe_versions(latest)}, "
+            f"{_describe_versions(older)}. "
             f"Upgrade {_names(one.node for one in older)} to {newest}."
         )
 
-    def _without(self, feature: Feature) -> list[NodeVersion]:
+    def _nodes_lacking(self, feature: Feature) -> list[NodeVersion]:
         return [one for one in self.nodes if feature.name not in (one.told.features or ())]
 
 
-def own(version: str) -> Advertised:
+def own_advertised(version: str) -> Advertised:
     """Returns the version and features of this node."""
     return Advertised(version, tuple(feature.name for feature in FEATURES))
 
 
-def note_path(node: str) -> str:
+def version_file_path(node: str) -> str:
     """Returns the store path of a node's version.json, which records the node's version and features.
 
     The file is removed together with the node's folder.
@@ -127,12 +129,12 @@ def note_path(node: str) -> str:
     return f"nodes/{node}/version.json"
 
 
-def note(told: Advertised) -> str:
+def render_version_file(told: Advertised) -> str:
     """Returns the content of a version.json for this version and these features."""
     return json.dumps(asdict(told)) + "\n"
 
 
-def noted(text: str) -> Advertised:
+def parse_version_file(text: str) -> Advertised:
     """Parses a node's version.json. Returns an empty ``Advertised`` if the text is invalid."""
     try:
         fields = json.loads(text)
@@ -142,7 +144,7 @@ def noted(text: str) -> Advertised:
         return Advertised()
 
 
-def keeper(told: Mapping[str, Advertised]) -> str | None:
+def version_file_writer(told: Mapping[str, Advertised]) -> str | None:
     """Returns the node that is responsible for writing all version.json files, or ``None``.
 
     ``told`` maps each online node to what it has published. Of the nodes that publish features, the first in
@@ -151,7 +153,7 @@ def keeper(told: Mapping[str, Advertised]) -> str | None:
     return min((node for node, one in told.items() if one.features is not None), default=None)
 
 
-def _have(nodes: Sequence[NodeVersion]) -> str:
+def _describe_versions(nodes: Sequence[NodeVersion]) -> str:
     """Returns the nodes grouped by version, such as ``n1 has 0.2.0, n2 and n3 have 0.1.0``."""
     by_version: dict[str, list[str]] = {}
     for one in nodes:
@@ -162,7 +164,7 @@ def _have(nodes: Sequence[NodeVersion]) -> str:
     )
 
 
-def _last(told: Advertised) -> str:
+def _describe_last_version(told: Advertised) -> str:
     return f"last had {told.version}" if told.version else "has not reported its version"
 
 
@@ -171,5 +173,5 @@ def _names(names: Iterable[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _version_key(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"\d+", version))

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from importlib import import_module
 
 
-def first_use(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
+def lazy_getattr(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
     """Returns a package's ``__getattr__`` function, which imports each public name on demand.
 
     ``names`` maps each module to its public names, separated by spaces. An entry of the form ``alias=name``

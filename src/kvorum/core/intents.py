@@ -35,7 +35,7 @@ from kvorum.core.errors import KvorumError
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 Finish = Callable[[T], Awaitable[None]]
-Tell = Callable[[str], None]
+ReportError = Callable[[str], None]
 SUFFIX = ".json"
 
 
@@ -113,8 +113,8 @@ class IntentLog(Generic[T]):
         self._kind = kind
         self._under_way: dict[Path, Intent[T]] = {}
         self._finishing = asyncio.Lock()
-        self._told: set[Path] = set()
-        for draft in directory.glob(f"*{durable.DRAFT}"):
+        self._reported: set[Path] = set()
+        for draft in directory.glob(f"*{durable.TEMP_SUFFIX}"):
             draft.unlink(missing_ok=True)
 
     def begin(self, name: str = "") -> Intent[T]:
@@ -159,7 +159,7 @@ class IntentLog(Generic[T]):
         """
         return read_all(self.directory, self._kind, self._under_way)
 
-    async def finish(self, finish: Finish[T], tell: Tell | None = None) -> None:
+    async def finish(self, finish: Finish[T], tell: ReportError | None = None) -> None:
         """Complete or undo each unfinished operation: pass its record to ``finish``, then remove the record.
 
         If the callback ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays,
@@ -169,12 +169,12 @@ class IntentLog(Generic[T]):
         async with self._finishing:
             for intent, record in await asyncio.to_thread(self.unfinished):
                 if isinstance(record, str):
-                    self._say(intent, record, tell)
+                    self._report_error(intent, record, tell)
                 else:
                     await self.finish_one(intent, record, finish, tell)
 
     async def finish_one(
-        self, intent: Intent[T], record: T, finish: Finish[T], tell: Tell | None = None
+        self, intent: Intent[T], record: T, finish: Finish[T], tell: ReportError | None = None
     ) -> None:
         """Like the method ``finish``, but for a single operation that may still be registered as running."""
         try:
@@ -182,14 +182,14 @@ class IntentLog(Generic[T]):
             await durable.in_thread(intent.remove)
         except (KvorumError, OSError, ValueError) as error:
             again = f"the node tries again every minute (recorded in '{intent.path}')"
-            self._say(intent, f"{str(error) or 'it takes too long'}; {again}", tell)
+            self._report_error(intent, f"{str(error) or 'it takes too long'}; {again}", tell)
             self.left.set()
         else:
-            self._told.discard(intent.path)
+            self._reported.discard(intent.path)
 
-    def _say(self, intent: Intent[T], why: str, tell: Tell | None) -> None:
+    def _report_error(self, intent: Intent[T], why: str, tell: ReportError | None) -> None:
         if tell is not None:
             tell(why)
-        elif intent.path not in self._told:
+        elif intent.path not in self._reported:
             log.error("%s", why)
-        self._told.add(intent.path)
+        self._reported.add(intent.path)

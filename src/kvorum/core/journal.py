@@ -7,7 +7,7 @@ import os
 import sys
 
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
-_OWN = ("kvorum.", "__main__")
+_OWN_LOGGERS = ("kvorum.", "__main__")
 
 
 def log_to_stderr(level: int = logging.INFO) -> None:
@@ -30,7 +30,7 @@ class JournalFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Returns the formatted log record, with the priority prefix on each line."""
         text = super().format(record)
-        if not record.name.startswith(_OWN):
+        if not record.name.startswith(_OWN_LOGGERS):
             text = f"{record.name}: {text}"
         priority = next((number for level, number in _PRIORITIES if record.levelno >= level), 7)
         return "\n".join(f"<{priority}>{line}" for line in text.splitlines())

@@ -12,7 +12,7 @@ from pathlib import Path
 _trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
 
 
-def give_back() -> None:
+def release_free_memory() -> None:
     """Release free memory (malloc_trim(3)). This takes some milliseconds and works only with glibc."""
     if _trim is not None:
         _trim(ctypes.c_size_t(0))

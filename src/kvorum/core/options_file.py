@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
 from kvorum.core import plain_text
-from kvorum.core.plain_text import ending, lines, single_line, stripped, visible
+from kvorum.core.plain_text import line_ending, lines, single_line, stripped, visible
 from kvorum.core.sections import Problem
 
 
@@ -37,7 +37,7 @@ class OptionsFile:
     @property
     def description(self) -> str:
         """The text of the description, with a newline after each line."""
-        shown = (plain_text.unmarked(line)[1].rstrip("\r\n").removeprefix("#") for line in self.head)
+        shown = (plain_text.split_bom(line)[1].rstrip("\r\n").removeprefix("#") for line in self.head)
         return "".join(f"{unquote(plain_text.readable(line))}\n" for line in shown)
 
     @property
@@ -78,9 +78,9 @@ class OptionsFile:
         new = f"{text.rstrip()}\n" if text.strip() else ""
         if new == self.description:
             return self
-        end = ending((*self.head, *self.body, "\n")[0])
+        end = line_ending((*self.head, *self.body, "\n")[0])
         head = tuple(f"#{_encoded(line)}{end}" for line in new.split("\n")[:-1])
-        return OptionsFile(head, (*(plain_text.unmarked(line)[1] for line in self.body[:1]), *self.body[1:]))
+        return OptionsFile(head, (*(plain_text.split_bom(line)[1] for line in self.body[:1]), *self.body[1:]))
 
     def changed(self, settings: Mapping[str, str], delete: Iterable[str] = ()) -> OptionsFile:
         """Returns a copy with some options set and others removed. New options are added at the end.
@@ -95,11 +95,11 @@ class OptionsFile:
             key, _ = _option(line)
             if key in left:
                 if key not in done:
-                    body.append(f"{key}: {left[key]}{ending(line)}")
+                    body.append(f"{key}: {left[key]}{line_ending(line)}")
                 done.add(key)
             elif not key or key not in gone:
                 body.append(line)
-        head, end = list(self.head), ending((*self.head, *self.body, "\n")[0])
+        head, end = list(self.head), line_ending((*self.head, *self.body, "\n")[0])
         if body and _is_comment(body[0]):
             body.insert(0, end)  # without a blank line, the comment would become part of the description
         new = [f"{key}: {value}{end}" for key, value in left.items() if key not in done]
@@ -120,7 +120,7 @@ def _option(line: str) -> tuple[str, str]:
 
 
 def _is_comment(line: str) -> bool:
-    return plain_text.unmarked(line)[1].startswith("#")
+    return plain_text.split_bom(line)[1].startswith("#")
 
 
 def _encoded(line: str) -> str:

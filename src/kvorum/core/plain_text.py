@@ -29,13 +29,13 @@ _UTF16 = {
 Each prefix is U+FEFF followed by two zero-width characters.
 """
 
-_WIDTHLESS = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
+_ZERO_WIDTH = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
 """Zero-width characters: soft hyphen, blanks and joiners, direction marks and the byte-order mark."""
-_INVISIBLE = "".join(map(chr, _WIDTHLESS))
-_NOTHING = "\0" + _INVISIBLE + "".join(c for c in map(chr, range(0x3001)) if c.isspace())
-_STRANGE = re.compile(rf"[{_INVISIBLE}]|[^\S ]|[\x00-\x1f\x7f-\x9f]|[\udc80-\udcff]")
-_FOREIGN = re.compile(r"[\udc80-\udcff]+")
-_LONE = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
+_INVISIBLE = "".join(map(chr, _ZERO_WIDTH))
+_STRIP_CHARACTERS = "\0" + _INVISIBLE + "".join(c for c in map(chr, range(0x3001)) if c.isspace())
+_UNPRINTABLE = re.compile(rf"[{_INVISIBLE}]|[^\S ]|[\x00-\x1f\x7f-\x9f]|[\udc80-\udcff]")
+_ESCAPED_BYTES = re.compile(r"[\udc80-\udcff]+")
+_LONE_SURROGATE = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 
 
 def decode(data: bytes) -> str:
@@ -61,10 +61,10 @@ def encode(text: str) -> bytes:
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:
-        return _LONE.sub("?", text).encode("utf-8", "surrogateescape")
+        return _LONE_SURROGATE.sub("?", text).encode("utf-8", "surrogateescape")
 
 
-def unmarked(text: str) -> tuple[str, str]:
+def split_bom(text: str) -> tuple[str, str]:
     """Splits a text into its byte-order mark or UTF-16 prefix ("" if it has none) and the rest."""
     end = 3 if text[:3] in _UTF16 else int(text.startswith(BYTE_ORDER_MARK))
     return text[:end], text[end:]
@@ -74,12 +74,14 @@ def readable(text: str) -> str:
     """Returns the text in a form fit for display and JSON. Invalid UTF-8 bytes are read as Windows-1252."""
     if text.isascii():
         return text
-    return _LONE.sub("\ufffd", _FOREIGN.sub(lambda match: _windows(encode(match[0])), text))
+    return _LONE_SURROGATE.sub(
+        "\ufffd", _ESCAPED_BYTES.sub(lambda match: _decode_cp1252(encode(match[0])), text)
+    )
 
 
 def visible(text: str) -> str:
     """Returns the text for an error message, with invisible characters spelled out as in ``<U+00A0>``."""
-    return _STRANGE.sub(lambda match: f"<U+{ord(match[0]):04X}>", readable(text))
+    return _UNPRINTABLE.sub(lambda match: f"<U+{ord(match[0]):04X}>", readable(text))
 
 
 def lines(text: str) -> list[str]:
@@ -98,12 +100,12 @@ def with_newlines(text: str) -> str:
 
 def stripped(line: str) -> str:
     """Returns a line, or a part of one, without blanks and invisible characters at its ends."""
-    return line.strip(_NOTHING) if "\0" in line or not line.isascii() else line.strip()
+    return line.strip(_STRIP_CHARACTERS) if "\0" in line or not line.isascii() else line.strip()
 
 
 def indented(line: str) -> bool:
     """Returns whether a line begins with whitespace. A leading byte-order mark is ignored."""
-    return unmarked(line)[1][:1].isspace()
+    return split_bom(line)[1][:1].isspace()
 
 
 def key_and_value(line: str) -> tuple[str, str]:
@@ -112,12 +114,12 @@ def key_and_value(line: str) -> tuple[str, str]:
     return (stripped(words[0]), stripped(words[1])) if len(words) == 2 else ("".join(words), "")
 
 
-def ending(line: str) -> str:
+def line_ending(line: str) -> str:
     """Returns CRLF if ``line`` ends with CRLF, else LF. Use it to give new lines the file's line ending."""
     return "\r\n" if line.endswith("\r\n") else "\n"
 
 
-def _windows(data: bytes) -> str:
+def _decode_cp1252(data: bytes) -> str:
     """Decodes Windows-1252, using Latin-1 for the five bytes that it does not define."""
     return "".join(bytes([byte]).decode("cp1252", "replace").replace("\ufffd", chr(byte)) for byte in data)
 

@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError
 log = logging.getLogger(__name__)
 
 RETRY_S = 60.0
-LEAST_PAUSE_S = 1.0
+MIN_PAUSE_S = 1.0
 """The minimum pause between two attempts, in seconds. It prevents a busy loop: an attempt may itself change
 the membership, which triggers the next attempt."""
 Finish = Callable[[], Awaitable[None]]
@@ -75,7 +75,7 @@ class Recovery:
                     break
             await finisher.attempt()
             if finisher.left.is_set():
-                await asyncio.sleep(LEAST_PAUSE_S)
+                await asyncio.sleep(MIN_PAUSE_S)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(RETRY_S):
                         await anext(memberships)  # also sees a change made during the attempt

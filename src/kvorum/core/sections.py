@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from kvorum.core.plain_text import (
-    ending,
     indented,
     key_and_value,
+    line_ending,
     lines,
     single_line,
     stripped,
@@ -88,11 +88,11 @@ class Section:
 
         Raises ``ParameterError`` for a value that is not a single line.
         """
-        left = {key: _each(key, value) for key, value in settings.items()}
+        left = {key: _value_list(key, value) for key, value in settings.items()}
         body, last = list(self.body[:1]), 1
         indent = _INDENT
         for line in self.body[1:]:
-            key, value = ("", "") if _is_note(line) else key_and_value(line)
+            key, value = ("", "") if _is_blank_or_comment(line) else key_and_value(line)
             if key in delete or (key in left and not left[key]):
                 continue
             if key in left:
@@ -107,7 +107,7 @@ class Section:
                 last = len(body)
             if key and indented(line):
                 indent = line[: len(line) - len(line.lstrip())]
-        end = ending(self.body[0])
+        end = line_ending(self.body[0])
         new_lines = [
             f"{indent}{key} {value}".rstrip() + end for key, values in left.items() for value in values
         ]
@@ -146,7 +146,7 @@ class SectionFile:
             word = _WORD.match(said)
             first = word[0] if word else ""
             if first.lower() in types or not (indented(line) or first in keys):
-                above = _directly_above(below)
+                above = _pop_trailing_comments(below)
                 found.append((number - len(above), above, [line], []))
             elif found:
                 found[-1][2].extend([*below, line])
@@ -193,11 +193,11 @@ class SectionFile:
         Raises ``ParameterError`` for a value that is not a single line.
         """
         text = self.render()
-        end = ending(text)
+        end = line_ending(text)
         blank = "" if not text else end if text.endswith("\n") else end * 2
         if text.endswith(("\n\n", "\n\r\n")):
             blank = ""
-        pairs = ((key, value) for key, values in options.items() for value in _each(key, values))
+        pairs = ((key, value) for key, values in options.items() for value in _value_list(key, values))
         new = [f"{type}: {id}{end}", *(f"{_INDENT}{key} {value}".rstrip() + end for key, value in pairs)]
         section = _section(max((each.line for each in self.sections), default=0) + 1, (), new, ())
         if not self.sections:
@@ -221,11 +221,11 @@ def problems(text: str) -> tuple[Problem, ...]:
     for section in file.sections:
         first = known.setdefault((section.type, section.id), section.line)
         if section.id and first != section.line:
-            found.append(twice(section, first))
+            found.append(duplicate_problem(section, first))
     return tuple(sorted(found, key=lambda problem: problem.line))
 
 
-def twice(section: Section, first: int) -> Problem:
+def duplicate_problem(section: Section, first: int) -> Problem:
     """Returns the problem for a duplicate section. ``first`` is the line of the first definition."""
     cause = f"'{visible(section.id)}' is defined twice; only the definition in line {first} takes effect"
     return Problem(section.line, cause)
@@ -253,7 +253,7 @@ def _section(line: int, above: Iterable[str], body: list[str], below: Iterable[s
     return Section(type, id, options, line, tuple(found), tuple(above), tuple(body), tuple(below))
 
 
-def _each(key: str, value: str | Sequence[str]) -> list[str]:
+def _value_list(key: str, value: str | Sequence[str]) -> list[str]:
     """Returns a key's values as a list. Refuses line breaks, which would start a new option or section."""
     return [single_line(key, text) for text in ([value] if isinstance(value, str) else value)]
 
@@ -261,7 +261,7 @@ def _each(key: str, value: str | Sequence[str]) -> list[str]:
 def _options(body: Iterable[str]) -> Iterable[tuple[int, str, str]]:
     """Yields (line offset within the section, key, value) for each option."""
     for at, line in enumerate(body):
-        if at and not _is_note(line):
+        if at and not _is_blank_or_comment(line):
             yield at, *key_and_value(line)
 
 
@@ -269,7 +269,7 @@ def _value(key: str, written: str) -> str:
     return written or ("1" if key in _FLAGS else "")
 
 
-def _is_note(line: str) -> bool:
+def _is_blank_or_comment(line: str) -> bool:
     said = stripped(line)
     return not said or said.startswith("#")
 
@@ -277,9 +277,9 @@ def _is_note(line: str) -> bool:
 def _with_value(line: str, key: str, old: str, new: str) -> str:
     """Returns an option's line with another value. Its indentation and the blanks after the key stay."""
     if not old or not indented(line):
-        return f"{_INDENT}{key} {new}".rstrip() + ending(line)
+        return f"{_INDENT}{key} {new}".rstrip() + line_ending(line)
     at = line.index(old, line.index(key) + len(key))
-    return line[:at] + new + ending(line)
+    return line[:at] + new + line_ending(line)
 
 
 def _joined(body: list[str]) -> list[str]:
@@ -289,7 +289,7 @@ def _joined(body: list[str]) -> list[str]:
     ]
 
 
-def _directly_above(below: list[str]) -> list[str]:
+def _pop_trailing_comments(below: list[str]) -> list[str]:
     """Remove the comment lines at the end of ``below``, and return them: they belong to the next section."""
     at = len(below)
     while at and stripped(below[at - 1]) and not indented(below[at - 1]):

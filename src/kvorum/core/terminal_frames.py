@@ -60,7 +60,7 @@ class Frames:
             case b"2":
                 return 1, None
             case b"0":
-                head = self._numbers(1)
+                head = self._parse_header(1)
                 if head is None:
                     return 0, None
                 at, (length,) = head
@@ -70,7 +70,7 @@ class Frames:
                     return 0, None
                 return at + length, Typed(self._rest[at : at + length])
             case b"1":
-                head = self._numbers(2)
+                head = self._parse_header(2)
                 if head is None:
                     return 0, None
                 at, (columns, rows) = head
@@ -80,7 +80,7 @@ class Frames:
             case other:
                 raise BadFrame(f"a frame that begins with {other!r}")
 
-    def _numbers(self, count: int) -> tuple[int, tuple[int, ...]] | None:
+    def _parse_header(self, count: int) -> tuple[int, tuple[int, ...]] | None:
         """Returns the header's length and its ``count`` numbers, or ``None`` if the header is incomplete."""
         head = self._rest[:_HEAD_BYTES]
         parts = head.split(b":", count + 1)

@@ -6,7 +6,7 @@ imported at their first use, since commands that only query Corosync don't need 
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.first_use import first_use
+from kvorum.core.first_use import lazy_getattr
 from kvorum.corosync.cfg import Cfg
 from kvorum.corosync.cmap import Cmap, Kind, Map, Value
 from kvorum.corosync.cpg import Address, Cpg, Departure, Reason, RingId
@@ -18,7 +18,7 @@ from kvorum.corosync.errors import (
     CorosyncMissing,
     CorosyncNotFound,
 )
-from kvorum.corosync.handle import open_patiently
+from kvorum.corosync.handle import open_with_retry
 from kvorum.corosync.quorum import Quorum
 from kvorum.corosync.votequorum import QDEVICE_NODEID, Flag, NodeState, VoteInfo, Votequorum
 
@@ -67,10 +67,10 @@ __all__ = [
     "Votequorum",
     "judge",
     "new_cluster",
-    "open_patiently",
+    "open_with_retry",
 ]
 
-__getattr__ = first_use(
+__getattr__ = lazy_getattr(
     __name__,
     {
         "configuration": "MAX_LINKS Configuration ConfiguredDevice ConfiguredNode new_cluster",

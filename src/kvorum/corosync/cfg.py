@@ -20,7 +20,7 @@ class Cfg(Handle):
     def __init__(self) -> None:
         super().__init__()
         callbacks = ffi.new("corosync_cfg_callbacks_t *")
-        self._keep.append(callbacks)
+        self._callback_refs.append(callbacks)
         self._open("corosync_cfg_initialize", callbacks)
 
     @property

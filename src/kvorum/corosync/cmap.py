@@ -159,7 +159,7 @@ class Cmap(Handle):
             self._queue(lambda: change(text, now, before))
 
         callback = ffi.callback("cmap_notify_fn_t", notified)
-        self._keep.append(callback)
+        self._callback_refs.append(callback)
         kinds = _TRACK_ADD | _TRACK_DELETE | _TRACK_MODIFY | (_TRACK_PREFIX if prefix else 0)
         name = key.encode() if key else ffi.NULL
         self._call("cmap_track_add", name, kinds, callback, ffi.NULL, ffi.new("uint64_t *"))

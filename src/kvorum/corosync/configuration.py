@@ -59,7 +59,7 @@ class Configuration:
     @classmethod
     def of(cls, document: Section) -> Configuration:
         """Returns the configuration that a parsed corosync.conf describes. Raises ``DocumentError``."""
-        totem = document.joined("totem")
+        totem = document.merged_section("totem")
         if totem is None:
             raise DocumentError("corosync.conf has no section 'totem'")
         if totem.get("version") != "2":
@@ -75,7 +75,7 @@ class Configuration:
     @property
     def totem(self) -> Section:
         """The content of the ``totem`` section, for reading only."""
-        section = self.document.joined("totem")
+        section = self.document.merged_section("totem")
         assert section is not None
         return section
 
@@ -85,7 +85,7 @@ class Configuration:
 
         This requires the option ``two_node`` (votequorum(5)), one vote for each node, and no quorum device.
         """
-        quorum = self.document.joined("quorum")
+        quorum = self.document.merged_section("quorum")
         asked = quorum is not None and (quorum.get("two_node") or "0") != "0"
         return asked and self.device is None and [node.votes for node in self.nodes] == [1, 1]
 
@@ -186,7 +186,7 @@ class Configuration:
 
     def with_keyfile(self, path: str | None) -> Configuration:
         """Set the path of the key file that encrypts the links. ``None`` selects Corosync's default path."""
-        totem = self.document.home("totem", "keyfile")
+        totem = self.document.section_for_key("totem", "keyfile")
         assert totem is not None
         new = totem.set("keyfile", path) if path is not None else totem.unset("keyfile")
         return self._edit(self.document.with_section(new, instead_of=totem))
@@ -205,7 +205,7 @@ class Configuration:
 
     def with_version(self, version: int) -> Configuration:
         """Returns a copy with this ``config_version``."""
-        totem = self.document.home("totem", "config_version")
+        totem = self.document.section_for_key("totem", "config_version")
         assert totem is not None
         new = totem.set("config_version", str(version))
         return self._edit(self.document.with_section(new, instead_of=totem))
@@ -310,7 +310,7 @@ def _node(section: Section) -> ConfiguredNode:
 
 
 def _device(document: Section) -> ConfiguredDevice | None:
-    quorum = document.joined("quorum")
+    quorum = document.merged_section("quorum")
     device = quorum.section("device") if quorum else None
     if device is None:
         return None

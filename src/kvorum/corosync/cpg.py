@@ -97,7 +97,7 @@ class Cpg(Handle):
     ) -> None:
         super().__init__()
         self._deliver, self._group_change, self._totem_change = deliver, group_change, totem_change
-        self._turn: asyncio.Lock | None = None
+        self._send_lock: asyncio.Lock | None = None
         model = ffi.new("cpg_model_v1_data_t *")
         model.model = _MODEL_V1
         model.cpg_deliver_fn = self._callback("cpg_deliver_fn_t", self._delivered)
@@ -114,7 +114,7 @@ class Cpg(Handle):
         Raises ``CorosyncBusy`` if Corosync does not accept the request within ``timeout`` seconds.
         """
         name = _name(group)
-        await self._patiently(lambda: self._call("cpg_join", name), timeout)
+        await self._retry_while_busy(lambda: self._call("cpg_join", name), timeout)
 
     async def leave(self, group: str, *, timeout: float = 10.0) -> None:
         """Leave the group.
@@ -122,7 +122,7 @@ class Cpg(Handle):
         A last call of the ``group_change`` callback confirms that this process has left.
         """
         name = _name(group)
-        await self._patiently(lambda: self._call("cpg_leave", name), timeout)
+        await self._retry_while_busy(lambda: self._call("cpg_leave", name), timeout)
 
     def send_now(self, data: bytes) -> None:
         """Send a message to all members, including this one. Raises ``CorosyncBusy`` if it can't be sent now.
@@ -148,10 +148,10 @@ class Cpg(Handle):
         """
         import asyncio
 
-        if self._turn is None:
-            self._turn = asyncio.Lock()
-        async with self._turn:
-            await self._patiently(lambda: self.send_now(data), timeout)
+        if self._send_lock is None:
+            self._send_lock = asyncio.Lock()
+        async with self._send_lock:
+            await self._retry_while_busy(lambda: self.send_now(data), timeout)
 
     @property
     def local_nodeid(self) -> int:
@@ -183,7 +183,7 @@ class Cpg(Handle):
 
     def _callback(self, kind: str, function: Callable[..., None]) -> Any:
         callback = ffi.callback(kind, function)
-        self._keep.append(callback)
+        self._callback_refs.append(callback)
         return callback
 
     def _delivered(self, _h: int, _group: Any, nodeid: int, pid: int, message: Any, size: int) -> None:

@@ -102,7 +102,7 @@ class Section:
         last = max((i for i, item in enumerate(self.items) if isinstance(item, Entry)), default=-1)
         return replace(self, items=(*self.items[: last + 1], new, *self.items[last + 1 :]))
 
-    def home(self, name: str, key: str) -> Section | None:
+    def section_for_key(self, name: str, key: str) -> Section | None:
         """Returns the subsection called ``name`` in which an edit of ``key`` takes effect.
 
         Corosync merges sections of the same name, and uses the last value of a repeated key. So the result is
@@ -113,7 +113,7 @@ class Section:
         having = [section for section in found if section.entry(key) is not None] or list(found)
         return having[-1] if having else None
 
-    def joined(self, name: str) -> Section | None:
+    def merged_section(self, name: str) -> Section | None:
         """Returns all subsections with this name merged into one, which is how Corosync reads them."""
         found = self.sections(name)
         if len(found) < 2:

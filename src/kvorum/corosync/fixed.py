@@ -52,15 +52,15 @@ LINK_AT_START_UDP: Mapping[str, str] = {
 FIRST_PORT = 5405
 
 
-def ignored(old: Configuration, new: Configuration) -> list[str]:
+def ignored_changes(old: Configuration, new: Configuration) -> list[str]:
     """Returns the changes that a running Corosync ignores, such as "totem.netmtu ('' to '1400')"."""
     found = []
     for key, default in AT_START.items():
         name, _, setting = key.partition(".")
-        was, now = (_value(one.document.joined(name), setting, default) for one in (old, new))
+        was, now = (_value(one.document.merged_section(name), setting, default) for one in (old, new))
         if was != now:
             found.append(f"{key} ('{was}' to '{now}')")
-    transport = _value(old.document.joined("totem"), "transport", "knet")
+    transport = _value(old.document.merged_section("totem"), "transport", "knet")
     keys = LINK_AT_START if transport == "knet" else {**LINK_AT_START, **LINK_AT_START_UDP}
     for link in sorted(set(old.links) & set(new.links)):
         before, after = old.link_options(link), new.link_options(link)
@@ -72,7 +72,7 @@ def ignored(old: Configuration, new: Configuration) -> list[str]:
     return found
 
 
-def moved(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
+def changed_addresses(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
     """Yields (old node, link, new address) for each node address that differs between ``old`` and ``new``.
 
     A running Corosync refuses to change an address. Only IP addresses are compared. Host names are left for

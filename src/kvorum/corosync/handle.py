@@ -49,7 +49,7 @@ class Handle:
         self._handle: int | None = None
         self._fileno = -1
         self._events: deque[Callable[[], None]] = deque()
-        self._keep: list[object] = []
+        self._callback_refs: list[object] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self._on_gone: Callable[[CorosyncGone], None] | None = None
         self._gone: CorosyncGone | None = None
@@ -139,7 +139,7 @@ class Handle:
         except CorosyncGone as error:
             raise self._lost(error) from None
 
-    async def _patiently(self, attempt: Callable[[], T], timeout: float) -> T:
+    async def _retry_while_busy(self, attempt: Callable[[], T], timeout: float) -> T:
         """Retry ``attempt`` while Corosync is busy, and return its result.
 
         The pause between attempts doubles from 2 ms up to 100 ms. An event from Corosync ends a pause early.
@@ -186,10 +186,10 @@ class Handle:
             loop, on_gone = self._loop, self._on_gone
             self._release()
             if loop is not None and on_gone is not None:
-                loop.call_soon(self._tell_gone)
+                loop.call_soon(self._notify_gone)
         return self._gone
 
-    def _tell_gone(self) -> None:
+    def _notify_gone(self) -> None:
         on_gone, self._on_gone = self._on_gone, None
         if on_gone is not None and self._gone is not None:
             on_gone(self._gone)
@@ -202,7 +202,7 @@ class Handle:
         self._fileno = -1
         if handle is not None:
             getattr(library(self._service), f"{self._prefix}_finalize")(handle)
-        self._keep.clear()
+        self._callback_refs.clear()
         self._wake()
 
     def _readable(self) -> None:
@@ -229,7 +229,7 @@ class Handle:
             event.set()
 
 
-async def open_patiently(
+async def open_with_retry(
     open_handle: Callable[[], H], *, timeout: float, wait: Callable[[float], Awaitable[None]] | None = None
 ) -> H:
     """Open a handle, and retry until Corosync accepts connections.

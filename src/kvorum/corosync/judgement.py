@@ -18,9 +18,9 @@ from dataclasses import dataclass
 
 from kvorum.corosync.configuration import Configuration
 from kvorum.corosync.document import DocumentError
-from kvorum.corosync.fixed import ignored, moved
+from kvorum.corosync.fixed import changed_addresses, ignored_changes
 
-BY_HAND = (
+RESTART_ADVICE = (
     "copy the new file to /etc/corosync/corosync.conf on every node, then run 'systemctl restart "
     "corosync' on all of them; the cluster then adopts it"
 )
@@ -78,10 +78,12 @@ def judge(
         )
     errors += _nodes(old, new, present, kept=kept)
     errors += _links(old, new)
-    if not spread and (settings := ignored(old, new)):
-        errors.append(f"corosync.conf: corosync only reads {', '.join(settings)} when it starts; {BY_HAND}")
+    if not spread and (settings := ignored_changes(old, new)):
+        errors.append(
+            f"corosync.conf: corosync only reads {', '.join(settings)} when it starts; {RESTART_ADVICE}"
+        )
     if not force:
-        errors += _present(old, new, present, behind)
+        errors += _online_errors(old, new, present, behind)
     if present and (sides := _two_majorities(old, new)):
         errors.append(
             "corosync.conf: the change is too large for one step: if the nodes lost their connection "
@@ -131,18 +133,20 @@ def _links(old: Configuration, new: Configuration) -> list[str]:
                 f"corosync.conf: node {', '.join(without)} has no ring{link}_addr; all nodes need the "
                 "same links"
             )
-    changes = list(moved(old, new))
+    changes = list(changed_addresses(old, new))
     for node, link, address in changes[:1]:
         more = f" (and {len(changes) - 1} more)" if len(changes) > 1 else ""
         errors.append(
             f"corosync.conf: node '{node.name}' has another address on link {link}{more}, which corosync "
             f"can't change while it runs; use 'pvecm link set {node.name} --link{link} {address}', or, "
-            f"if all nodes already have their new addresses, {BY_HAND}"
+            f"if all nodes already have their new addresses, {RESTART_ADVICE}"
         )
     return errors
 
 
-def _present(old: Configuration, new: Configuration, present: Set[int], behind: Collection[str]) -> list[str]:
+def _online_errors(
+    old: Configuration, new: Configuration, present: Set[int], behind: Collection[str]
+) -> list[str]:
     errors = []
     votes = sum(node.votes for node in new.nodes if node.nodeid in present)
     if present and votes + (new.device.votes if new.device else 0) < new.quorum:

@@ -12,9 +12,9 @@ import tempfile
 
 PROGRAM = "corosync"
 LIMIT_S = 3.0
-_SAID = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
+_PARSE_ERROR = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
 _PLACE = re.compile(r"^/\S+?:(\d+): ")
-_HERE = ("local host", "local node")
+_IGNORED_PHRASES = ("local host", "local node")
 """Phrases that mark an error of ``corosync -t`` as one to ignore.
 
 These errors are about the machine that runs the check, not about the file. ``judge`` checks the list of nodes
@@ -22,7 +22,7 @@ instead.
 """
 
 
-async def own_check(text: str, program: str = PROGRAM) -> str:
+async def check_with_corosync(text: str, program: str = PROGRAM) -> str:
     """Returns the error that ``corosync -t`` finds in the text, or "" if it finds none.
 
     Also returns "" if Corosync can't be run or takes longer than 3 s.
@@ -49,8 +49,8 @@ async def own_check(text: str, program: str = PROGRAM) -> str:
             process.kill()
             await process.wait()
             return ""
-    found = _SAID.search(output.decode(errors="replace"))
-    if process.returncode == 0 or found is None or any(word in found[1] for word in _HERE):
+    found = _PARSE_ERROR.search(output.decode(errors="replace"))
+    if process.returncode == 0 or found is None or any(word in found[1] for word in _IGNORED_PHRASES):
         return ""
     said = _PLACE.sub(r"line \1: ", found[1])
     return f"corosync.conf: corosync can't read it: {said}"

@@ -38,7 +38,7 @@ class Quorum(Handle):
         model.model = _MODEL_V1
         notify = ffi.callback("quorum_notify_fn_t", self._notified)
         nodes = ffi.callback("quorum_nodelist_fn_t", self._nodes)
-        self._keep += [notify, nodes]
+        self._callback_refs += [notify, nodes]
         model.quorum_notify_fn, model.nodelist_notify_fn = notify, nodes
         kind = ffi.new("uint32_t *")
         self._open("quorum_model_initialize", _MODEL_V1, model, kind, ffi.NULL)

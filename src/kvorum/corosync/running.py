@@ -46,7 +46,7 @@ class Running:
             nodes.append(ConfiguredNode(name, int(str(row.get("nodeid", 0))), votes, addresses))
         return cls(version, tuple(sorted(nodes, key=lambda node: node.nodeid)))
 
-    def mark(self) -> str:
+    def digest(self) -> str:
         """Returns a short string with the version and a hash of the node list.
 
         Nodes compare these strings to find out whether they run the same configuration.
@@ -54,7 +54,7 @@ class Running:
         rows = [(n.name, n.nodeid, n.votes, sorted(n.addresses.items())) for n in self.nodes]
         return f"{self.version} {hashlib.sha256(repr(rows).encode()).hexdigest()[:16]}"
 
-    def text_among(self, known: Iterable[Configuration | None]) -> Configuration | None:
+    def find_matching(self, known: Iterable[Configuration | None]) -> Configuration | None:
         """Returns the first configuration in ``known`` whose version and nodes match the running Corosync.
 
         If none matches, the result is a copy of the first configuration, with its version and nodes replaced

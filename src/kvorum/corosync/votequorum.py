@@ -95,7 +95,7 @@ class Votequorum(Handle):
         nodelist = ffi.callback("votequorum_nodelist_fn_t", self._nodelist)
         expected = ffi.callback("votequorum_expected_fn_t", self._expected)
         callbacks.quorum_fn, callbacks.nodelist_fn, callbacks.expected_fn = quorum, nodelist, expected
-        self._keep += [callbacks, quorum, nodelist, expected]
+        self._callback_refs += [callbacks, quorum, nodelist, expected]
         self._open("votequorum_initialize", callbacks)
 
     def info(self, nodeid: int = 0) -> VoteInfo:

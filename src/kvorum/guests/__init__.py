@@ -6,7 +6,7 @@ modules that it doesn't need.
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.first_use import first_use
+from kvorum.core.first_use import lazy_getattr
 
 if TYPE_CHECKING:
     from kvorum.guests.config import GuestConfig
@@ -32,7 +32,7 @@ __all__ = [
     "read_strays",
 ]
 
-__getattr__ = first_use(
+__getattr__ = lazy_getattr(
     __name__,
     {
         "config": "GuestConfig",

@@ -15,9 +15,9 @@ from dataclasses import dataclass, field, replace
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit
-from kvorum.guests.cloudinit.drive import drive_of, with_note
+from kvorum.guests.cloudinit.drive import drive_of, with_written_settings
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.boot import joined
+from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
 from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
@@ -25,8 +25,8 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import blockdev
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.hotplug import ApplyMode, Hotplug, way
-from kvorum.guests.volumes.creation import Making
+from kvorum.guests.qemu.hotplug import ApplyMode, Hotplug, apply_mode
+from kvorum.guests.volumes.creation import VolumeCreator
 from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
@@ -106,19 +106,19 @@ class Changes:
             async with self._unfinished.operation(
                 vmid, "change of the configuration", volumes=_volumes(config, going)
             ) as under_way:
-                made = await Making(self._storages, vmid, under_way, say, options.rates_kib_s).realise(
-                    options.changes
-                )
+                made = await VolumeCreator(
+                    self._storages, vmid, under_way, say, options.rates_kib_s
+                ).create_volumes(options.changes)
                 if "boot" not in options.delete:
-                    order, sentence = joined(config, made)
+                    order, sentence = boot_order_for_new_disk(config, made)
                     made |= order
                     if sentence:
                         say(sentence)
                 options = replace(options, changes=made)
-                changed = staged(config, options) if running else settled(config, options)
+                changed = staged(config, options) if running else applied_to_stopped(config, options)
                 await self._registry.replace(config, changed, who=who, digest=digest)
             if running:
-                await self._plug(changed, made.keys() | options.delete, who, say)
+                await self._hotplug_pending(changed, made.keys() | options.delete, who, say)
 
     async def check_growth(
         self, vmid: int, key: str, size: str, *, digest: str = "", skiplock: bool = False
@@ -177,7 +177,7 @@ class Changes:
                 raise
             drive = await self._manager.starter.drive(guest.vmid, key, disk)
             assert drive is not None
-            await block_nodes.release(guest.monitor, node, blockdev(key, disk, drive))
+            await block_nodes.remove_size_limit(guest.monitor, node, blockdev(key, disk, drive))
             await guest.monitor.execute("block_resize", grown)
 
     async def renew_cloudinit(self, vmid: int, *, who: str) -> None:
@@ -200,7 +200,7 @@ class Changes:
                 await hotplug.change(config, without, key)
                 await CloudInit(self._storages).write(config, key)
                 await hotplug.change(without, config, key)
-                after = with_note(config)
+                after = with_written_settings(config)
             if after is not config:
                 await self._registry.replace(config, after, who=who)
             if guest is not None:
@@ -212,7 +212,7 @@ class Changes:
         A guest may release a device long after it was asked to. If the device is meant to stay in the
         configuration after all, it is plugged in again. Raises ``KvorumError``.
         """
-        if not _awaited(self._registry.config(guest.vmid), guest):
+        if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
         async with self._manager.exclusive(guest.vmid, "removal of a device"):
             config = self._registry.config(guest.vmid)
@@ -222,24 +222,24 @@ class Changes:
             for key in {*guest.record.leaving} - config.settings.keys() - {"memory", "vcpus"}:
                 await hotplug.clean(key)
             lost = await hotplug.lost(config)
-            for key in sorted(lost & _awaited(config, guest)):
+            for key in sorted(lost & _pending_or_unplugging(config, guest)):
                 self._manager.check_unlocked(config)
-                then = await self._take(guest, config, key, late=True)
-                config = await self._write_down(guest, config, then, key, "root@pam")
+                then = await self._apply_setting(guest, config, key, late=True)
+                config = await self._save_hotplugged(guest, config, then, key, "root@pam")
                 log.info("VM %d: %s: the guest has released the device", guest.vmid, key)
 
-    async def _plug(self, config: GuestConfig, keys: Iterable[str], who: str, say: Say) -> None:
+    async def _hotplug_pending(self, config: GuestConfig, keys: Iterable[str], who: str, say: Say) -> None:
         """Apply pending changes to the running QEMU, as far as possible."""
         errors: dict[str, str] = {}
         guest = self._manager.need_running(config.vmid)
         for key in sorted(keys):
             if (
-                not _waits(config, key)
-                or way(config, key, config.pending.changes.get(key)) is not ApplyMode.PLUG
+                not _is_pending(config, key)
+                or apply_mode(config, key, config.pending.changes.get(key)) is not ApplyMode.PLUG
             ):
                 continue
             try:
-                then = await self._take(guest, config, key)
+                then = await self._apply_setting(guest, config, key)
             except RemovalRequested as error:
                 errors[key] = f"hotplug problem - {error}"
             except (KvorumError, TimeoutError) as error:
@@ -247,28 +247,28 @@ class Changes:
                     f"hotplug problem - {error}; the change is pending and takes effect at the next start"
                 )
             else:
-                config = await self._write_down(guest, config, then, key, who)
+                config = await self._save_hotplugged(guest, config, then, key, who)
                 continue
             say(f"{key}: {errors[key]}")
         if errors:
             raise ParameterError(errors)
 
-    async def _take(
+    async def _apply_setting(
         self, guest: RunningGuest, config: GuestConfig, key: str, *, late: bool = False
     ) -> GuestConfig:
         """Apply one setting to the running QEMU. Returns the configuration that matches QEMU's new state.
 
         Set ``late`` if the guest has already released the setting's old device. Raises ``KvorumError``.
         """
-        then = promoted(config, key) if _waits(config, key) else config
+        then = promoted(config, key) if _is_pending(config, key) else config
         if key in then.disks and is_cloudinit(then.disks[key]):
             await CloudInit(self._storages).write(then, key)
-            then = with_note(then)
+            then = with_written_settings(then)
         hotplug = Hotplug(self._manager.starter, guest)
         await (hotplug.catch_up if late else hotplug.change)(config, then, key)
         return then
 
-    async def _write_down(
+    async def _save_hotplugged(
         self, guest: RunningGuest, config: GuestConfig, then: GuestConfig, key: str, who: str
     ) -> GuestConfig:
         """Save the configuration ``then`` after the setting ``key`` has been hotplugged.
@@ -283,11 +283,11 @@ class Changes:
         return then
 
 
-def _waits(config: GuestConfig, key: str) -> bool:
+def _is_pending(config: GuestConfig, key: str) -> bool:
     return key in config.pending.changes or key in config.pending.delete
 
 
-def _awaited(config: GuestConfig, guest: RunningGuest) -> set[str]:
+def _pending_or_unplugging(config: GuestConfig, guest: RunningGuest) -> set[str]:
     """Returns the keys of all settings that have a pending change or an open request to unplug a device."""
     return {*config.pending.changes, *config.pending.delete, *guest.record.leaving}
 
@@ -315,7 +315,7 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
         f"set '{key}' again afterwards"
         for key in sorted(leaving)
-        if _waits(config, key)
+        if _is_pending(config, key)
     }
     if errors:
         raise ParameterError(errors)
@@ -333,7 +333,7 @@ def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
-def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
+def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     """Returns a stopped guest's configuration after the request. Valid pending changes are applied too."""
     now = reverted(config, options.revert)
     pending = now.pending.stage(options.changes, options.delete)
@@ -342,7 +342,7 @@ def settled(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     destroy = (frozenset() if protects else now.to_destroy) | (
         options.delete if options.destroy else frozenset()
     )
-    return keeping_what_waited(now, bare.changed(pending.changes, frozenset(pending.delete), destroy))
+    return with_dropped_as_unused(now, bare.changed(pending.changes, frozenset(pending.delete), destroy))
 
 
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
@@ -352,18 +352,18 @@ def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     free: dict[str, str] = {}
     gone: set[str] = set()
     for key, value in options.changes.items():
-        if way(now, key, value) is ApplyMode.FREE:
+        if apply_mode(now, key, value) is ApplyMode.FREE:
             free[key] = value
             pending = pending.revert({key})
         else:
             pending = pending.stage({key: value}, ())
     for key in options.delete:
-        if key not in now.settings or way(now, key, None) is ApplyMode.FREE:
+        if key not in now.settings or apply_mode(now, key, None) is ApplyMode.FREE:
             gone.add(key)
             pending = pending.revert({key})
         else:
             pending = pending.stage({}, {key}, force=options.destroy)
-    return keeping_what_waited(now, now.with_pending(pending).edit(free, frozenset(gone)))
+    return with_dropped_as_unused(now, now.with_pending(pending).edit(free, frozenset(gone)))
 
 
 def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
@@ -371,10 +371,10 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
     Volumes that were created for these changes become ``unused``.
     """
-    return keeping_what_waited(config, config.with_pending(config.pending.revert(keys)))
+    return with_dropped_as_unused(config, config.with_pending(config.pending.revert(keys)))
 
 
-def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
+def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConfig:
     """Returns ``after`` with ``unused`` entries for the volumes of dropped pending changes.
 
     For example, ``before`` has a new disk as a pending change, and ``after`` no longer mentions the disk's
@@ -385,7 +385,7 @@ def keeping_what_waited(before: GuestConfig, after: GuestConfig) -> GuestConfig:
     named |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
     for disk in (Disk.parse(value) for key, value in sorted(waiting.items()) if is_disk_key(key)):
         if disk.file not in named and owned(before.vmid, disk) is not None:
-            after = after.keep(disk)
+            after = after.with_unused(disk)
     return after
 
 

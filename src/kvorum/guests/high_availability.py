@@ -2,7 +2,7 @@
 
 An API method uses it like this::
 
-    if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
+    if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
         return work
 
 ``kvorum.ha`` registers the ``HighAvailability`` service. If the service is not registered, or if HA does not
@@ -20,7 +20,7 @@ from kvorum.interface import Context, Work
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class HaRequest:
     """A user's request to start, stop, shut down or migrate a guest."""
 
     action: Literal["start", "stop", "shutdown", "migrate"]
@@ -35,7 +35,7 @@ class Wanted:
 class HighAvailability:
     """The interface to HA. This default implementation manages no guest; ``kvorum.ha`` overrides it."""
 
-    def work(self, wanted: Wanted) -> Work | None:
+    def work(self, wanted: HaRequest) -> Work | None:
         """Returns the task that passes the request to HA, or ``None`` if HA does not manage the guest.
 
         Raises ``KvorumError`` if HA can't carry out the request.

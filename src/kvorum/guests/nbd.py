@@ -23,18 +23,18 @@ from kvorum.guests.errors import GuestError
 
 CHUNK_BYTES = 128 << 10
 """The maximum size of one read. The answer must fit into the buffer of a Unix socket (208 KiB on Linux)."""
-LANES = 8
+MAX_CONNECTIONS = 8
 """The maximum number of connections per client. They are opened on demand."""
 WRITES_BEHIND = 2
 """The default for how many writes may be in flight, that is, sent but not yet answered."""
-_CHUNKS_PER_LANE = 4
+_CHUNKS_PER_CONNECTION = 4
 """The minimum number of chunks per connection in ``read_ahead``.
 
 A short read is not worth an extra connection, because connecting takes several round trips.
 """
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10
-_MOST_TRIM_BYTES = 1 << 30
+_MAX_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
 """The size of the socket's send buffer. A whole write fits into it, so sending does not block."""
 _SNDBUFFORCE = 32
@@ -104,9 +104,9 @@ class NbdClient:
         self._by_blocks = by_blocks
         self._path = path
         self._context = context
-        self._lanes = [_Connection(path, export, context)]
+        self._connections = [_Connection(path, export, context)]
         self._turn = 0
-        self.size = self._lanes[0].size
+        self.size = self._connections[0].size
 
     def __enter__(self) -> NbdClient:
         return self
@@ -116,7 +116,7 @@ class NbdClient:
 
     def close(self) -> None:
         """Close the connections."""
-        for lane in self._lanes:
+        for lane in self._connections:
             lane.close()
 
     def extents(self, start: int = 0, end: int | None = None) -> Iterator[Extent]:
@@ -132,14 +132,14 @@ class NbdClient:
     def read(self, offset: int, length: int) -> bytes:
         """Returns the bytes of a range. The result is held in memory, so read only a few MiB at a time."""
         places = list(self._chunks(offset, length))
-        while len(self._lanes) < min(LANES, len(places)):
-            self._lanes.append(_Connection(self._path, self.export, self._context))
+        while len(self._connections) < min(MAX_CONNECTIONS, len(places)):
+            self._connections.append(_Connection(self._path, self.export, self._context))
         parts: list[bytes | bytearray] = []
-        for first in range(0, len(places), LANES):
-            asked = places[first : first + LANES]
-            for lane, chunk in zip(self._lanes, asked, strict=False):
+        for first in range(0, len(places), MAX_CONNECTIONS):
+            asked = places[first : first + MAX_CONNECTIONS]
+            for lane, chunk in zip(self._connections, asked, strict=False):
                 lane.send(_READ, *chunk)
-            parts += [lane.receive() for lane, _ in zip(self._lanes, asked, strict=False)]
+            parts += [lane.receive() for lane, _ in zip(self._connections, asked, strict=False)]
         return b"".join(parts)
 
     def read_ahead(self, pieces: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
@@ -150,8 +150,8 @@ class NbdClient:
         """
         chunks = (chunk for piece in pieces for chunk in self._chunks(piece.offset, piece.length))
         count = sum(-(-piece.length // CHUNK_BYTES) for piece in pieces)
-        while len(self._lanes) < min(LANES, count // _CHUNKS_PER_LANE):
-            self._lanes.append(_Connection(self._path, self.export, self._context))
+        while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
+            self._connections.append(_Connection(self._path, self.export, self._context))
         asked = deque[_Connection]()
 
         def ask(lane: _Connection) -> None:
@@ -159,7 +159,7 @@ class NbdClient:
                 lane.send(_READ, *chunk)
                 asked.append(lane)
 
-        for lane in self._lanes:
+        for lane in self._connections:
             ask(lane)
         for piece in pieces:
             parts = []
@@ -171,7 +171,7 @@ class NbdClient:
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
-        self._lanes[0].ask(_WRITE, offset, len(data), data)
+        self._connections[0].ask(_WRITE, offset, len(data), data)
 
     def write_behind(self, offset: int, data: bytes | memoryview) -> None:
         """Send a write without waiting for its answer. ``flush`` reports errors.
@@ -188,7 +188,7 @@ class NbdClient:
         """Fill a range with zeroes. The range takes up no space if the image supports holes."""
         most = 1 << 30
         for at in range(offset, offset + length, most):
-            self._lanes[0].ask(_WRITE_ZEROES, at, min(most, offset + length - at))
+            self._connections[0].ask(_WRITE_ZEROES, at, min(most, offset + length - at))
 
     def forget(self, offset: int, length: int) -> None:
         """Trim a range of a point-in-time export, to tell the server that the range will not be read again.
@@ -197,21 +197,21 @@ class NbdClient:
         if the server does not support trim. Partial blocks at either end are not trimmed, because QEMU 7.2
         crashes on a range that is not aligned to the blocks of its copy-before-write filter.
         """
-        if not self._lanes[0].can_trim:
+        if not self._connections[0].can_trim:
             return
         start, end = -(-offset // GRANULARITY) * GRANULARITY, (offset + length) // GRANULARITY * GRANULARITY
-        for at in range(start, end, _MOST_TRIM_BYTES):
-            self._lanes[0].ask(_TRIM, at, min(_MOST_TRIM_BYTES, end - at))
+        for at in range(start, end, _MAX_TRIM_BYTES):
+            self._connections[0].ask(_TRIM, at, min(_MAX_TRIM_BYTES, end - at))
 
     def finish(self) -> None:
         """Wait until the server has answered all writes. The data is not durable before ``flush``."""
-        for lane in self._lanes:
+        for lane in self._connections:
             lane.settle()
 
     def flush(self) -> None:
         """Make all written data durable."""
         self.finish()
-        self._lanes[0].ask(_FLUSH, 0, 0)
+        self._connections[0].ask(_FLUSH, 0, 0)
 
     def _chunks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
         """Splits a range into chunks that each fit one request, and yields their offsets and lengths."""
@@ -223,7 +223,7 @@ class NbdClient:
 
     def _status(self, start: int, end: int) -> Iterator[Extent]:
         while start < end:
-            answer = self._lanes[0].ask(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
+            answer = self._connections[0].ask(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
             if not answer:
                 raise NbdError(
                     f"the NBD server did not report which blocks of disk '{self.export}' are in use"
@@ -242,9 +242,9 @@ class NbdClient:
                 yield from self._status(at, at + length)
 
     def _send_behind(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
-        if self._turn == len(self._lanes):
-            self._lanes.append(_Connection(self._path, self.export, self._context))
-        lane = self._lanes[self._turn]
+        if self._turn == len(self._connections):
+            self._connections.append(_Connection(self._path, self.export, self._context))
+        lane = self._connections[self._turn]
         self._turn = (self._turn + 1) % self._behind
         lane.settle()
         lane.send(command, offset, length, data)

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.cloudinit.drive import new_drive
+from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.errors import GuestConfigError
@@ -22,7 +22,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.creation import source_of
 from kvorum.storage import Storages, check_importable
 
-LOOK_DEADLINE_S = 10.0
+STORAGE_DEADLINE_S = 10.0
 """How long a check waits for a storage. After that, the check is skipped and left to the task."""
 
 
@@ -50,7 +50,7 @@ def check_running(manager: GuestManager, vmid: int, *, skiplock: bool = False) -
 async def check_volumes(storages: Storages, volumes: Iterable[VolumeId]) -> None:
     """Check whether these volumes exist."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(LOOK_DEADLINE_S):
+        async with asyncio.timeout(STORAGE_DEADLINE_S):
             for volume in volumes:
                 await storages.of(volume).size(volume)
 
@@ -64,7 +64,7 @@ async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:
     for key, value in settings.items():
         if is_disk_key(key):
             try:
-                async with asyncio.timeout(LOOK_DEADLINE_S):
+                async with asyncio.timeout(STORAGE_DEADLINE_S):
                     await _check_drive(storages, Disk.parse(value))
             except TimeoutError:
                 continue
@@ -75,7 +75,7 @@ async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:
 
 
 async def _check_drive(storages: Storages, disk: Disk) -> None:
-    if (storage := new_drive(disk)) is not None:
+    if (storage := new_drive_storage(disk)) is not None:
         storages.get(storage)
         return
     if (volume := disk.volume) is None:

@@ -14,7 +14,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
 from kvorum.guests.change import Changes
 from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.running import give_up_earlier
+from kvorum.guests.clone.running import cancel_stale_clone_jobs
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.console.spice import SpiceSessions
@@ -36,10 +36,10 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.leftovers import Leftovers
-from kvorum.guests.volumes.settling import Settler
+from kvorum.guests.volumes.settling import Recoverer
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Services
-from kvorum.storage import HalfMade, Storages
+from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.systemd import Systemd
 from kvorum.tasks import TaskRunner
@@ -90,28 +90,28 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         services.add(Clones, Clones(manager, storages, unfinished))
         templates = Templates(manager, storages, paths.state / "templates")
         services.add(Templates, templates)
-        half_made = services.get(HalfMade)
+        half_made = services.get(IncompleteVolumes)
         settlers = (unfinished, snapshots, hibernator, templates)
         services.add(Leftovers, Leftovers(manager, storages, unfinished, half_made, settlers))
         await manager.registry.read_all()
         waiting = await manager.attach()
         await _end_earlier_operations(manager, hibernator, points)
         if isinstance(resources, SystemHostResources):
-            await asyncio.to_thread(_end_left_over)
-        await _quietly("interrupted volume operations", half_made.settle(), SETTLE_DEADLINE_S)
+            await asyncio.to_thread(_kill_leftover_processes)
+        await _quietly("interrupted volume operations", half_made.remove_leftovers(), SETTLE_DEADLINE_S)
         if store.membership.quorate:
             # Clean up before serving requests, so that a user who repeats an interrupted operation does not
             # run into its leftovers.
-            await _settle(settlers)
+            await _recover_operations(settlers)
         recovery = Recovery(store.watch_membership)
-        recovery.register("interrupted volume operations", half_made.settle, half_made.left)
+        recovery.register("interrupted volume operations", half_made.remove_leftovers, half_made.left)
         for settler in settlers:
-            recovery.register(settler.settles, settler.settle_earlier, settler.left)
+            recovery.register(settler.settles, settler.recover_interrupted, settler.left)
         stack.push_async_callback(manager.detach)
         stack.push_async_callback(incoming.close)
 
         async def settle_at_boot() -> None:
-            await _settle(settlers)
+            await _recover_operations(settlers)
             await _quietly(_STOPPED, recover_stopped(manager), SETTLE_DEADLINE_S)
 
         def ha() -> HighAvailability:
@@ -141,20 +141,20 @@ async def _end_earlier_operations(
     Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
     paused. Skips guests whose QEMU does not answer. ``_recover`` handles those later.
     """
-    answering = [guest for guest in manager.all_running() if guest.answers.is_set()]
+    answering = [guest for guest in manager.all_running() if guest.responsive.is_set()]
     for guest in answering:
-        await _quietly(f"VM {guest.vmid}", points.end_earlier(guest), SETTLE_DEADLINE_S)
-        await _quietly(f"VM {guest.vmid}", give_up_earlier(manager, guest), SETTLE_DEADLINE_S)
-    await _quietly("paused guests", hibernator.attached(answering), SETTLE_DEADLINE_S)
+        await _quietly(f"VM {guest.vmid}", points.remove_stale_nodes(guest), SETTLE_DEADLINE_S)
+        await _quietly(f"VM {guest.vmid}", cancel_stale_clone_jobs(manager, guest), SETTLE_DEADLINE_S)
+    await _quietly("paused guests", hibernator.resume_left_paused(answering), SETTLE_DEADLINE_S)
 
 
-async def _settle(settlers: Iterable[Settler]) -> None:
+async def _recover_operations(settlers: Iterable[Recoverer]) -> None:
     """Finish or undo the operations that an earlier daemon recorded. Failed clean-ups are retried later."""
     for settler in settlers:
-        await _quietly(settler.settles, settler.settle_earlier(), SETTLE_DEADLINE_S)
+        await _quietly(settler.settles, settler.recover_interrupted(), SETTLE_DEADLINE_S)
 
 
-def _end_left_over() -> None:
+def _kill_leftover_processes() -> None:
     """Kill the processes that a killed daemon has left behind, such as a half-started QEMU.
 
     If they stayed, they could go on using guests' disks unnoticed.
@@ -168,12 +168,12 @@ async def _recover(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime, guest: RunningGuest
 ) -> None:
     """Wait until a guest's QEMU answers, then clean up after an earlier daemon's operations on the guest."""
-    if not guest.answers.is_set():
-        if not await guest.until_it_answers() or await manager.end_unless_begun(guest):
+    if not guest.responsive.is_set():
+        if not await guest.wait_until_responsive() or await manager.stop_if_half_started(guest):
             return
-        await points.end_earlier(guest)
-        await give_up_earlier(manager, guest)
-        await hibernator.attached([guest])
+        await points.remove_stale_nodes(guest)
+        await cancel_stale_clone_jobs(manager, guest)
+        await hibernator.resume_left_paused([guest])
     await recover_source(manager, guest)
 
 

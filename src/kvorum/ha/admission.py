@@ -107,14 +107,14 @@ def _outlook(
         target = board.recover(sid, lost)
         runs = resource.request is Request.STARTED
         if runs and (target is None or not board.fits(sid, target)):
-            shortages[sid] = _lack(board, sid)
+            shortages[sid] = _find_shortage(board, sid)
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
     return Outlook(node, moves, shortages)
 
 
-def _lack(board: Board, sid: str) -> Shortage:
+def _find_shortage(board: Board, sid: str) -> Shortage:
     """Returns why no other node can take a resource."""
     if not board.nodes:
         return Shortage(Cause.ALONE, "No other node is online and runs HA.")
@@ -124,7 +124,7 @@ def _lack(board: Board, sid: str) -> Shortage:
     allowed = {node for rank in board.ranks(sid) for node in rank}
     if not allowed:
         return Shortage(Cause.RULES, "Its rules allow no other node that is online.")
-    free = {node: board.free_memory(node) for node in allowed - board.taboo(sid)}
+    free = {node: board.free_memory(node) for node in allowed - board.forbidden_nodes(sid)}
     if not free:
         return Shortage(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
     best = max(free, key=lambda node: (free[node], node))

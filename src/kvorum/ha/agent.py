@@ -217,16 +217,16 @@ def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bo
 def _mode(agent: Agent, status: ManagerStatus) -> Mode:
     if agent.leaving is not None:
         nowhere = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
-        stay = nowhere or status.disarm is not None or _guests_stay(agent, status)
+        stay = nowhere or status.disarm is not None or _should_stop_waiting(agent, status)
         if agent.mode is Mode.MAINTENANCE and stay:
             return Mode.RESTART  # the guests can't move away, so they wait for this node
         return agent.mode
-    if status.disarm is not None and not any(_counts_on(each) for each in status.resources.values()):
+    if status.disarm is not None and not any(_relies_on_watchdog(each) for each in status.resources.values()):
         return Mode.DISARM
     return Mode.MAINTENANCE if agent.node in status.maintenance else Mode.ACTIVE
 
 
-def _guests_stay(agent: Agent, status: ManagerStatus) -> bool:
+def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
     """Returns whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
 
     The LRM stops waiting in two cases:
@@ -254,6 +254,6 @@ def _has_no_target(status: Status) -> bool:
     return unmoved and not status.failed_moves
 
 
-def _counts_on(status: Status) -> bool:
+def _relies_on_watchdog(status: Status) -> bool:
     """Returns whether the manager still relies on the node's watchdog to stop this resource."""
     return status.seen or status.state in IN_TRANSITION

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from kvorum.ha.model import MOVING, Move, State, Usage
-from kvorum.ha.placement import weigh
+from kvorum.ha.placement import weighted_load
 from kvorum.ha.round import Round
 
 
@@ -46,7 +46,7 @@ def rebalance(round: Round) -> None:
     if any(status.state in MOVING or isinstance(status.order, Move) for status in round.statuses.values()):
         return
     board = round.board
-    loads = {name: weigh(board.used(name), node.capacity) for name, node in board.nodes.items()}
+    loads = {name: weighted_load(board.used(name), node.capacity) for name, node in board.nodes.items()}
     now = imbalance(loads.values())
     if now <= scheduler.threshold:
         round.uneven_since = 0.0
@@ -68,7 +68,7 @@ def _order(round: Round, best: _Candidate) -> None:
     for sid in _bundle(round, best.leader):
         how = State.MIGRATE if round.resources[sid].live else State.RELOCATE
         round.amend(sid, order=Move(how, best.target))
-        round.say("auto_rebalance", service=sid, target=best.target)
+        round.log_event("auto_rebalance", service=sid, target=best.target)
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
@@ -97,12 +97,12 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
             continue
         needs = [board.need(sid, running=True) for sid in bundle]
         need = Usage(sum(each.cpus for each in needs), sum(each.memory for each in needs))
-        less = max(loads[source] - weigh(need, board.nodes[source].capacity), 0.0)
+        less = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
         having = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
-        for target in ranks[0].intersection(*having) - board.taboo(leader):
+        for target in ranks[0].intersection(*having) - board.forbidden_nodes(leader):
             if loads[target] >= mean or not board.fits(leader, target):
                 continue
-            more = loads[target] + weigh(need, board.nodes[target].capacity)
+            more = loads[target] + weighted_load(need, board.nodes[target].capacity)
             moved = less + more - loads[source] - loads[target]
             changed = less * less + more * more - loads[source] ** 2 - loads[target] ** 2
             left = _imbalance(len(loads), total + moved, squares + changed)

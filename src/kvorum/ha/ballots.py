@@ -51,7 +51,7 @@ class Ballots:
         if ballot.version > self.newest.version:
             self.kept = (*self.kept, ballot)
 
-    def know(self, node: str, version: int) -> None:
+    def mark_applied(self, node: str, version: int) -> None:
         """Record that ``node`` has applied the ballot ``version``, and drop the ballots that no node uses."""
         if self._known.get(node, 0) >= version:
             return

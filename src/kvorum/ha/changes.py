@@ -5,7 +5,7 @@
 
     await change(store, edit, who="root@pam")
 
-The module also queues orders for the HA manager (``give``).
+The module also queues orders for the HA manager (``queue_order``).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from kvorum.ha.config import GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.model import ManagerStatus, Resource
 from kvorum.ha.orders import ArmOrder, Order, render_order
 from kvorum.ha.rules import Constraints, NodeAffinity, compile_rules, group_rules
-from kvorum.store import Expect, File, Operation, Store, Write, expect_digest, revise
+from kvorum.store import Expect, File, Operation, Store, Write, expect_digest, transact_with_retry
 
 COMMANDS = "ha/crm_commands"
 
@@ -94,7 +94,7 @@ async def change(
         changed = [new for old, new in zip(before, after, strict=True) if new is not old]
         return [Write.of(new.path, new.render()) for new in changed], expected, result
 
-    return await revise(store, plan, who=who)
+    return await transact_with_retry(store, plan, who=who)
 
 
 def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
@@ -110,23 +110,23 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
             files.rules = files.rules.removed(section.id)
 
 
-def arming(store: Store) -> bool:
+def is_arm_pending(store: Store) -> bool:
     """Returns whether an order to arm HA is waiting for the manager."""
     file = store.read(COMMANDS)
     return file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
 
 
-def need_armed(store: Store, what: str) -> None:
+def require_armed(store: Store, what: str) -> None:
     """Raise ``KvorumError`` if HA is disarmed, except if an order to arm it is already queued.
 
     Call this before you queue an order, because a disarmed manager would drop the order. ``what`` names the
     order for the error message, for example ``move vm:100``.
     """
-    if read_status(store).disarm is not None and not arming(store):
+    if read_status(store).disarm is not None and not is_arm_pending(store):
         raise KvorumError(f"Can't {what} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
 
 
-async def give(store: Store, order: Order, *, who: str) -> None:
+async def queue_order(store: Store, order: Order, *, who: str) -> None:
     """Queue an order for the HA manager, which processes all queued orders in its next round.
 
     Raises the errors of ``Store.transact``.
@@ -140,4 +140,4 @@ async def give(store: Store, order: Order, *, who: str) -> None:
         write = Write.of(COMMANDS, f"{waiting}{render_order(order)}\n")
         return [write], [Expect.as_read(COMMANDS, file)], None
 
-    await revise(store, plan, who=who)
+    await transact_with_retry(store, plan, who=who)

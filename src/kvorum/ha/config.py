@@ -19,7 +19,7 @@ from typing import Generic, TypeVar
 from kvorum.core import ids, property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
-from kvorum.core.sections import Problem, Section, SectionFile, twice
+from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
 from kvorum.ha.fence_devices import AGENT_NAME, FenceDevice, checked_agent, parse_options
 from kvorum.ha.model import Request, Resource
 from kvorum.ha.rules import Group, NodeAffinity, ResourceAffinity, Rule
@@ -104,7 +104,7 @@ class HaFile:
         return _sid(section) if self.path == RESOURCES else section.id
 
     def _checked(self, file: SectionFile, section: Section, settings: Collection[str]) -> HaFile:
-        complaints = _Complaints(section)
+        complaints = _SectionReader(section)
         complaints.unknown(_KEYS[self.path].get(section.type, ()))
         _READERS[self.path](section, complaints)
         for key, problem in complaints.found:
@@ -156,14 +156,14 @@ def _words(section: Section, key: str) -> list[str]:
     return section.options.get(key, "").replace(",", " ").replace(";", " ").split()
 
 
-class _Complaints:
+class _SectionReader:
     """Reads the values of a section, and records those that are wrong."""
 
     def __init__(self, section: Section) -> None:
         self.found: list[tuple[str, Problem]] = []
         self._section = section
 
-    def say(self, key: str, cause: str) -> None:
+    def add_problem(self, key: str, cause: str) -> None:
         """Record what is wrong with an option."""
         self.found.append((key, Problem(self._section.line_of(key), visible(f"{key}: {cause}"))))
 
@@ -171,7 +171,7 @@ class _Complaints:
         """Record a problem for each unknown option."""
         for key in self._section.options:
             if key not in known:
-                self.say(key, f"it is unknown and ignored; known: {', '.join(known)}")
+                self.add_problem(key, f"it is unknown and ignored; known: {', '.join(known)}")
 
     def flag(self, key: str, default: bool) -> bool:
         """Returns a boolean option."""
@@ -179,7 +179,7 @@ class _Complaints:
         try:
             return default if text is None else property_string.boolean(text)
         except ValueError as error:
-            self.say(key, str(error))
+            self.add_problem(key, str(error))
             return default
 
     def number(self, key: str, default: int) -> int:
@@ -187,14 +187,14 @@ class _Complaints:
         text = self._section.options.get(key)
         if text is None or (text.isascii() and text.isdigit()):
             return default if text is None else int(text)
-        self.say(key, f"'{text}' is not a whole number; using {default}")
+        self.add_problem(key, f"'{text}' is not a whole number; using {default}")
         return default
 
     def names(self, key: str) -> list[str]:
         """Split a list option into its items, and record a problem if it is missing or empty."""
         words = _words(self._section, key)
         if not words:
-            self.say(key, "it is missing or empty")
+            self.add_problem(key, "it is missing or empty")
         return words
 
     def nodes(self) -> dict[str, int]:
@@ -205,7 +205,9 @@ class _Complaints:
             try:
                 found[ids.node_name(name)] = int(priority or 0)
             except ValueError:
-                self.say("nodes", f"'{word}' is not a node with a priority; write for example n1:2,n2")
+                self.add_problem(
+                    "nodes", f"'{word}' is not a node with a priority; write for example n1:2,n2"
+                )
         return found
 
     def sids(self) -> frozenset[str]:
@@ -214,7 +216,7 @@ class _Complaints:
         return frozenset(members(self._section))
 
 
-_Reader = Callable[[Section, _Complaints], T | None]
+_Reader = Callable[[Section, _SectionReader], T | None]
 
 
 def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
@@ -228,14 +230,14 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
         if not section.id:
             continue
         if name in lines:
-            problems.append(twice(section, lines[name]))
+            problems.append(duplicate_problem(section, lines[name]))
             continue
         lines[name] = section.line
         if section.type not in known:
             cause = f"'{section.type}' is not a type of entry; known: {', '.join(known)}"
             problems.append(Problem(section.line, visible(cause)))
             continue
-        complaints = _Complaints(section)
+        complaints = _SectionReader(section)
         complaints.unknown(known[section.type])
         entry = reader(section, complaints)
         problems += [problem for _, problem in complaints.found]
@@ -248,17 +250,17 @@ def _sid(section: Section) -> str:
     return f"{section.type}:{section.id}"
 
 
-def _resource(section: Section, complaints: _Complaints) -> Resource | None:
+def _resource(section: Section, complaints: _SectionReader) -> Resource | None:
     try:
         ids.vmid(section.id)
     except ValueError as error:
-        complaints.say("id", str(error))
+        complaints.add_problem("id", str(error))
         return None
     state = section.options.get("state", "started")
     try:
         request = Request.STARTED if state == "enabled" else Request(state)
     except ValueError:
-        complaints.say("state", f"'{state}' is not one of {', '.join(Request)}; HA ignores the guest")
+        complaints.add_problem("state", f"'{state}' is not one of {', '.join(Request)}; HA ignores the guest")
         request = Request.IGNORED
     return Resource(
         _sid(section),
@@ -270,7 +272,7 @@ def _resource(section: Section, complaints: _Complaints) -> Resource | None:
     )
 
 
-def _rule(section: Section, complaints: _Complaints) -> Rule | None:
+def _rule(section: Section, complaints: _SectionReader) -> Rule | None:
     members, disabled = complaints.sids(), complaints.flag("disable", False)
     if section.type == "node-affinity":
         nodes, strict = complaints.nodes(), complaints.flag("strict", False)
@@ -279,23 +281,25 @@ def _rule(section: Section, complaints: _Complaints) -> Rule | None:
         )
     affinity = section.options.get("affinity", "")
     if affinity not in ("positive", "negative"):
-        complaints.say("affinity", f"'{affinity}' is not valid; use positive (together) or negative (apart)")
+        complaints.add_problem(
+            "affinity", f"'{affinity}' is not valid; use positive (together) or negative (apart)"
+        )
         return None
     return ResourceAffinity(section.id, members, affinity == "positive") if members and not disabled else None
 
 
-def _group(section: Section, complaints: _Complaints) -> Group | None:
+def _group(section: Section, complaints: _SectionReader) -> Group | None:
     restricted, stays = complaints.flag("restricted", False), complaints.flag("nofailback", False)
     nodes = complaints.nodes()
     return Group(section.id, nodes, restricted, not stays) if nodes else None
 
 
-def _fence_device(section: Section, complaints: _Complaints) -> FenceDevice | None:
+def _fence_device(section: Section, complaints: _SectionReader) -> FenceDevice | None:
     node, agent = section.options.get("node", ""), section.options.get("agent", "")
     try:
         ids.node_name(node)
     except ValueError as error:
-        complaints.say("node", str(error))
+        complaints.add_problem("node", str(error))
         return None
     try:
         return FenceDevice(
@@ -306,7 +310,7 @@ def _fence_device(section: Section, complaints: _Complaints) -> FenceDevice | No
             complaints.number("level", 1),
         )
     except ValueError as error:
-        complaints.say("options" if AGENT_NAME.fullmatch(agent) else "agent", str(error))
+        complaints.add_problem("options" if AGENT_NAME.fullmatch(agent) else "agent", str(error))
         return None
 
 

@@ -1,6 +1,6 @@
 """Builds the input for a round of the CRM's decisions, and turns the decisions into a transaction.
 
-    nodes = {name: see(name, shown, judge, view, clock(), ...) for name in all_nodes}
+    nodes = {name: observe_node(name, shown, judge, view, clock(), ...) for name in all_nodes}
     decisions = decide(shown.status, Facts(nodes, ...))
     transaction = write(decisions, nodes, shown, judge)
 
@@ -70,7 +70,7 @@ class Transaction:
 EMPTY = Transaction()
 
 
-def see(
+def observe_node(
     name: str,
     shown: Shown,
     judge: Judge,

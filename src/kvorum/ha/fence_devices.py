@@ -66,7 +66,7 @@ def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]
     return [found[level] for level in sorted(found)]
 
 
-def told(device: FenceDevice, action: str, secret: str) -> str:
+def agent_input(device: FenceDevice, action: str, secret: str) -> str:
     """Returns the text for the fence agent's standard input.
 
     ``secret`` contains additional options that are stored separately, such as the line ``password=…``.

@@ -1,6 +1,6 @@
 """Decides when a lost node's guests may start on other nodes.
 
-    judge.hear(beat, clock())                       # for each heartbeat, including this node's own
+    judge.receive_beat(beat, clock())                       # for each heartbeat, including this node's own
     judge.silent("n3", members, clock())            # if true, write a fencing record for n3
     judge.fenced("n3", version, members, clock())   # if true, start n3's guests on other nodes
 
@@ -38,7 +38,7 @@ class Judge:
         self._ballots, self._timing = ballots, timing
         self._latest: dict[str, tuple[float, Beat]] = {}
 
-    def hear(self, beat: Beat, now: float) -> None:
+    def receive_beat(self, beat: Beat, now: float) -> None:
         """Store a heartbeat, unless a newer one from the same sender has already arrived."""
         known = self._latest.get(beat.node)
         if known is None or (beat.life, beat.number) > (known[1].life, known[1].number):

@@ -82,17 +82,17 @@ class Echoes:
         applies if a heartbeat carries no value of its own.
         """
         self._usual = usual
-        self._certain = dict.fromkeys(others, now + usual)
+        self._reset_deadlines = dict.fromkeys(others, now + usual)
         """For each node, the time by which it has certainly been reset, if it gets no further echoes."""
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._heard = dict.fromkeys(others, now)
         self._idle_since: dict[str, float] = {}
-        self._raised = dict.fromkeys(others, now)
+        self._echo_advanced_at = dict.fromkeys(others, now)
         self._records = dict(records)
         self._shown = dict(records)
 
-    def hear(self, beat: Beat, now: float) -> None:
+    def receive_beat(self, beat: Beat, now: float) -> None:
         """Process another node's heartbeat. Duplicate and outdated heartbeats are ignored."""
         if beat.node not in self._heard:
             return
@@ -106,37 +106,38 @@ class Echoes:
             self._idle_since[beat.node] = now
         if beat.node not in self._records:
             self.numbers[beat.node] = (beat.life, beat.number)
-            self._raised[beat.node] = now
+            self._echo_advanced_at[beat.node] = now
             # Never shorten the wait: the sender's lease may stem from an earlier, longer timeout.
             until = now + (beat.fenced or self._usual)
-            self._certain[beat.node] = max(self._certain[beat.node], until)
+            self._reset_deadlines[beat.node] = max(self._reset_deadlines[beat.node], until)
 
-    def see_nodes(self, others: Collection[str], now: float) -> None:
+    def set_nodes(self, others: Collection[str], now: float) -> None:
         """Set the nodes whose heartbeats this node confirms."""
         self._heard = {node: self._heard.get(node, now) for node in others}
-        self._raised = {node: self._raised.get(node, now) for node in others}
-        self._certain = {node: self._certain.get(node, now + self._usual) for node in others}
+        self._echo_advanced_at = {node: self._echo_advanced_at.get(node, now) for node in others}
+        self._reset_deadlines = {node: self._reset_deadlines.get(node, now + self._usual) for node in others}
         self.numbers = {node: self.numbers[node] for node in others if node in self.numbers}
 
-    def show(self, records: Mapping[str, int]) -> None:
+    def apply_records(self, records: Mapping[str, int]) -> None:
         """Apply the store's current fencing records, given as a mapping from node to record version.
 
-        A new record takes effect at once. A deleted record stays in effect until ``settle`` is called for it.
+        A new record takes effect at once. A deleted record stays in effect until ``confirm_deletions`` is
+        called for it.
         """
         self._shown = dict(records)
         self._records.update(records)
 
     @property
-    def doubtful(self) -> dict[str, int]:
+    def unconfirmed_deletions(self) -> dict[str, int]:
         """The fencing records that were deleted from the store, but still keep this node from echoing.
 
         The result maps each node to its record's version. The store could still roll the deletions back. To
         rule that out, the caller sends an empty transaction, waits for the acknowledgement, and then passes
-        these records to ``settle``.
+        these records to ``confirm_deletions``.
         """
         return {node: version for node, version in self._records.items() if node not in self._shown}
 
-    def settle(self, records: Mapping[str, int]) -> None:
+    def confirm_deletions(self, records: Mapping[str, int]) -> None:
         """Resume echoing the nodes in ``records``, because the deletion of their fencing records is final.
 
         A node is skipped if it has a new fencing record by now.
@@ -154,10 +155,10 @@ class Echoes:
         return {
             node: Report(
                 now - heard,
-                now - self._raised[node],
+                now - self._echo_advanced_at[node],
                 self._records.get(node, 0),
                 now - self._idle_since.get(node, now),
-                self._certain[node] - now,
+                self._reset_deadlines[node] - now,
             )
             for node, heard in self._heard.items()
         }

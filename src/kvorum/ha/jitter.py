@@ -1,6 +1,6 @@
 """Measures how long a majority takes to echo this node's heartbeats, to decide if a short lease is safe.
 
-    jitter.see(clock(), lease.unconfirmed(clock()) - interval)      # before each heartbeat
+    jitter.record_delay(clock(), lease.confirmed_beat_age(clock()) - interval)      # before each heartbeat
     if why := jitter.obstacle():
         ...     # keep the default timeouts
 
@@ -13,7 +13,7 @@ from collections import deque
 
 MINUTES = 10
 """The number of minutes for which a delay is remembered."""
-MOST_S = 0.7
+MAX_S = 0.7
 """The longest acceptable delay of an echo, in seconds.
 
 With this delay, a two-second lease still holds even if the next heartbeat is lost.
@@ -32,7 +32,7 @@ class Jitter:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)
         """Pairs of a minute's number and the longest delay in that minute, in seconds."""
 
-    def see(self, now: float, delay: float) -> None:
+    def record_delay(self, now: float, delay: float) -> None:
         """Record a delay in seconds."""
         minute = int(now // 60)
         if delay > OUTAGE_S:
@@ -47,9 +47,9 @@ class Jitter:
         if len(self._worst) < 3:
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)
-        if worst > MOST_S:
+        if worst > MAX_S:
             return (
                 f"Its heartbeats were confirmed up to {worst:.1f} s late in the last {MINUTES} minutes. "
-                f"Short times need {MOST_S:g} s or less."
+                f"Short times need {MAX_S:g} s or less."
             )
         return ""

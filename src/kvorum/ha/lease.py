@@ -2,7 +2,7 @@
 
     lease = Lease("n1", life, ballots, timing)
     number = lease.send(clock())             # once a second, before the heartbeat is sent
-    lease.hear(beat)                         # for each heartbeat received
+    lease.receive_beat(beat)                         # for each heartbeat received
     if lease.needs_device:                   # too few nodes echo the heartbeats
         await store.transact([], [no_record])
         lease.confirm_by_device(number)
@@ -75,7 +75,7 @@ class Lease:
         self._extend()
         return self.number
 
-    def hear(self, beat: Beat) -> None:
+    def receive_beat(self, beat: Beat) -> None:
         """Record the echo in another node's heartbeat, and extend the lease if a majority has now echoed."""
         life, number = beat.echoes.get(self._node, (None, 0))
         if life == self._life and number > self._echoes.get(beat.node, 0):
@@ -104,7 +104,7 @@ class Lease:
         """Returns whether the node may run resources."""
         return now < self.until
 
-    def unconfirmed(self, now: float) -> float:
+    def confirmed_beat_age(self, now: float) -> float:
         """Returns the age in seconds of the newest heartbeat that a majority has confirmed."""
         sent = (sent for number, sent, _, _ in reversed(self._sent) if self._confirmed(number))
         return now - next(sent, -math.inf)

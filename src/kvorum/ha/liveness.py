@@ -1,8 +1,8 @@
 """Combines one node's heartbeats, lease and fencing decisions for its HA daemons.
 
     liveness = Liveness("n1", life, ballots, timing, records, clock())
-    liveness.show(records)                          # whenever a fencing record changes in the store
-    liveness.hear(beat, clock())                    # for each heartbeat that arrives
+    liveness.apply_records(records)                          # whenever a fencing record changes in the store
+    liveness.receive_beat(beat, clock())                    # for each heartbeat that arrives
     send(liveness.beat(clock(), idle=not running))                    # once a second
     if question := liveness.question:               # an empty transaction is needed
         liveness.answer(question, await store.transact([]))
@@ -84,19 +84,19 @@ class Liveness:
         self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
         self._last = now
-        self.ballots.know(node, self.ballots.newest.version)
+        self.ballots.mark_applied(node, self.ballots.newest.version)
 
     def _others(self) -> list[str]:
         return [each for each in self.ballots.newest.votes if each != self._node]
 
-    def count(self, ballot: Ballot, now: float) -> None:
+    def apply_ballot(self, ballot: Ballot, now: float) -> None:
         """Apply a change in the cluster's nodes or their votes.
 
         The caller must write ``ballots.kept`` to disk before it sends the next heartbeat.
         """
         self.ballots.add(ballot)
-        self.ballots.know(self._node, self.ballots.newest.version)
-        self._echoes.see_nodes(self._others(), now)
+        self.ballots.mark_applied(self._node, self.ballots.newest.version)
+        self._echoes.set_nodes(self._others(), now)
 
     def beat(self, now: float, *, idle: bool, timing: Timing | None = None) -> Beat:
         """Returns the next heartbeat, which the caller must send right away.
@@ -114,26 +114,26 @@ class Liveness:
         version = self.ballots.newest.version
         told = dict(echoes.numbers), echoes.reports(now)
         beat = Beat(self._node, self._life, number, *told, version, idle, timing.fenced)
-        self.judge.hear(beat, now)
+        self.judge.receive_beat(beat, now)
         return beat
 
-    def hear(self, beat: Beat, now: float) -> None:
+    def receive_beat(self, beat: Beat, now: float) -> None:
         """Receive another node's heartbeat."""
-        self.ballots.know(beat.node, beat.ballot)
-        self._echoes.hear(beat, now)
+        self.ballots.mark_applied(beat.node, beat.ballot)
+        self._echoes.receive_beat(beat, now)
         held = self.lease.holds(now)
-        self.lease.hear(beat)
+        self.lease.receive_beat(beat)
         self._note_new_lease(held, now)
-        self.judge.hear(beat, now)
+        self.judge.receive_beat(beat, now)
 
     def _note_new_lease(self, held: bool, now: float) -> None:
         """Record a gap if the node has a lease now but had none just before (``held`` is false)."""
         if not held and self.lease.holds(now):
             self._gaps += 1
 
-    def show(self, records: Mapping[str, int]) -> None:
+    def apply_records(self, records: Mapping[str, int]) -> None:
         """Apply the fencing records that the store has now."""
-        self._echoes.show(records)
+        self._echoes.apply_records(records)
 
     def confirms(self, node: str) -> bool:
         """Returns whether this node echoes new heartbeats of ``node``."""
@@ -142,7 +142,7 @@ class Liveness:
     @property
     def question(self) -> Question | None:
         """The request for an empty transaction that the LRM must send now, or ``None`` if none is needed."""
-        doubtful = self._echoes.doubtful
+        doubtful = self._echoes.unconfirmed_deletions
         proven = self._proven_gaps == self._gaps and self._proven_version >= self._version
         beat = self.lease.number if self.lease.needs_device and self._echoes.confirms(self._node) else 0
         if proven and not doubtful and not beat:
@@ -158,7 +158,7 @@ class Liveness:
         self._proven_gaps = max(self._proven_gaps, question.gaps)
         self._proven_version = max(self._proven_version, version)
         self._version = min(self._version, version)
-        self._echoes.settle(question.records)
+        self._echoes.confirm_deletions(question.records)
         self.lease.confirm_by_device(question.beat)
 
     def may_act(self, now: float, version: int) -> bool:

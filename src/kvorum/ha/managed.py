@@ -11,9 +11,18 @@ from collections.abc import Collection, Mapping
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.ha import config, status_file
-from kvorum.ha.changes import Draft, arming, change, forget, give, need_armed, read_file, read_status
+from kvorum.ha.changes import (
+    Draft,
+    change,
+    forget,
+    is_arm_pending,
+    queue_order,
+    read_file,
+    read_status,
+    require_armed,
+)
 from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Stop, sid_of, vmid_of
 from kvorum.ha.moves import ask_to_move
@@ -23,12 +32,12 @@ from kvorum.ha.reports import TTL_S, daemons_run
 from kvorum.interface import TaskLog, Work
 from kvorum.store import File, Store
 
-LOOK_S = 0.25
+POLL_S = 0.25
 SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
 
 
-def looked_after(resource: Resource, record: ManagerStatus) -> bool:
+def is_ha_managed(resource: Resource, record: ManagerStatus) -> bool:
     """Returns whether commands for a guest must go through HA, assuming that the HA daemons are running."""
     by_hand = record.disarm is not None and not record.disarm.freeze
     return resource.request is not Request.IGNORED and not by_hand
@@ -42,18 +51,18 @@ class ManagedGuests(HighAvailability):
         self._resources = Memo(_resources)
         self._states = GuestStates(store)
 
-    def work(self, wanted: Wanted) -> Work | None:
+    def work(self, wanted: HaRequest) -> Work | None:
         """See ``HighAvailability``."""
         store, sid = self._store, sid_of(wanted.vmid)
         resource = self._resources.of(store.read(RESOURCES)).get(sid)
         if resource is None or not daemons_run(store):
             return None
         record = read_status(store)
-        if not looked_after(resource, record):
+        if not is_ha_managed(resource, record):
             return None
         if wanted.action != "start":  # a start needs no check, because it is kept until HA is armed
             verb = "shut down" if wanted.action == "shutdown" else wanted.action
-            need_armed(store, f"{verb} VM {wanted.vmid}")
+            require_armed(store, f"{verb} VM {wanted.vmid}")
         if wanted.action == "start" and (status := record.resources.get(sid)) and status.state is State.ERROR:
             raise KvorumError(
                 f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "
@@ -62,7 +71,7 @@ class ManagedGuests(HighAvailability):
 
         async def run(log: TaskLog) -> None:
             log.line(f"Requesting HA {wanted.action} for VM {wanted.vmid}")
-            await self._ask(sid, wanted, log)
+            await self._submit_request(sid, wanted, log)
 
         return Work(f"ha{wanted.action}", str(wanted.vmid), run)
 
@@ -79,7 +88,7 @@ class ManagedGuests(HighAvailability):
             disarm = read_status(self._store).disarm
         except KvorumError:
             return True
-        return disarm is None or not disarm.complete or arming(self._store)
+        return disarm is None or not disarm.complete or is_arm_pending(self._store)
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the ids among ``vmids`` of the guests that the host must leave to HA when it boots.
@@ -96,10 +105,10 @@ class ManagedGuests(HighAvailability):
             return frozenset()
         resources = self._resources.of(self._store.read(RESOURCES))
         found = frozenset(vmid for vmid in vmids if sid_of(vmid) in known and sid_of(vmid) in resources)
-        for _ in range(round(TTL_S / LOOK_S) if found else 0):
+        for _ in range(round(TTL_S / POLL_S) if found else 0):
             if daemons_run(self._store):
                 return found
-            await asyncio.sleep(LOOK_S)  # poll, because the store has no event for new reports
+            await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
         return frozenset()
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
@@ -115,7 +124,7 @@ class ManagedGuests(HighAvailability):
         if sid_of(vmid) in self._resources.of(self._store.read(RESOURCES)):
             await change(self._store, lambda files: forget(files, sid_of(vmid)), who=who)
 
-    async def _ask(self, sid: str, wanted: Wanted, log: TaskLog) -> None:
+    async def _submit_request(self, sid: str, wanted: HaRequest, log: TaskLog) -> None:
         store, who = self._store, wanted.who
         match wanted.action:
             case "start":
@@ -131,10 +140,10 @@ class ManagedGuests(HighAvailability):
                 for each in move.along:
                     log.line(f"{each} moves to {wanted.target} too, because a rule keeps them together.")
             case "stop":
-                await give(store, ResourceOrder(sid, Stop(0)), who=who)
+                await queue_order(store, ResourceOrder(sid, Stop(0)), who=who)
             case "shutdown":
                 timeout = SHUTDOWN_S if wanted.timeout is None else wanted.timeout
-                await give(store, ResourceOrder(sid, Stop(timeout)), who=who)
+                await queue_order(store, ResourceOrder(sid, Stop(timeout)), who=who)
 
 
 def _resources(file: File | None) -> dict[str, Resource]:

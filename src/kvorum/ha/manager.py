@@ -31,12 +31,12 @@ IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.REL
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
     """Returns all decisions of one round."""
     round = Round(status, facts)
-    _see_nodes(round)
+    _update_nodes(round)
     if round.disarm is None:
-        _see_resources(round)
-    round.survey()
+        _sync_resources(round)
+    round.build_board()
     for order in facts.orders:
-        _take(round, order)
+        _handle_order(round, order)
     if round.disarm is None:
         balance.rebalance(round)
         sids = sorted(round.statuses)
@@ -59,9 +59,9 @@ def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Sta
     The board contains only the online nodes.
     """
     round = Round(status, facts)
-    _see_nodes(round)
-    _see_resources(round)
-    round.survey()
+    _update_nodes(round)
+    _sync_resources(round)
+    round.build_board()
     return round.board, round.statuses
 
 
@@ -76,7 +76,7 @@ def _affected(round: Round, sids: Collection[str]) -> list[str]:
     return sorted(found.intersection(round.statuses if round.disarm is None else sids))
 
 
-def _see_nodes(round: Round) -> None:
+def _update_nodes(round: Round) -> None:
     """Update the states of the nodes."""
     for name in sorted({*round.nodes, *round.facts.nodes}):
         before = round.nodes.get(name, NodeState.UNKNOWN)
@@ -84,9 +84,9 @@ def _see_nodes(round: Round) -> None:
         if after is not before or name not in round.nodes:
             round.nodes[name] = after
         if after is not before:
-            round.say("node_state", node=name, **{"from": str(before), "to": str(after)})
+            round.log_event("node_state", node=name, **{"from": str(before), "to": str(after)})
             if before is NodeState.FENCE:
-                _call_off(round, name)
+                _cancel_fencing(round, name)
     used = {status.node for status in round.statuses.values()}
     for name in [name for name, state in round.nodes.items() if state is NodeState.GONE and name not in used]:
         del round.nodes[name]
@@ -109,14 +109,14 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
     return before if before is NodeState.MAINTENANCE and maintenance else NodeState.UNKNOWN
 
 
-def _call_off(round: Round, node: str) -> None:
+def _cancel_fencing(round: Round, node: str) -> None:
     """Cancel the fencing of a node's resources, because the node came back before they were taken over."""
     for sid, status in round.statuses.items():
         if status.node == node and status.state is State.FENCE and sid in round.resources:
             round.change(sid, transitions.wanted(round, sid))
 
 
-def _see_resources(round: Round) -> None:
+def _sync_resources(round: Round) -> None:
     """Add newly configured resources to the record, and drop those that HA no longer manages."""
     for sid in [sid for sid in round.statuses if sid not in round.resources]:
         _drop(round, sid, "no_config")
@@ -133,24 +133,24 @@ def _see_resources(round: Round) -> None:
             round.number += 1
             first = State.REQUEST_START if start else State.REQUEST_STOP
             round.statuses[sid] = Status(first, resource.node, f"{round.number:x}")
-            round.say("service_added", service=sid, node=resource.node)
+            round.log_event("service_added", service=sid, node=resource.node)
 
 
 def _drop(round: Round, sid: str, reason: str) -> None:
     del round.statuses[sid]
-    round.say("service_removed", service=sid, reason=reason)
+    round.log_event("service_removed", service=sid, reason=reason)
 
 
-def _take(round: Round, order: Order) -> None:
+def _handle_order(round: Round, order: Order) -> None:
     """Accept or refuse an order. An accepted order for a resource is carried out later, by a transition."""
     match order:
         case ResourceOrder(sid, what):
             if sid not in round.statuses:
                 _refuse(round, f"{sid} is not managed by HA.")
             elif isinstance(what, Stop):
-                _take_stop(round, sid, what)
+                _handle_stop_order(round, sid, what)
             else:
-                _take_move(round, sid, what)
+                _handle_move_order(round, sid, what)
         case MaintenanceOrder(node, True):
             if round.disarm is not None:
                 _refuse(round, "HA is disarmed. Arm it first.")
@@ -162,7 +162,7 @@ def _take(round: Round, order: Order) -> None:
             round.maintenance.discard(node)
         case OffOrder(node):
             if round.lost(node):
-                _take_off(round, node)
+                _handle_off_order(round, node)
             else:
                 _refuse(round, f"Node {node} is not lost.")
         case ArmOrder(None):
@@ -175,16 +175,16 @@ def _take(round: Round, order: Order) -> None:
                 _refuse(round, "HA is already disarmed. Arm it before you disarm it in another way.")
             else:
                 round.disarm = disarm
-                round.say("crm_command", mode="disarm-ha")
+                round.log_event("crm_command", mode="disarm-ha")
 
 
-def _take_off(round: Round, node: str) -> None:
+def _handle_off_order(round: Round, node: str) -> None:
     """Accept an administrator's confirmation that a lost node is off.
 
     HA then recovers the node's guests on other nodes, including frozen guests.
     """
     round.confirmed_off.add(node)
-    round.say("fence_confirmed", node=node)
+    round.log_event("fence_confirmed", node=node)
     if round.disarm is not None:
         return
     for sid, status in list(round.statuses.items()):
@@ -192,7 +192,7 @@ def _take_off(round: Round, node: str) -> None:
             round.change(sid, State.FENCE)
 
 
-def _take_stop(round: Round, sid: str, stop: Stop) -> None:
+def _handle_stop_order(round: Round, sid: str, stop: Stop) -> None:
     """Accept an order to stop a resource, and set its requested state to ``stopped`` at once.
 
     The order alone would not be enough, because any change of the resource's state discards a pending order.
@@ -200,10 +200,10 @@ def _take_stop(round: Round, sid: str, stop: Stop) -> None:
     round.amend(sid, order=stop)
     if round.disarm is None and round.resources[sid].request is Request.STARTED:
         round.requests[sid] = Request.STOPPED
-    round.say("stop_request", service=sid, timeout=stop.timeout)
+    round.log_event("stop_request", service=sid, timeout=stop.timeout)
 
 
-def _take_move(round: Round, sid: str, move: Move) -> None:
+def _handle_move_order(round: Round, sid: str, move: Move) -> None:
     status, target = round.statuses[sid], move.target
     if not round.online(target):
         _refuse(round, f"{sid} can't move to {target}: the node is not online.")
@@ -211,22 +211,24 @@ def _take_move(round: Round, sid: str, move: Move) -> None:
     if target == status.node:
         _refuse(round, f"{sid} is already on {target}.")
         return
-    blocker = next((other for other in _kept_apart(round, sid) if _comes_to(round, other) == target), None)
+    blocker = next(
+        (other for other in _kept_apart(round, sid) if _effective_node(round, other) == target), None
+    )
     if blocker is not None:
         _refuse(round, f"{sid} can't move to {target}: {blocker} is there, and a rule keeps them apart.")
-        round.say("affinity_block", service=sid, target=target, blocker=blocker)
+        round.log_event("affinity_block", service=sid, target=target, blocker=blocker)
         return
     for each in sorted({sid, *round.facts.constraints.together.get(sid, ())}):
         if each in round.statuses and round.statuses[each].node != target:
             round.amend(each, order=move)
-            round.say("crm_command", mode=str(move.state), service=each, target=target)
+            round.log_event("crm_command", mode=str(move.state), service=each, target=target)
 
 
 def _kept_apart(round: Round, sid: str) -> list[str]:
     return [other for other in sorted(round.facts.constraints.apart.get(sid, ())) if other in round.statuses]
 
 
-def _comes_to(round: Round, sid: str) -> str:
+def _effective_node(round: Round, sid: str) -> str:
     """Returns the node that a resource runs on or is moving to.
 
     Returns an empty string if the resource is stopped or has not been started yet.
@@ -238,7 +240,7 @@ def _comes_to(round: Round, sid: str) -> str:
 
 
 def _refuse(round: Round, reason: str) -> None:
-    round.say("crm_command_refused", reason=reason)
+    round.log_event("crm_command_refused", reason=reason)
 
 
 def _disarmed(round: Round) -> list[str]:
@@ -249,7 +251,7 @@ def _disarmed(round: Round) -> list[str]:
     assert round.disarm is not None
     busy = [sid for sid in sorted(round.statuses) if round.statuses[sid].state in IN_TRANSITION]
     if busy:
-        round.say("disarm_deferred", services=busy)
+        round.log_event("disarm_deferred", services=busy)
         return [sid for sid in busy if sid in round.resources]
     for sid, status in round.statuses.items():
         if round.disarm.freeze and status.state not in (State.FREEZE, State.ERROR):
@@ -263,7 +265,7 @@ def _disarmed(round: Round) -> list[str]:
     ]
     if not round.disarm.complete and all(node.mode is Mode.DISARM for node in up):
         round.disarm = type(round.disarm)(round.disarm.freeze, complete=True)
-        round.say("disarm_complete")
+        round.log_event("disarm_complete")
     return []
 
 
@@ -277,11 +279,11 @@ def _arm(round: Round) -> None:
             resource = round.resources.get(sid)
             node = resource.node if resource is not None else ""
             if node not in ("", status.node):
-                round.say("disarm_location_update", service=sid, node=node)
+                round.log_event("disarm_location_update", service=sid, node=node)
             round.change(sid, status.state, node=node)  # the new uid discards the LRM's earlier results
     round.disarm = None
-    round.say("rearm")
-    _see_resources(round)
+    round.log_event("rearm")
+    _sync_resources(round)
 
 
 def _fence(round: Round) -> None:
@@ -298,16 +300,18 @@ def _fence(round: Round) -> None:
         before = round.nodes.get(node, NodeState.UNKNOWN)
         if before is not NodeState.FENCE:
             round.nodes[node] = NodeState.FENCE
-            round.say("node_state", node=node, **{"from": str(before), "to": str(NodeState.FENCE)})
-            round.say("fence_begin", node=node)
+            round.log_event("node_state", node=node, **{"from": str(before), "to": str(NodeState.FENCE)})
+            round.log_event("fence_begin", node=node)
         if not round.fenced(node):
             continue
         lost = waiting.get(node, ())
         unprotected = [] if round.off(node) else [sid for sid in lost if not round.statuses[sid].seen]
         if not unprotected:
             round.nodes[node] = NodeState.UNKNOWN
-            round.say("fence_ack", node=node)
-            round.say("node_state", node=node, **{"from": str(NodeState.FENCE), "to": str(NodeState.UNKNOWN)})
+            round.log_event("fence_ack", node=node)
+            round.log_event(
+                "node_state", node=node, **{"from": str(NodeState.FENCE), "to": str(NodeState.UNKNOWN)}
+            )
         for sid in lost:
             if sid in unprotected:
                 round.wait(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvorum.ha.changes import give, read, read_status
+from kvorum.ha.changes import queue_order, read, read_status
 from kvorum.ha.model import ManagerStatus, Move, State
 from kvorum.ha.orders import ResourceOrder
 from kvorum.ha.rules import Constraints
@@ -29,7 +29,7 @@ class Affected:
         return f"{self.sid} can't move to {self.target}: a rule keeps it apart from {others}, which is there."
 
 
-def company(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
+def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
     """Returns which resources block a move of ``sid`` to ``target``, and which must move along.
 
     A stopped resource blocks no move. The manager separates the two resources when it starts.
@@ -52,7 +52,7 @@ async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affect
     Raises the errors of ``Store.transact``.
     """
     rules = read(store).constraints(store.membership.nodes)
-    found = company(sid, move.target, rules, read_status(store))
+    found = affected_by_move(sid, move.target, rules, read_status(store))
     if not found.blocking:
-        await give(store, ResourceOrder(sid, move), who=who)
+        await queue_order(store, ResourceOrder(sid, move), who=who)
     return found

@@ -31,7 +31,7 @@ class OnShutdown(StrEnum):
     """The guests move to other nodes first, and return later."""
 
 
-_THEN = {
+_POLICY_OUTCOMES = {
     Policy.CONDITIONAL: (OnShutdown.RECOVER, OnShutdown.WAIT),
     Policy.FREEZE: (OnShutdown.WAIT, OnShutdown.WAIT),
     Policy.FAILOVER: (OnShutdown.RECOVER, OnShutdown.RECOVER),
@@ -105,7 +105,7 @@ def node_loss(
     own = {sid for sid in on if sid not in resources or resources[sid].request not in _KEPT_OFF}
     own |= {sid for sid, each in resources.items() if each.node == node and each.request is Request.STARTED}
     guests = tuple(_fate(sid, node, outlook, now, quorate) for sid in sorted(own, key=vmid_of))
-    shutdown, reboot = _THEN[now.policy]
+    shutdown, reboot = _POLICY_OUTCOMES[now.policy]
     if not quorate and shutdown is OnShutdown.RECOVER:
         shutdown = OnShutdown.WAIT
     if not quorate and reboot is OnShutdown.RECOVER:

@@ -113,7 +113,7 @@ def _lrm(node: str, facts: Facts) -> Row:
 
 def _without_lrm(node: str, facts: Facts) -> str:
     """Returns the warning that an online node has no running LRM, including the command to start the LRM."""
-    waiting = [sid for sid, each in facts.resources.items() if each.node == node and _acts(each)]
+    waiting = [sid for sid, each in facts.resources.items() if each.node == node and _is_managed(each)]
     what = (
         f"{', '.join(sorted(waiting, key=_order))} waits there"
         if waiting
@@ -122,7 +122,7 @@ def _without_lrm(node: str, facts: Facts) -> str:
     return f"HA does not run on {node}, so {what}. Run on {node}: {ENABLE}"
 
 
-def _acts(resource: Resource) -> bool:
+def _is_managed(resource: Resource) -> bool:
     return resource.request is not Request.IGNORED
 
 

@@ -232,14 +232,14 @@ class Board:
         staying = [each for each in partners if not self._resources[each].failback]
         return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
 
-    def taboo(self, sid: str) -> frozenset[str]:
+    def forbidden_nodes(self, sid: str) -> frozenset[str]:
         """Returns the nodes that ``sid`` must avoid, because a rule keeps it apart from a resource there."""
         others = self._rules.apart.get(sid)
         if not others:
             return _NO_NODES
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
-    def _clears(self, sid: str, node: str) -> bool:
+    def _conflicts_are_leaving(self, sid: str, node: str) -> bool:
         """Returns whether ``node`` will soon be free of the resources that a rule keeps apart from ``sid``.
 
         This is the case if all of them are moving away or being stopped.
@@ -278,14 +278,14 @@ class Board:
         free_to_stay = stays and ranks and present in ranks[0] and not status.maintenance_node
         if free_to_stay and sid not in rules.together and sid not in rules.apart:
             return present
-        together, taboo = self.partners(sid), self.taboo(sid)
+        together, taboo = self.partners(sid), self.forbidden_nodes(sid)
         allowed = any(present in rank for rank in ranks) and (present in together or present not in taboo)
         if stays and allowed and (not self._resources[sid].failback or self._partner_stays(sid, present)):
             return present
         if free_to_stay and present not in taboo and together.keys() <= {present}:
             return present
         may_stay = stays and together.keys() <= {present} and any(present in rank for rank in ranks)
-        if may_stay and ranks[0] <= taboo and self._clears(sid, present):
+        if may_stay and ranks[0] <= taboo and self._conflicts_are_leaving(sid, present):
             return present
         free = self._with_free_memory(sid, ranks, present if stays else "", together, taboo)
         fits = bool(free)
@@ -299,7 +299,7 @@ class Board:
             return status.maintenance_node
         if stays and present in free:
             return present
-        score = self._score(sid) if fits else self._lacking
+        score = self._score(sid) if fits else self._overcommitted_bytes
         return min(free, key=lambda node: (score(node), node), default=None)
 
     def _with_free_memory(
@@ -328,7 +328,7 @@ class Board:
                 return free
         return set()
 
-    def _lacking(self, node: str) -> float:
+    def _overcommitted_bytes(self, node: str) -> float:
         """Returns by how many bytes a node's memory is overcommitted (negative if memory is free)."""
         return self._memory[node] - self._limits[node]
 
@@ -354,7 +354,7 @@ def _places(status: Status | None) -> tuple[str, ...]:
     return (status.node, status.target) if status.state in MOVING else (status.node,)
 
 
-def weigh(load: Usage, capacity: Usage) -> float:
+def weighted_load(load: Usage, capacity: Usage) -> float:
     """Returns the load of a node as one number. 1 means that it is fully used."""
     per_cpu, per_byte = _per_unit(capacity)
     return load.cpus * per_cpu + load.memory * per_byte

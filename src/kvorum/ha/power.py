@@ -3,7 +3,7 @@
     for node, version in power.due(shown.records, lost).items():
         ...                                   # an empty transaction that expects the fencing record
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
-    see(node, shown, ..., powered_off=power.off.get(node, 0))
+    observe_node(node, shown, ..., powered_off=power.off.get(node, 0))
 
 Before it runs a fence agent, the caller sends an empty transaction to confirm that the node's fencing record
 exists. Only the quorate partition can complete a transaction, so two nodes never switch each other off.

@@ -22,11 +22,11 @@ from kvorum.ha.node_loss import Situation
 from kvorum.ha.round import Facts
 from kvorum.store import Store
 
-_THEN = dict.fromkeys(Cause, "can't start elsewhere") | {Cause.REPLICA: "stays off"}
+_OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | {Cause.REPLICA: "stays off"}
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _CacheKey:
     """The data on which the cached answers depend."""
 
     version: int
@@ -40,7 +40,7 @@ class Prospects:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._guests = GuestFacts(store)
-        self._kept: tuple[_Seen, tuple[Outlook, ...]] | None = None
+        self._cache: tuple[_CacheKey, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
         """Returns, for each node, where its resources would go if the node failed.
@@ -48,14 +48,14 @@ class Prospects:
         Raises the errors of ``read_status``.
         """
         nodes = self._nodes()
-        seen = _Seen(self._store.version, nodes, self._guests.replicas.coverage())
-        if self._kept is None or self._kept[0] != seen:
+        seen = _CacheKey(self._store.version, nodes, self._guests.replicas.coverage())
+        if self._cache is None or self._cache[0] != seen:
             constraints = changes.read(self._store).constraints(tuple(nodes))
             facts = Facts(nodes, self._guests.resources(), constraints, self._guests.scheduler())
-            self._kept = seen, outlooks(read_status(self._store), facts)
-        return self._kept[1]
+            self._cache = seen, outlooks(read_status(self._store), facts)
+        return self._cache[1]
 
-    def lacks(self) -> dict[str, Shortage]:
+    def failover_shortages(self) -> dict[str, Shortage]:
         """Returns the resources that could not fail over to another node, each with the reason.
 
         The result is empty if HA runs on no node.
@@ -63,7 +63,9 @@ class Prospects:
         if not reports.lrm_reports(self._store):
             return {}
         return {
-            sid: Shortage(lack.cause, f"If {each.node} fails, {sid} {_THEN[lack.cause]}. {lack.sentence}")
+            sid: Shortage(
+                lack.cause, f"If {each.node} fails, {sid} {_OUTCOME_TEXTS[lack.cause]}. {lack.sentence}"
+            )
             for each in self.outlooks()
             for sid, lack in each.shortages.items()
         }

@@ -24,7 +24,7 @@ from kvorum.store import Store
 LRM, CRM = "ha-lrm", "ha-crm"
 """The keys under which the reports are published."""
 TTL_S = 30.0
-MOST_WAITING = 50
+MAX_WAITING = 50
 """The maximum number of waiting resources in a CRM's report.
 
 The limit keeps the report small. The store would refuse a large report, and the CRM would then look stopped
@@ -51,7 +51,7 @@ class CrmReport(msgspec.Struct, frozen=True):
     waiting: Mapping[str, Wait] = {}
     """What each waiting resource waits for, by resource id.
 
-    Only the deciding CRM fills this in, with at most ``MOST_WAITING`` entries.
+    Only the deciding CRM fills this in, with at most ``MAX_WAITING`` entries.
     """
 
 
@@ -76,9 +76,9 @@ class LrmReport(msgspec.Struct, frozen=True):
 _Report = TypeVar("_Report", CrmReport, LrmReport)
 
 
-def most_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
-    """Returns the first ``MOST_WAITING`` entries, which is as many as a report may contain."""
-    return dict(itertools.islice(waiting.items(), MOST_WAITING))
+def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
+    """Returns the first ``MAX_WAITING`` entries, which is as many as a report may contain."""
+    return dict(itertools.islice(waiting.items(), MAX_WAITING))
 
 
 def encode(report: CrmReport | LrmReport) -> bytes:
@@ -101,7 +101,7 @@ def daemons_run(store: Store) -> bool:
     return bool(store.published(CRM) or store.published(LRM))
 
 
-def need_daemons(store: Store) -> None:
+def require_daemons(store: Store) -> None:
     """Raise ``KvorumError`` if no HA daemon is running, because an order would have no effect."""
     if not daemons_run(store):
         raise KvorumError("No HA daemon runs in the cluster, so no node would follow the order.")

@@ -132,14 +132,14 @@ class Round:
         """The resources whose record has changed in the current pass over the resources."""
         self.board = Board((), {}, facts.constraints, facts.scheduler)
 
-    def survey(self) -> None:
+    def build_board(self) -> None:
         """Build the placement board from the online nodes and the resources' records."""
         online = (node for name, node in self.facts.nodes.items() if self.online(name))
         self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler)
         for sid, status in self.statuses.items():
             self.board.place(sid, status)
 
-    def say(self, kind: str, **facts: object) -> None:
+    def log_event(self, kind: str, **facts: object) -> None:
         """Record an event for the log."""
         self.events.append(Event(kind, facts))
 
@@ -162,7 +162,7 @@ class Round:
         found = self.facts.nodes.get(node)
         return found is None or found.off or node in self.confirmed_off
 
-    def returns(self, node: str) -> bool:
+    def is_rejoining(self, node: str) -> bool:
         """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""
         found = self.facts.nodes.get(node)
         if found is None or not found.member:
@@ -216,7 +216,7 @@ class Round:
         if state is not old.state:
             facts = {"node": node or old.node if target or node else "", "target": target, "timeout": timeout}
             told = {key: value for key, value in facts.items() if value not in ("", None)}
-            self.say("service_state", service=sid, **{"from": str(old.state), "to": str(state)}, **told)
+            self.log_event("service_state", service=sid, **{"from": str(old.state), "to": str(state)}, **told)
 
     def wait(self, sid: str, cause: Cause, sentence: str, until: float | None = None) -> None:
         """Record what a resource is waiting for."""

@@ -72,12 +72,12 @@ LOGGED: Mapping[str, Severity] = {
 
 def sentence(event: Event) -> str:
     """Returns the log message for an event. An event without a template is shown as its kind and facts."""
-    facts = {key: _shown(value) for key, value in event.facts.items()}
+    facts = {key: _format_value(value) for key, value in event.facts.items()}
     try:
         return _SENTENCES[event.kind].format_map(facts)
     except KeyError:
         return f"{event.kind}: {', '.join(f'{key} {value}' for key, value in facts.items())}"
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     return ", ".join(map(str, value)) if isinstance(value, list | tuple | set | frozenset) else str(value)

@@ -40,7 +40,7 @@ def render_status(status: ManagerStatus, master: str, timestamp: int) -> str:
         "master_node": master,
         "timestamp": timestamp,
         "node_status": {name: str(state) for name, state in sorted(status.nodes.items())},
-        "service_status": {sid: _shown(sid, each) for sid, each in sorted(status.resources.items())},
+        "service_status": {sid: _status_to_dict(sid, each) for sid, each in sorted(status.resources.items())},
         "number": status.number,
     }
     if status.maintenance:
@@ -71,7 +71,7 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
     )
 
 
-def _shown(sid: str, status: Status) -> dict[str, Any]:
+def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
     order: Move | Stop | None = status.order
     data = {
         "state": str(status.state),

@@ -43,7 +43,7 @@ class Timing:
         return self.lease + self.watchdog + self.margin
 
 
-def times(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
+def announced_timing(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
     """Returns the timeouts that a node announces in its next heartbeat.
 
     ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. A node must never

@@ -58,7 +58,7 @@ def _request_start(round: Round, sid: str, status: Status) -> None:
     if round.facts.scheduler.rebalance_on_start and round.online(status.node):
         best = round.board.choose(sid, status, Prefer.BEST)
         if best is not None and best != status.node:
-            round.say("rebalance_on_start", service=sid, target=best)
+            round.log_event("rebalance_on_start", service=sid, target=best)
             round.change(sid, State.REQUEST_START_BALANCE, node=status.node, target=best)
             return
     round.change(sid, State.STARTED, node=status.node)
@@ -78,18 +78,20 @@ def _started(round: Round, sid: str, status: Status) -> None:
     if resource.request is not Request.STARTED:
         round.change(sid, State.REQUEST_STOP)
     elif status.order is not None:
-        _obey(round, sid, status)
+        _execute_order(round, sid, status)
     else:
         result = round.result(status)
         if result is Result.WRONG_NODE and resource.node != status.node:
-            round.say("location_fixup", service=sid, node=resource.node)
+            round.log_event("location_fixup", service=sid, node=resource.node)
             round.change(sid, State.STARTED, node=resource.node)
         elif result is Result.FAILED or result is Result.WRONG_NODE:
             _start_failed(round, sid, status)
         else:
             if result is Result.OK and (status.failed_nodes or not status.running):
                 if status.failed_nodes:
-                    round.say("relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes)
+                    round.log_event(
+                        "relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes
+                    )
                 status = round.amend(sid, running=True, failed_nodes=())
             _stay_or_move(round, sid, status, Prefer.PRESENT)
 
@@ -98,13 +100,13 @@ def _start_failed(round: Round, sid: str, status: Status) -> None:
     """Handle a failed start: try another node, or enter ``error`` once ``max_relocate`` is used up."""
     failed = (*status.failed_nodes, status.node)
     if len(failed) > round.resources[sid].max_relocate:
-        round.say("recovery_policy_failed", service=sid, nodes=failed)
+        round.log_event("recovery_policy_failed", service=sid, nodes=failed)
         round.change(sid, State.ERROR, failed_nodes=failed)
         return
-    round.say("start_failed_relocate", service=sid, node=status.node)
+    round.log_event("start_failed_relocate", service=sid, node=status.node)
     status = round.amend(sid, running=False, failed_nodes=failed)
     if not _stay_or_move(round, sid, status, Prefer.NEXT):
-        round.say("start_all_nodes_tried", service=sid, nodes=failed)
+        round.log_event("start_all_nodes_tried", service=sid, nodes=failed)
         round.change(sid, State.STARTED)
 
 
@@ -113,7 +115,7 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
     node = round.board.choose(sid, status, prefer)
     if node is None or node == status.node:
         if status.maintenance_node == status.node and round.online(status.node):
-            round.say("maintenance_stale_cleared", service=sid, node=status.node)
+            round.log_event("maintenance_stale_cleared", service=sid, node=status.node)
             round.amend(sid, maintenance_node="")
         elif node is None and round.nodes.get(status.node) is NodeState.MAINTENANCE:
             round.wait(sid, Cause.MAINTENANCE, "Its node is in maintenance, and no other node may run it.")
@@ -124,9 +126,9 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
         return False
     home = status.maintenance_node
     if node == home:
-        round.say("maintenance_return", service=sid, target=node)
+        round.log_event("maintenance_return", service=sid, target=node)
     how = State.MIGRATE if round.resources[sid].live else State.RELOCATE
-    round.say("move_decided", service=sid, mode=str(how), target=node, cause="scheduler")
+    round.log_event("move_decided", service=sid, mode=str(how), target=node, cause="scheduler")
     leaves_for_maintenance = home == status.node
     round.change(
         sid, how, node=status.node, target=node, maintenance_node=home if leaves_for_maintenance else ""
@@ -134,20 +136,22 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
     return True
 
 
-def _obey(round: Round, sid: str, status: Status) -> None:
+def _execute_order(round: Round, sid: str, status: Status) -> None:
     """Carry out an administrator's order."""
     order = status.order
     if isinstance(order, Stop):
         round.requests[sid] = Request.STOPPED
         round.change(sid, State.REQUEST_STOP, timeout=order.timeout)
-    elif isinstance(order, Move) and _possible(round, status, order):
-        round.say("move_decided", service=sid, mode=str(order.state), target=order.target, cause="command")
+    elif isinstance(order, Move) and _can_move(round, status, order):
+        round.log_event(
+            "move_decided", service=sid, mode=str(order.state), target=order.target, cause="command"
+        )
         round.change(sid, order.state, node=status.node, target=order.target)
     else:
         round.amend(sid, order=None)
 
 
-def _possible(round: Round, status: Status, order: Move) -> bool:
+def _can_move(round: Round, status: Status, order: Move) -> bool:
     return order.target != status.node and round.online(order.target)
 
 
@@ -157,11 +161,11 @@ def _moving(round: Round, sid: str, status: Status) -> None:
         round.amend(sid, failed_moves=0, retry_at=0.0)
         round.change(sid, wanted(round, sid), node=status.target)
     elif result is Result.WRONG_NODE:
-        round.say("location_fixup", service=sid, node=there)
+        round.log_event("location_fixup", service=sid, node=there)
         round.change(sid, wanted(round, sid), node=there)
     elif result is not None:
         if result is Result.FAILED:
-            round.say("migration_failed", service=sid, target=status.target)
+            round.log_event("migration_failed", service=sid, target=status.target)
             pause = min(RETRY_SECONDS * 2**status.failed_moves, MAX_RETRY_SECONDS)
             round.amend(sid, failed_moves=status.failed_moves + 1, retry_at=round.facts.now + pause)
         round.change(sid, wanted(round, sid), node=status.node)
@@ -176,7 +180,7 @@ def _request_stop(round: Round, sid: str, status: Status) -> None:
         case Result.WRONG_NODE:
             round.change(sid, State.REQUEST_STOP, node=round.resources[sid].node)
         case Result.FAILED:
-            round.say("stop_failed", service=sid)
+            round.log_event("stop_failed", service=sid)
             round.change(sid, State.ERROR)
         case _ if round.lost(status.node):
             round.change(sid, State.FENCE)
@@ -187,9 +191,9 @@ def _request_stop(round: Round, sid: str, status: Status) -> None:
 def _stopped(round: Round, sid: str, status: Status) -> None:
     resource = round.resources[sid]
     if resource.node and resource.node != status.node:
-        round.say("location_fixup", service=sid, node=resource.node)
+        round.log_event("location_fixup", service=sid, node=resource.node)
         round.change(sid, State.STOPPED, node=resource.node)
-    elif isinstance(order := status.order, Move) and _possible(round, status, order):
+    elif isinstance(order := status.order, Move) and _can_move(round, status, order):
         round.change(sid, order.state, node=status.node, target=order.target)
     elif order is not None:
         round.amend(sid, order=None)
@@ -213,16 +217,16 @@ def _fence(round: Round, sid: str, status: Status) -> None:
 def _recovery(round: Round, sid: str, status: Status) -> None:
     resource = round.resources[sid]
     if resource.lock in UNFINISHED:
-        round.say("recovery_unfinished", service=sid, lock=resource.lock)
+        round.log_event("recovery_unfinished", service=sid, lock=resource.lock)
         round.change(sid, State.ERROR)
         return
     if resource.node not in ("", status.node):
         # A move finished just before its source node failed. The guest now belongs to the move's target.
         # Even if the target is lost too, the guest may still be running there.
-        round.say("location_fixup", service=sid, node=resource.node)
+        round.log_event("location_fixup", service=sid, node=resource.node)
         round.change(sid, wanted(round, sid), node=resource.node)
         return
-    if resource.copies is not None and any(map(round.returns, (status.node, *resource.copies))):
+    if resource.copies is not None and any(map(round.is_rejoining, (status.node, *resource.copies))):
         round.wait(
             sid, Cause.RETURNING, "A node with its disks or a replica is returning, and may have newer data."
         )
@@ -243,9 +247,9 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
             round.change(sid, State.STOPPED)
         return
     lock = LOCKS.get(resource.lock, Lock.KEEP)
-    round.say("recovery_target", service=sid, **{"from": status.node, "to": target})
+    round.log_event("recovery_target", service=sid, **{"from": status.node, "to": target})
     if lock is Lock.REMOVE:
-        round.say("lock_removed", service=sid, lock=resource.lock)
+        round.log_event("lock_removed", service=sid, lock=resource.lock)
     elsewhere = resource.copies is not None and target != status.node
     point = resource.copies.get(target) if elsewhere and resource.copies is not None else None
     round.takeovers.append(Takeover(sid, status.node, target, lock, point))

@@ -6,7 +6,6 @@ from kvorum.interface.declare import (
     Boolean,
     Command,
     Context,
-    Conversation,
     Identity,
     Method,
     NodeName,
@@ -19,6 +18,7 @@ from kvorum.interface.declare import (
     Upload,
     Vmid,
     WebSocket,
+    WebSocketHandler,
     Where,
     Work,
     declared,
@@ -34,7 +34,7 @@ from kvorum.interface.encode import (
     success,
     to_json,
 )
-from kvorum.interface.formats import Form, Schedule, TextList, list_of, split_list
+from kvorum.interface.formats import Schedule, SchemaPattern, TextList, list_of, split_list
 from kvorum.interface.peers import Peers
 from kvorum.interface.permission import ALLOCATES, ROOT, authorise
 from kvorum.interface.requirements import (
@@ -68,11 +68,9 @@ __all__ = [
     "Caller",
     "Command",
     "Context",
-    "Conversation",
     "Decoder",
     "Download",
     "Encoded",
-    "Form",
     "GroupsGiven",
     "Identity",
     "Listing",
@@ -96,6 +94,7 @@ __all__ = [
     "Route",
     "Router",
     "Schedule",
+    "SchemaPattern",
     "Services",
     "StorageName",
     "TaskLog",
@@ -106,6 +105,7 @@ __all__ = [
     "ViewerFile",
     "Vmid",
     "WebSocket",
+    "WebSocketHandler",
     "Where",
     "Work",
     "authorise",

@@ -71,7 +71,7 @@ class Caller:
         try:
             self._authorise(match, identity, given)
         except KvorumError as error:
-            self._note(match, identity, given, error.code, str(error))
+            self._audit(match, identity, given, error.code, str(error))
             raise
 
     def _authorise(self, match: Match, identity: Identity | None, given: Pairs) -> None:
@@ -98,19 +98,21 @@ class Caller:
             result = await self._call(match, identity, given, upload)
         except ParameterError as error:
             wrong = ", ".join(error.errors)  # only the names: the messages may quote a password
-            self._note(match, identity, given, error.code, f"{error.args[0]} ({wrong})")
+            self._audit(match, identity, given, error.code, f"{error.args[0]} ({wrong})")
             raise
         except KvorumError as error:
-            self._note(match, identity, given, error.code, str(error))
+            self._audit(match, identity, given, error.code, str(error))
             raise
         except Exception as error:
-            self._note(match, identity, given, 500, type(error).__name__)
+            self._audit(match, identity, given, 500, type(error).__name__)
             raise
         upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
-        self._note(match, identity, given, 200, upid)
+        self._audit(match, identity, given, 200, upid)
         return result
 
-    def _note(self, match: Match, identity: Identity | None, given: Pairs, status: int, outcome: str) -> None:
+    def _audit(
+        self, match: Match, identity: Identity | None, given: Pairs, status: int, outcome: str
+    ) -> None:
         if self._auditor is None or not isinstance(match.target, Route) or match.target.method.verb == "GET":
             return
         method = match.target.method
@@ -132,7 +134,7 @@ class Caller:
         method = target.method
         parameters = target.decoder.decode(match.values, given)
         if not isinstance(method.permission, Anyone | LoggedIn):
-            authorise(method.permission, identity, self._authority, _as_read(parameters))
+            authorise(method.permission, identity, self._authority, _parsed_values(parameters))
         who = identity or NOBODY
         if (who.user, who.token) != (ROOT, None) and who.node is None:
             for name in _for_root(type(parameters)):
@@ -166,7 +168,7 @@ def _values(path: Mapping[str, str], given: Pairs) -> Mapping[str, str]:
     return {**dict(given), **path} if given else path
 
 
-def _as_read(parameters: Parameters) -> Mapping[str, str]:
+def _parsed_values(parameters: Parameters) -> Mapping[str, str]:
     return {
         field.alias or name: str(value)
         for name, field in type(parameters).model_fields.items()

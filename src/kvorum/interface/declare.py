@@ -27,7 +27,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Wit
 
 from kvorum.core import ids, property_string
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.interface.formats import Form
+from kvorum.interface.formats import SchemaPattern
 from kvorum.interface.requirements import Requirement
 from kvorum.interface.signature import read_signature
 from kvorum.store import Store
@@ -57,13 +57,13 @@ def _boolean(value: object) -> object:
     return property_string.boolean(value) if isinstance(value, str) else value
 
 
-NodeName = Annotated[str, AfterValidator(ids.node_name), Form(ids.NODE)]
+NodeName = Annotated[str, AfterValidator(ids.node_name), SchemaPattern(ids.NODE)]
 Vmid = Annotated[
     int,
     BeforeValidator(lambda value: ids.vmid(value)),
     WithJsonSchema({"type": "integer", "minimum": ids.VMID_MIN, "maximum": ids.VMID_MAX}),
 ]
-StorageName = Annotated[str, AfterValidator(ids.storage_name), Form(ids.STORAGE)]
+StorageName = Annotated[str, AfterValidator(ids.storage_name), SchemaPattern(ids.STORAGE)]
 Boolean = Annotated[bool, BeforeValidator(_boolean)]
 """A boolean parameter. It accepts 1/0, on/off, yes/no and true/false, and is output as 1 or 0."""
 
@@ -185,7 +185,7 @@ class WebSocket(Protocol):
         ...
 
 
-Conversation = Callable[[WebSocket], Awaitable[None]]
+WebSocketHandler = Callable[[WebSocket], Awaitable[None]]
 """The result of a method with ``websocket=True``: a function that talks to the client over the socket.
 
 The method does its checks before it returns the function. The socket closes when the function ends.
@@ -316,7 +316,7 @@ class Method:
     The node that received the request then answers it from stored data, instead of forwarding it.
     """
     websocket: bool = False
-    """Whether the method answers with a websocket. It then returns a ``Conversation``."""
+    """Whether the method answers with a websocket. It then returns a ``WebSocketHandler``."""
 
 
 _METHODS: dict[tuple[str, str], Method] = {}

@@ -130,7 +130,7 @@ class Decoder:
         rest = [each for each in wrong if str(next(iter(each["loc"]), "")) not in blank]
         removed = {name: f"the value is empty; to remove the setting, send delete={name}" for name in blank}
         if rest or not blank or self._deletes:
-            raise ParameterError(_sentences(rest) | (removed if self._deletes else {}))
+            raise ParameterError(_error_messages(rest) | (removed if self._deletes else {}))
         return self.decode(path, [(name, text) for name, text in given if name not in blank])
 
     def _gather(self, path: Mapping[str, str], given: Iterable[tuple[str, str]]) -> dict[str, object]:
@@ -171,15 +171,15 @@ def _is_sequence(annotation: object) -> bool:
     )
 
 
-def _sentences(errors: Iterable[ErrorDetails]) -> dict[str, str]:
+def _error_messages(errors: Iterable[ErrorDetails]) -> dict[str, str]:
     found: dict[str, str] = {}
     for error in errors:
         name = str(error["loc"][0]) if error["loc"] else "parameters"
-        found.setdefault(name, _sentence(error))
+        found.setdefault(name, _error_message(error))
     return found
 
 
-def _sentence(error: ErrorDetails) -> str:
+def _error_message(error: ErrorDetails) -> str:
     """Converts a pydantic error to a message in the API's established wording."""
     kind, given, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:

@@ -22,10 +22,10 @@ _SEPARATOR = re.compile(r"[,;\0\s]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Form:
+class SchemaPattern:
     """Documents a string parameter's ``pattern`` in OpenAPI. A separate validator must check the value.
 
-        NodeName = Annotated[str, AfterValidator(ids.node_name), Form(ids.NODE)]
+        NodeName = Annotated[str, AfterValidator(ids.node_name), SchemaPattern(ids.NODE)]
 
     ``expression`` is a regular expression for the whole string, in the syntax that Python and ECMAScript
     share. For a list of strings, it applies to each element.
@@ -79,6 +79,9 @@ def _schedule(text: str) -> str:
 
 
 Schedule = Annotated[
-    str, Field(max_length=calendar_event.MAX_LENGTH), AfterValidator(_schedule), Form(calendar_event.FORM)
+    str,
+    Field(max_length=calendar_event.MAX_LENGTH),
+    AfterValidator(_schedule),
+    SchemaPattern(calendar_event.SCHEDULE_PATTERN),
 ]
 """A calendar event, such as ``*/15`` or ``sat 02:00``."""

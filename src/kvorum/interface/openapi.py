@@ -36,7 +36,7 @@ _IN_PATH = re.compile(r"\{(\w+)\}")
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
 _DROPPED = frozenset({"title", "ask", "ask_again", "confirm"})
 
-_REFUSALS: Mapping[str, str] = {
+_ERROR_RESPONSES: Mapping[str, str] = {
     "400": "A parameter is missing or invalid. The field 'errors' has the details.",
     "401": "The ticket, API token or CSRF token is missing, invalid or expired.",
     "403": "The caller lacks a required privilege.",
@@ -104,7 +104,7 @@ def document(methods: Iterable[Method], version: str) -> Schema:
                     "description": text,
                     "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Failure"}}},
                 }
-                for code, text in _REFUSALS.items()
+                for code, text in _ERROR_RESPONSES.items()
             },
             "securitySchemes": _SECURITY,
         },
@@ -147,7 +147,7 @@ def directories(methods: Iterable[Method]) -> dict[str, tuple[str, ...]]:
     return {path: tuple(sorted(names)) for path, names in sorted(below.items()) if path not in answered}
 
 
-def says(requirement: Requirement) -> str:
+def describe_requirement(requirement: Requirement) -> str:
     """Describes a requirement in words, such as ``VM.Audit on /vms/{vmid}``."""
     match requirement:
         case Anyone():
@@ -175,9 +175,9 @@ def says(requirement: Requirement) -> str:
                 "VM.Allocate, Datastore.Allocate or Pool.Allocate is enough"
             )
         case AllOf(parts):
-            return " and ".join(f"({says(part)})" for part in parts)
+            return " and ".join(f"({describe_requirement(part)})" for part in parts)
         case AnyOf(parts):
-            return " or ".join(f"({says(part)})" for part in parts)
+            return " or ".join(f"({describe_requirement(part)})" for part in parts)
         case _:
             return type(requirement).__name__
 
@@ -194,7 +194,7 @@ def _operation(method: Method) -> Schema:
         "parameters": [_parameter(name, "path", properties.pop(name, {}), True) for name in in_path],
         "responses": _responses(method),
         "security": _security(method),
-        "x-permission": says(method.permission),
+        "x-permission": describe_requirement(method.permission),
     }
     if method.where is Where.NODE:
         operation["x-carried-out-by"] = "the node that is named in the URL"
@@ -288,10 +288,10 @@ def _responses(method: Method) -> Schema:
     codes = ["400", "401", "403", "500", "501"]
     if method.where is Where.NODE or method.protected:
         codes += ["595", "596", "599"]
-    return _answered(answer, codes, _file(method))
+    return _response_map(answer, codes, _file(method))
 
 
-def _answered(answer: Schema, codes: Iterable[str], file: Schema) -> Schema:
+def _response_map(answer: Schema, codes: Iterable[str], file: Schema) -> Schema:
     return {
         "200": {
             "description": "The request succeeded.",
@@ -323,9 +323,9 @@ def _directory(path: str, children: tuple[str, ...]) -> Schema:
         "summary": "List the paths below this one" + (f": {', '.join(children)}." if children else "."),
         "tags": [_area(path)],
         "parameters": [_parameter(n, "path", {"type": "string"}, True) for n in _IN_PATH.findall(path)],
-        "responses": _answered(listing, ["400", "401", "403", "501"], {}),
+        "responses": _response_map(listing, ["400", "401", "403", "501"], {}),
         "security": [{"ticket": []}, {"token": []}],
-        "x-permission": says(LoggedIn()),
+        "x-permission": describe_requirement(LoggedIn()),
     }
 
 

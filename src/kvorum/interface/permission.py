@@ -54,12 +54,12 @@ def authorise(
         return
     if identity is None:
         raise AuthenticationError("No ticket")
-    lacking = _lacking(requirement, identity, authority, values)
+    lacking = _denial_reason(requirement, identity, authority, values)
     if lacking is not None:
         raise PermissionDenied(f"Permission check failed ({lacking})")
 
 
-def _lacking(
+def _denial_reason(
     requirement: Requirement, identity: Identity, authority: Authority, values: Mapping[str, str]
 ) -> str | None:
     """Returns the reason for denying the caller, such as the missing privilege, or ``None`` if allowed."""
@@ -74,32 +74,32 @@ def _lacking(
             in_person = identity.user == ROOT and identity.token is None and identity.node is None
             return None if in_person else f"user != {ROOT}"
         case Privilege():
-            return _lacking_privilege(requirement, identity, authority, values)
+            return _privilege_denial(requirement, identity, authority, values)
         case OwnUser() | RealmPrivilege() | UserPrivilege() | RightsOn() if identity.node is not None:
             return "a node's ticket is not a user's login"
         case OwnUser():
             return None if values.get("userid") == identity.name else "userid is not your own"
         case RealmPrivilege(name):
             realm = values.get("userid", "").rpartition("@")[2]
-            return _lacking_privilege(
+            return _privilege_denial(
                 Privilege("/access/realm/{realm}", name), identity, authority, {"realm": realm}
             )
         case UserPrivilege():
-            return _lacking_user_privilege(requirement, identity, authority, values)
+            return _user_privilege_denial(requirement, identity, authority, values)
         case RightsOn(parameter):
-            return _lacking_rights_on(values.get(parameter, ""), identity, authority)
+            return _rights_on_denial(values.get(parameter, ""), identity, authority)
         case AllOf(parts):
-            missing = (_lacking(part, identity, authority, values) for part in parts)
+            missing = (_denial_reason(part, identity, authority, values) for part in parts)
             return next((text for text in missing if text is not None), None)
         case AnyOf(parts):
-            texts = [_lacking(part, identity, authority, values) for part in parts]
+            texts = [_denial_reason(part, identity, authority, values) for part in parts]
             present = [text for text in texts if text is not None]
             return None if len(present) < len(texts) else " or ".join(present)
         case _:
             return f"unknown requirement {type(requirement).__name__}"
 
 
-def _lacking_privilege(
+def _privilege_denial(
     requirement: Privilege, identity: Identity, authority: Authority, values: Mapping[str, str]
 ) -> str | None:
     if identity.node is not None:
@@ -115,7 +115,7 @@ def _lacking_privilege(
     return f"{path}, {'|'.join(requirement.names)}"
 
 
-def _lacking_user_privilege(
+def _user_privilege_denial(
     requirement: UserPrivilege, identity: Identity, authority: Authority, values: Mapping[str, str]
 ) -> str | None:
     def has(group: str = "") -> bool:
@@ -140,7 +140,7 @@ def _lacking_user_privilege(
     return None
 
 
-def _lacking_rights_on(path: str, identity: Identity, authority: Authority) -> str | None:
+def _rights_on_denial(path: str, identity: Identity, authority: Authority) -> str | None:
     parts = [part for part in path.split("/") if part]
     if not parts and "/" not in path:
         return (
@@ -166,13 +166,13 @@ def fill(template: str, values: Mapping[str, str]) -> str | None:
     for segment in template.split("/"):
         match = _VARIABLE.fullmatch(segment)
         value = values.get(match[1]) if match else segment
-        if value is None or (match and not _fits(match[1], value)):
+        if value is None or (match and not _names_one_object(match[1], value)):
             return None
         filled.append(value)
     return "/".join(filled)
 
 
-def _fits(variable: str, value: str) -> bool:
+def _names_one_object(variable: str, value: str) -> bool:
     """Returns whether a value names a single object. Only names of pools may contain slashes."""
     parts = value.split("/") if variable in _POOLS else [value]
     return all(part and "/" not in part and part not in (".", "..") for part in parts)

@@ -2,7 +2,7 @@
 
 All processes share the cache. While a process uses one of its folders, it holds a shared flock(2) that
 protects the folder from removal. The kernel releases the lock when the process ends, even after a crash. To
-build or remove folders, a process must first take the exclusive lock of the whole cache (``alone``).
+build or remove folders, a process must first take the exclusive lock of the whole cache (``exclusive_lock``).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _held: dict[Path, int] = {}
 """Descriptors of the folders that this process holds until it ends."""
 
 
-def place() -> Path:
+def cache_dir() -> Path:
     """Returns the cache's directory: ``KVORUM_LAB_CACHE`` if it is set, else ``DEFAULT``."""
     return Path(os.environ.get("KVORUM_LAB_CACHE") or DEFAULT)
 
@@ -30,7 +30,7 @@ def hold(folder: Path) -> bool:
 
     Returns False if the folder does not exist.
     """
-    if folder in _held and _is(folder, _held[folder]):
+    if folder in _held and _is_same_folder(folder, _held[folder]):
         os.utime(folder)
         return True
     try:
@@ -38,7 +38,7 @@ def hold(folder: Path) -> bool:
     except FileNotFoundError:
         return False
     fcntl.flock(descriptor, fcntl.LOCK_SH)  # waits at most as long as a rename takes
-    if not _is(folder, descriptor):  # it was removed before the lock was taken
+    if not _is_same_folder(folder, descriptor):  # it was removed before the lock was taken
         os.close(descriptor)
         return False
     if (stale := _held.pop(folder, None)) is not None:
@@ -51,7 +51,7 @@ def hold(folder: Path) -> bool:
 def remove(folder: Path) -> bool:
     """Remove ``folder`` unless a process holds it, and return whether it was removed.
 
-    The caller must have the cache's exclusive lock (``alone``).
+    The caller must have the cache's exclusive lock (``exclusive_lock``).
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -67,7 +67,7 @@ def remove(folder: Path) -> bool:
 
 
 @contextmanager
-def alone(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
+def exclusive_lock(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
     """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
 
     The remains of interrupted builds and removals are deleted first.
@@ -84,7 +84,7 @@ def alone(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
         yield
 
 
-def _is(folder: Path, descriptor: int) -> bool:
+def _is_same_folder(folder: Path, descriptor: int) -> bool:
     """Returns whether ``descriptor`` still refers to the folder at this path."""
     try:
         return os.path.samestat(folder.stat(), os.fstat(descriptor))

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-_SOON_S = 1.0
+_FAST_FREEZE_S = 1.0
 """Seconds within which the kernel freezes all processes that can be frozen."""
 
 
@@ -68,13 +68,13 @@ class Cgroup:
         method treats that state as frozen.
         """
         (self.path / "cgroup.freeze").write_text("1" if frozen else "0")
-        if self._wait("frozen", int(frozen), min(_SOON_S, deadline_s)):
+        if self._wait("frozen", int(frozen), min(_FAST_FREEZE_S, deadline_s)):
             return True
-        if frozen and self._nobody_runs():
+        if frozen and self._all_threads_idle():
             return True
-        return self._wait("frozen", int(frozen), deadline_s - _SOON_S)
+        return self._wait("frozen", int(frozen), deadline_s - _FAST_FREEZE_S)
 
-    def _nobody_runs(self) -> bool:
+    def _all_threads_idle(self) -> bool:
         """Returns whether all threads in the group are idle, which means that none is in the state R.
 
         Threads that the caller's PID namespace can't see are skipped.

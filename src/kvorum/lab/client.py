@@ -51,9 +51,9 @@ class Lab:
         port on the host's 127.0.0.1, which is forwarded to the web page of the first node (port 8006). If it
         is None, nothing is forwarded.
         """
-        if lacking := needs.missing(needs.look()):
+        if lacking := needs.missing(needs.inspect_host()):
             raise LabError(lacking)
-        with self._alone():
+        with self._exclusive_lock():
             if self.is_up():
                 raise LabError(
                     "The lab is already up. See `kvorum lab status`, or stop it with `kvorum lab down`."
@@ -70,7 +70,7 @@ class Lab:
                     page.close()
 
     @contextmanager
-    def _alone(self) -> Iterator[None]:
+    def _exclusive_lock(self) -> Iterator[None]:
         """Hold a lock that keeps two calls of ``up`` or ``down`` for this lab from running at once.
 
         The lock is on the parent of the state directory, because ``down`` never removes the parent.
@@ -137,9 +137,9 @@ class Lab:
             finally:
                 os.close(tell)
             starter.wait(_UP_S)
-            self._hear(report)
+            self._await_startup_report(report)
 
-    def _hear(self, report: IO[bytes]) -> None:
+    def _await_startup_report(self, report: IO[bytes]) -> None:
         ready, _, _ = select.select([report], [], [], _UP_S)
         if not ready:
             raise LabError(
@@ -162,9 +162,9 @@ class Lab:
         was_there = self.places.state.exists() or self.places.machines.exists()
         if self.is_up():
             with suppress(KvorumError):  # if this fails, the kill below ends everything anyway
-                self._ask("down")
+                self._request("down")
         self._cgroup().kill()  # this also aborts a running `up`, which holds the lock
-        with self._alone():
+        with self._exclusive_lock():
             self._clear()
         return was_there
 
@@ -206,7 +206,7 @@ class Lab:
 
         Each machine has the keys ``name``, ``plain``, ``state``, ``addresses`` and ``resets``.
         """
-        answer, _ = self._ask("status")
+        answer, _ = self._request("status")
         port = json.loads(self.places.record.read_text())["page_port"]
         return {
             "machines": answer["machines"],
@@ -244,7 +244,7 @@ class Lab:
         lab's network namespace.
         """
         with self._init_of(machine) as (init, group):
-            return _started(machine, init, group, argv, (stdin, stdout, stderr))
+            return _start_in_machine(machine, init, group, argv, (stdin, stdout, stderr))
 
     def exec(
         self,
@@ -263,7 +263,7 @@ class Lab:
         given = None if input is None else input.encode()
         streams = (subprocess.DEVNULL if given is None else subprocess.PIPE, subprocess.PIPE, subprocess.PIPE)
         with self._init_of(machine) as (init, group):
-            process = _started(machine, init, group, argv, streams)
+            process = _start_in_machine(machine, init, group, argv, streams)
             try:
                 out, err = process.communicate(given, timeout=timeout_s)
             except subprocess.TimeoutExpired:
@@ -272,7 +272,7 @@ class Lab:
                 raise DeadlineExceeded(
                     f"'{' '.join(argv)}' on {machine} did not end within {timeout_s:g} s"
                 ) from None
-            if process.returncode and not enter.is_there(init):
+            if process.returncode and not enter.can_enter(init):
                 raise LabError(f"{machine} went down while it ran '{' '.join(argv)}'")
         done = subprocess.CompletedProcess(
             list(argv), process.returncode, out.decode(errors="replace"), err.decode(errors="replace")
@@ -285,7 +285,7 @@ class Lab:
     @contextmanager
     def _init_of(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
         """Yields a pidfd of the machine's init, and the control group to join (None for ``switch``)."""
-        answer, (init,) = self._ask("enter", machine=machine)
+        answer, (init,) = self._request("enter", machine=machine)
         group = answer["cgroup"]
         try:
             yield init, Cgroup(self._cgroup().path / str(group)) if group else None
@@ -294,7 +294,7 @@ class Lab:
 
     def socket(self, family: int = socket.AF_INET, kind: int = socket.SOCK_STREAM) -> socket.socket:
         """Returns a new socket in the lab's own network. It reaches every machine and every guest."""
-        _, descriptors = self._ask("socket", family=family, type=kind)
+        _, descriptors = self._request("socket", family=family, type=kind)
         return socket.socket(family, kind, fileno=descriptors[0])
 
     def journal_argv(self, machine: str) -> list[str]:
@@ -310,41 +310,41 @@ class Lab:
 
     def cut(self, machine: str) -> None:
         """Switch a machine's power off without warning."""
-        self._ask("cut", machine=machine)
+        self._request("cut", machine=machine)
 
     def power(self, machine: str) -> None:
         """Switch on a machine that was cut or shut down, and wait until it is up."""
-        self._ask("power", machine=machine)
+        self._request("power", machine=machine)
 
     def freeze(self, machine: str) -> None:
         """Stop every process of a machine."""
-        self._ask("freeze", machine=machine)
+        self._request("freeze", machine=machine)
 
     def thaw(self, machine: str) -> None:
         """Let a frozen machine continue."""
-        self._ask("thaw", machine=machine)
+        self._request("thaw", machine=machine)
 
     def partition(self, sides: str, link: int | None = None) -> None:
         """Partition the network. With ``link`` (0 or 1), only that Corosync link is affected.
 
         ``n1,n2|n3`` separates n1 and n2 from n3. ``n1>n3`` drops only the traffic from n1 to n3.
         """
-        self._ask("partition", sides=sides, link=link)
+        self._request("partition", sides=sides, link=link)
 
     def loss(self, percent: float, link: int | None = None) -> None:
         """Drop ``percent`` of all frames between machines."""
-        self._ask("loss", percent=percent, link=link)
+        self._request("loss", percent=percent, link=link)
 
     def heal(self) -> None:
         """End all partitions and losses."""
-        self._ask("heal")
+        self._request("heal")
 
     def clock(self, machine: str, seconds: float) -> None:
         """Shift the wall clock of Kvorum's daemons on a machine by ``seconds``. The value 0 ends the shift.
 
         The daemons that are running are restarted.
         """
-        self._ask("clock", machine=machine, seconds=seconds)
+        self._request("clock", machine=machine, seconds=seconds)
         self.exec(machine, ["systemctl", "daemon-reload"], check=True)
         patterns = [f"{unit[:-1]}[{unit[-1]}]" for unit in plan.CLOCKED_UNITS]
         # Patterns are used because systemctl(1) ignores one without a match, but fails for a missing unit.
@@ -364,10 +364,10 @@ class Lab:
     def _cgroup(self) -> Cgroup:
         mounted = hierarchy(Path("/proc/self/mountinfo").read_text())
         if mounted is None:
-            raise LabError(needs.missing(needs.look()) or "The lab needs version 2 control groups.")
+            raise LabError(needs.missing(needs.inspect_host()) or "The lab needs version 2 control groups.")
         return Cgroup(mounted / self.places.cgroup)
 
-    def _ask(self, op: str, **more: object) -> tuple[dict[str, object], list[int]]:
+    def _request(self, op: str, **more: object) -> tuple[dict[str, object], list[int]]:
         asking = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         with asking:
             asking.settimeout(_REQUEST_S)
@@ -408,7 +408,7 @@ def _receive(asking: socket.socket) -> tuple[bytes, list[int]]:
     return data, descriptors
 
 
-def _started(
+def _start_in_machine(
     machine: str, init: int, group: Cgroup | None, argv: Sequence[str], streams: tuple[enter.Stream, ...]
 ) -> subprocess.Popen[bytes]:
     try:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab.cache import alone, place
+from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.rootfs import RootError, cached_root, write_disk
 
 PACKAGES = (
@@ -65,8 +65,8 @@ def build(say: Callable[[str], None] = lambda line: None) -> CloudImage:
     A build downloads packages and takes two minutes. Raises ``RootError``.
     """
     root = cached_root("cloud", PACKAGES, say=say)
-    folder = place() / "images" / root.name
-    with alone(place(), say):
+    folder = cache_dir() / "images" / root.name
+    with exclusive_lock(cache_dir(), say):
         if not folder.is_dir():
             for old in folder.parent.glob("cloud-*"):
                 shutil.rmtree(old)

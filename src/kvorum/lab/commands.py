@@ -77,7 +77,7 @@ def lab(context: click.Context, directory: Path | None) -> None:
 def up(it: Lab, nodes: int, plain: int, lossy: bool, deb: str, root: Path | None, page_port: int) -> None:
     """Create and boot a new lab."""
     wanted = plan.Plan(nodes, plain, lossy)
-    if lacking := needs.missing(needs.look()):
+    if lacking := needs.missing(needs.inspect_host()):
         raise click.ClickException(lacking)
     if it.is_up():
         raise click.ClickException(
@@ -159,7 +159,7 @@ Those words are meant for another program.
 """
 
 
-def _passed_on(words: tuple[str, ...]) -> tuple[str, ...]:
+def _strip_double_dash(words: tuple[str, ...]) -> tuple[str, ...]:
     return words[1:] if words[:1] == ("--",) else words
 
 
@@ -170,7 +170,7 @@ def _passed_on(words: tuple[str, ...]) -> tuple[str, ...]:
 @_report_errors
 def exec_(it: Lab, machine: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in MACHINE. The machine `switch` has this host's files and the lab's network."""
-    argv = _passed_on(command)
+    argv = _strip_double_dash(command)
     if not argv:
         raise click.UsageError("Missing argument 'COMMAND...'.")
     sys.exit(_wait(it.popen(machine, argv)))
@@ -201,7 +201,7 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
 @_report_errors
 def log(it: Lab, machine: str, arguments: tuple[str, ...]) -> None:
     """Show the journal of MACHINE, even if it is off. ARGUMENTS are for journalctl (-u pvedaemon -f)."""
-    argv = [*it.journal_argv(machine), *_passed_on(arguments)]
+    argv = [*it.journal_argv(machine), *_strip_double_dash(arguments)]
     sys.stdout.flush()
     os.execvp(argv[0], argv)  # noqa: S606 (an argument list, no shell)
 
@@ -284,10 +284,10 @@ def clock(it: Lab, machine: str, seconds: float) -> None:
     it.clock(machine, seconds)
 
 
-_PASSED_ON = {"ignore_unknown_options": True, "help_option_names": []}
+_PASS_THROUGH = {"ignore_unknown_options": True, "help_option_names": []}
 
 
-@lab.command(context_settings=_PASSED_ON, add_help_option=False)
+@lab.command(context_settings=_PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def image(arguments: tuple[str, ...]) -> None:
     """Create the disk image of the test guest and print its path."""
@@ -296,7 +296,7 @@ def image(arguments: tuple[str, ...]) -> None:
     sys.exit(main(arguments))
 
 
-@lab.command(context_settings=_PASSED_ON, add_help_option=False)
+@lab.command(context_settings=_PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 def demo(it: Lab, arguments: tuple[str, ...]) -> None:

@@ -33,7 +33,7 @@ SHARED_MOUNT = "/mnt/shared"
 IMAGE_NAME = "kvorum-demo.qcow2"
 COMMAND_TIMEOUT_S = 180.0
 BOOT_TIMEOUT_S = 120.0
-AROUND_S = 1.0
+WATCH_MARGIN_S = 1.0
 """The guest is watched for this many seconds before and after each migration."""
 
 
@@ -63,7 +63,7 @@ class Report:
         )
 
 
-class Stage:
+class DemoCluster:
     """Prepares a cluster in the lab and runs commands in its nodes."""
 
     def __init__(self, lab: Lab) -> None:
@@ -79,7 +79,7 @@ class Stage:
         done = self.lab.exec(node, argv, timeout_s=COMMAND_TIMEOUT_S, check=True, input=input)
         return done.stdout
 
-    def ask(self, node: str, path: str) -> object:
+    def api_get(self, node: str, path: str) -> object:
         """Returns the result of ``pvesh get PATH`` on a node."""
         answer: object = json.loads(self.run(node, "pvesh", "get", path, "--output-format", "json"))
         return answer
@@ -92,7 +92,7 @@ class Stage:
         for node in others:
             if self._clustered(node):
                 continue
-            told = self.ask(first, "/cluster/config/join")
+            told = self.api_get(first, "/cluster/config/join")
             assert isinstance(told, dict)
             peer = next(n for n in told["nodelist"] if n["name"] == first)
             address = self._address(first, plan.LINKS[0])
@@ -101,7 +101,7 @@ class Stage:
             self.run(node, *command, input=self.lab.password + "\n")
 
     def _clustered(self, node: str) -> bool:
-        rows = self.ask(node, "/cluster/status")
+        rows = self.api_get(node, "/cluster/status")
         return isinstance(rows, list) and any(row.get("type") == "cluster" for row in rows)
 
     def _address(self, node: str, network: int) -> str:
@@ -110,14 +110,14 @@ class Stage:
     def _links(self, node: str) -> list[str]:
         return [word for link in plan.LINKS for word in (f"--link{link}", self._address(node, link))]
 
-    def offer_storage(self) -> None:
+    def add_shared_storage(self) -> None:
         """Add /mnt/shared as a storage of the cluster, unless it is one already."""
-        rows = self.ask(self.nodes[0], "/storage")
+        rows = self.api_get(self.nodes[0], "/storage")
         if not (isinstance(rows, list) and any(row.get("storage") == STORAGE for row in rows)):
             options = ("--path", SHARED_MOUNT, "--shared", "1", "--content", "images")
             self.run(self.nodes[0], "pvesm", "add", "dir", STORAGE, *options)
 
-    def open_network(self) -> None:
+    def add_guest_route(self) -> None:
         """Add a route from the lab's own network to the guest's addresses, which are in 198.19.0.0/16."""
         route = ["ip", "route", "replace", "198.19.0.0/16", "dev", f"sw{plan.GUEST_NETWORK}"]
         self.lab.exec("switch", route, check=True)
@@ -126,7 +126,7 @@ class Stage:
 class Demonstration:
     """The guest of the demonstration, which migrates from node to node."""
 
-    def __init__(self, stage: Stage, vmid: int) -> None:
+    def __init__(self, stage: DemoCluster, vmid: int) -> None:
         self._stage = stage
         self.vmid = vmid
         self._mac = f"52:54:00:6b:{(vmid >> 8) % 250:02x}:{vmid % 250 + 1:02x}"
@@ -135,10 +135,10 @@ class Demonstration:
         """The path of the guest's second QMP socket, on the node where the guest runs."""
 
     @classmethod
-    def create(cls, stage: Stage) -> Demonstration:
+    def create(cls, stage: DemoCluster) -> Demonstration:
         """Create the guest on the first node. Its disk is a copy of the test image on the shared storage."""
         first = stage.nodes[0]
-        vmid = int(str(stage.ask(first, "/cluster/nextid")))
+        vmid = int(str(stage.api_get(first, "/cluster/nextid")))
         made = cls(stage, vmid)
         shutil.copyfile(build(), stage.lab.places.shared / IMAGE_NAME)
         settings = (
@@ -187,13 +187,13 @@ class Demonstration:
 
         If the migration fails, the error is stored in the result instead of being raised.
         """
-        time.sleep(AROUND_S)  # the guest is watched during this time, too
+        time.sleep(WATCH_MARGIN_S)  # the guest is watched during this time, too
         before = time.monotonic()
         command = ["qm", "migrate", str(self.vmid), target, "--online", "1", *options]
         done = self._stage.lab.exec(source, command, timeout_s=COMMAND_TIMEOUT_S)
         after = time.monotonic()
-        time.sleep(AROUND_S)
-        begin, end = before - AROUND_S, after + AROUND_S
+        time.sleep(WATCH_MARGIN_S)
+        begin, end = before - WATCH_MARGIN_S, after + WATCH_MARGIN_S
         gap_s = longest_gap_s(watches.echo.arrivals, begin, end)
         seen = audit(counts(watches.chunks()))
         said = (done.stderr or done.stdout).strip().splitlines()
@@ -232,13 +232,13 @@ class Watches:
         return [w.failure for w in (*self.serial.values(), self.echo, self.page) if w.failure]
 
 
-def prepare(lab: Lab, say: IO[str]) -> tuple[Stage, Demonstration]:
+def prepare(lab: Lab, say: IO[str]) -> tuple[DemoCluster, Demonstration]:
     """Form the cluster and create the guest, which stays off. Raises ``KvorumError``."""
-    stage = Stage(lab)
+    stage = DemoCluster(lab)
     print(f"nodes: {', '.join(stage.nodes)}; forming the cluster and making the guest", file=say)
     stage.form_cluster()
-    stage.offer_storage()
-    stage.open_network()
+    stage.add_shared_storage()
+    stage.add_guest_route()
     return stage, Demonstration.create(stage)
 
 
@@ -306,7 +306,7 @@ def run(lab: Lab, *, keep: bool, say: IO[str]) -> Report:
                     break
                 at = target
                 print(f"{source} to {target}: {leg.duration_s:.1f} s", file=say)
-            disks = _disks_in_order(watches.page)
+            disks = _disks_healthy(watches.page)
         if failures := watches.failures():
             raise LabError(f"the guest could not be watched: {'; '.join(failures)}")
         return _report(legs, watches, disks)
@@ -315,10 +315,10 @@ def run(lab: Lab, *, keep: bool, say: IO[str]) -> Report:
             guest.remove(at)
 
 
-def _disks_in_order(page: PageWatch) -> bool:
+def _disks_healthy(page: PageWatch) -> bool:
     """Returns whether the guest reports that it has written to all its disks, and that none has an error."""
     try:
-        disks = page.ask().get("disks")
+        disks = page.fetch().get("disks")
     except (OSError, ValueError):
         return False
     return (

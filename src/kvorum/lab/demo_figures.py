@@ -37,7 +37,7 @@ class Audit:
     disordered: bool
 
     @property
-    def whole(self) -> bool:
+    def is_intact(self) -> bool:
         """Whether every number appears exactly once and in order."""
         return not self.lost and not self.repeated and not self.disordered
 

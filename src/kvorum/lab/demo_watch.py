@@ -49,12 +49,12 @@ class Watch:
     """A thread that runs during the ``with`` block. ``failure`` is the error that ended it early, if any."""
 
     def __init__(self) -> None:
-        self._over = threading.Event()
+        self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._guarded, daemon=True)
         self.failure = ""
 
     def watch(self) -> None:
-        """Watch until ``_over`` is set. This runs in the thread."""
+        """Watch until ``_stop_event`` is set. This runs in the thread."""
         raise NotImplementedError
 
     def _guarded(self) -> None:
@@ -70,7 +70,7 @@ class Watch:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._over.set()
+        self._stop_event.set()
         self.finish()
         self._thread.join(STOP_TIMEOUT_S)
 
@@ -97,7 +97,7 @@ class SerialWatch(Watch):
         for line in self._process.stdout:
             at_s, content = json.loads(line)
             self.chunks.append(Chunk(at_s, bytes.fromhex(content)))
-        if not self._over.is_set():
+        if not self._stop_event.is_set():
             raise RuntimeError("the reader of the serial console ended by itself")
 
     def finish(self) -> None:
@@ -137,7 +137,7 @@ class EchoWatch(Watch):
         """Send at fixed times, whether answers arrive or not."""
         self._socket.setblocking(False)
         due = time.monotonic()
-        while not self._over.is_set():
+        while not self._stop_event.is_set():
             try:
                 self._socket.sendto(struct.pack("!Q", self._next), self._peer)
                 self._next += 1
@@ -178,9 +178,9 @@ class PageWatch(Watch):
 
     def watch(self) -> None:
         """Request the counter repeatedly and record each answer. Failed requests are not recorded."""
-        while not self._over.wait(HTTP_INTERVAL_S):
+        while not self._stop_event.wait(HTTP_INTERVAL_S):
             try:
-                told = self.ask()
+                told = self.fetch()
             except (OSError, ValueError):
                 continue
             count = told.get("count")
@@ -188,7 +188,7 @@ class PageWatch(Watch):
                 self.answers.append((time.monotonic(), count))
                 self.first_answer.set()
 
-    def ask(self) -> dict[str, object]:
+    def fetch(self) -> dict[str, object]:
         """Send one request. Raises ``OSError`` or ``ValueError`` if there is no complete answer."""
         with self._lab.socket() as connection:
             connection.settimeout(HTTP_TIMEOUT_S)

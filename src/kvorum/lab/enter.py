@@ -77,7 +77,7 @@ def start(
                 argv, stdin=stdin, stdout=stdout, stderr=stderr, preexec_fn=partial(_enter_network, init)
             )
         except subprocess.SubprocessError as error:  # Python's only report of a failure in preexec_fn
-            if is_there(init):
+            if can_enter(init):
                 raise OSError(f"its network namespace can't be entered ({error})") from error
             raise NotEntered from error
     with _directory_of(init) as directory:
@@ -91,7 +91,7 @@ def start(
         )
 
 
-def is_there(init: int) -> bool:
+def can_enter(init: int) -> bool:
     """Returns whether a machine can still be entered. ``init`` is a pidfd of the machine's init.
 
     This checks init's namespaces in /proc, because the pidfd reports an exit too late. An exiting init first
@@ -99,7 +99,7 @@ def is_there(init: int) -> bool:
     reaps the processes inside, and only after that does the pidfd become readable.
     """
     try:
-        Path(f"/proc/{_pid_behind(init)}/ns/mnt").readlink()
+        Path(f"/proc/{_pid_of_pidfd(init)}/ns/mnt").readlink()
     except OSError:
         return False
     return True
@@ -112,15 +112,15 @@ def _directory_of(init: int) -> Iterator[int]:
     The descriptor never refers to another process, even if the pid is reused.
     """
     try:
-        directory = os.open(f"/proc/{_pid_behind(init)}", os.O_RDONLY | os.O_DIRECTORY)
+        directory = os.open(f"/proc/{_pid_of_pidfd(init)}", os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
         raise NotEntered from error
     try:
-        if not is_there(init):
+        if not can_enter(init):
             raise NotEntered
         yield directory
     except OSError as error:
-        if is_there(init):
+        if can_enter(init):
             raise
         raise NotEntered from error
     finally:
@@ -132,7 +132,7 @@ def _enter_network(init: int) -> None:
     kernel.setns(init, kernel.CLONE_NEWNET)
 
 
-def _pid_behind(descriptor: int) -> int:
+def _pid_of_pidfd(descriptor: int) -> int:
     """Returns the pid that a pidfd refers to, or -1 if the process has ended (proc_pid_fdinfo(5)).
 
     The pid is valid in the caller's PID namespace.

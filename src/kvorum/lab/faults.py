@@ -38,7 +38,7 @@ class Faults:
     partitions: tuple[Partition, ...] = ()
     loss: Loss | None = field(default=None)
 
-    def and_partitions(self, more: Sequence[Partition]) -> Faults:
+    def with_partitions(self, more: Sequence[Partition]) -> Faults:
         """Returns a copy with the partitions in ``more`` added."""
         fresh = tuple(p for p in more if p not in self.partitions)
         return Faults(self.partitions + fresh, self.loss)
@@ -55,9 +55,9 @@ class Faults:
         told = []
         for partition in self.partitions:
             sources, targets = (",".join(sorted(s)) for s in (partition.sources, partition.targets))
-            told.append(f"nothing passes from {sources} to {targets}{_on(partition.networks)}")
+            told.append(f"nothing passes from {sources} to {targets}{_link_suffix(partition.networks)}")
         if self.loss:
-            told.append(f"{self.loss.percent:g} % of all frames are lost{_on(self.loss.networks)}")
+            told.append(f"{self.loss.percent:g} % of all frames are lost{_link_suffix(self.loss.networks)}")
         return told
 
 
@@ -138,5 +138,5 @@ def _networks(link: int | None) -> tuple[int, ...]:
     return (link,)
 
 
-def _on(networks: tuple[int, ...]) -> str:
+def _link_suffix(networks: tuple[int, ...]) -> str:
     return "" if networks == NETWORKS else f" on link {networks[0]}"

@@ -17,12 +17,12 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from kvorum.lab.cache import alone, place
+from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.guest import disk, initramfs
 from kvorum.lab.guest.packages import Apt, FetchFailed, run
 from kvorum.lab.guest.tools import TIMEOUT_S, Tools
 
-KEPT = 4
+MAX_CACHED = 4
 """The number of images that stay in the cache."""
 LAYOUT = 1
 """A part of the cache key. Increase it when this module builds a different image from the same inputs."""
@@ -33,7 +33,7 @@ Under emulation, its cloud kernel boots in half the time of Debian 13's. The mai
 compressed with LZ4 instead of Zstandard.
 """
 GUEST_FILES = Path(__file__).with_name("guest")
-INGREDIENTS = ("init", "shutdown", "syslinux.cfg", "pulse.c")
+SOURCE_FILES = ("init", "shutdown", "syslinux.cfg", "pulse.c")
 PACKAGES = (
     "linux-image-cloud-amd64",
     "qemu-guest-agent",
@@ -75,7 +75,7 @@ def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambd
     """
     try:
         images = _images()
-        with alone(images, say):
+        with exclusive_lock(images, say):
             image = None if refresh else _newest()
             if image is None:
                 image = _make_current(say)
@@ -90,7 +90,7 @@ def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambd
 
 def _images() -> Path:
     """Returns the directory of images in the cache."""
-    return place() / "images"
+    return cache_dir() / "images"
 
 
 def _newest() -> Path | None:
@@ -102,7 +102,7 @@ def _newest() -> Path | None:
 def _own_key() -> str:
     """Returns a hash of everything that this repository adds to the image."""
     digest = hashlib.sha256(json.dumps([LAYOUT, SUITE, PACKAGES, UNUSED, MODULES]).encode())
-    for name in INGREDIENTS:
+    for name in SOURCE_FILES:
         digest.update((GUEST_FILES / name).read_bytes())
     for module in ("disk.py", "initramfs.py", "packages.py", "ring.py", "tools.py"):
         digest.update((GUEST_FILES / module).read_bytes())
@@ -122,7 +122,7 @@ def _make_current(say: Say) -> Path:
         with tempfile.TemporaryDirectory(dir=images, prefix=".making-") as scratch:
             made = _make(apt, packages, Path(scratch), say)
             made.replace(image)
-        for old in sorted(images.glob("guest-*.qcow2"), key=lambda p: p.stat().st_mtime)[:-KEPT]:
+        for old in sorted(images.glob("guest-*.qcow2"), key=lambda p: p.stat().st_mtime)[:-MAX_CACHED]:
             old.unlink()
     return image
 

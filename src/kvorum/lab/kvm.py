@@ -13,11 +13,11 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.guests.qemu.accelerator import Accelerator, this_boot
+from kvorum.guests.qemu.accelerator import Accelerator, current_boot_id
 from kvorum.lab import cache
 
 DEVICE = "/dev/kvm"
-_FOUND = Path("run/kvorum/accelerator.json")
+_RESULT_FILE = Path("run/kvorum/accelerator.json")
 """The file with a node's test result, relative to the node's root."""
 
 
@@ -30,7 +30,7 @@ class _Node(msgspec.Struct, frozen=True):
     result: Accelerator
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _CachedResult(msgspec.Struct, frozen=True):
     boot: str
     result: Accelerator
 
@@ -38,29 +38,29 @@ class _Kept(msgspec.Struct, frozen=True):
 def runs_guests() -> bool:
     """Returns whether KVM can run guests here: True unless a node's test failed since the host booted."""
     try:
-        kept = msgspec.json.decode(_place().read_bytes(), type=_Kept)
+        kept = msgspec.json.decode(_cache_file().read_bytes(), type=_CachedResult)
     except (FileNotFoundError, msgspec.MsgspecError):
         return True
-    return kept.boot != this_boot() or kept.result.name == "kvm"
+    return kept.boot != current_boot_id() or kept.result.name == "kvm"
 
 
-def note(root: Path) -> None:
+def cache_result(root: Path) -> None:
     """Copy the result of a running node's KVM test to the lab's cache.
 
     ``root`` is the node's root directory, and the node must have /dev/kvm. Does nothing if the node has no
     result yet.
     """
     try:
-        found = msgspec.json.decode((root / _FOUND).read_bytes(), type=_Node)
+        found = msgspec.json.decode((root / _RESULT_FILE).read_bytes(), type=_Node)
     except (FileNotFoundError, ProcessLookupError, msgspec.MsgspecError):
         return
-    place = _place()
+    place = _cache_file()
     place.parent.mkdir(parents=True, exist_ok=True)
     descriptor, draft = tempfile.mkstemp(prefix=".accelerator-", dir=place.parent)
     with os.fdopen(descriptor, "wb") as file:
-        file.write(msgspec.json.encode(_Kept(this_boot(), found.result)))
+        file.write(msgspec.json.encode(_CachedResult(current_boot_id(), found.result)))
     Path(draft).replace(place)
 
 
-def _place() -> Path:
-    return cache.place() / "accelerator.json"
+def _cache_file() -> Path:
+    return cache.cache_dir() / "accelerator.json"

@@ -56,7 +56,7 @@ class LossyOperations(pyfuse3.Operations):
         self._backing = backing
         self._disk = LossyDisk(*lossy_backing.load(backing))
         self._open: Counter[int] = Counter()
-        self._known: Counter[int] = Counter()
+        self._lookup_counts: Counter[int] = Counter()
 
     def _attributes(self, ino: int) -> pyfuse3.EntryAttributes:
         inode = self._disk.inode(ino)
@@ -71,21 +71,21 @@ class LossyOperations(pyfuse3.Operations):
         entry.st_atime_ns = entry.st_mtime_ns = entry.st_ctime_ns = inode.mtime_ns
         return entry
 
-    def _told(self, ino: int) -> pyfuse3.EntryAttributes:
-        self._known[ino] += 1
+    def _count_lookup(self, ino: int) -> pyfuse3.EntryAttributes:
+        self._lookup_counts[ino] += 1
         return self._attributes(ino)
 
     def _maybe_forget(self, ino: int) -> None:
-        if not self._open[ino] and not self._known[ino]:
+        if not self._open[ino] and not self._lookup_counts[ino]:
             self._disk.forget(ino)
 
     async def lookup(self, parent_inode: Ino, name: Name, ctx: Ctx) -> Attr:
         with _as_fuse():
-            return self._told(self._disk.find(parent_inode, os.fsdecode(name)))
+            return self._count_lookup(self._disk.find(parent_inode, os.fsdecode(name)))
 
     async def forget(self, inode_list: Sequence[tuple[Ino, int]]) -> None:
         for ino, count in inode_list:
-            self._known[ino] -= count
+            self._lookup_counts[ino] -= count
             self._maybe_forget(ino)
 
     async def getattr(self, inode: Ino, ctx: Ctx) -> Attr:
@@ -114,11 +114,13 @@ class LossyOperations(pyfuse3.Operations):
     async def mkdir(self, parent_inode: Ino, name: Name, mode: pyfuse3.ModeT, ctx: Ctx) -> Attr:
         with _as_fuse():
             permissions = stat.S_IMODE(mode) & ~ctx.umask
-            return self._told(self._add(parent_inode, name, stat.S_IFDIR | permissions, ctx))
+            return self._count_lookup(self._add(parent_inode, name, stat.S_IFDIR | permissions, ctx))
 
     async def symlink(self, parent_inode: Ino, name: Name, target: Name, ctx: Ctx) -> Attr:
         with _as_fuse():
-            return self._told(self._add(parent_inode, name, stat.S_IFLNK | 0o777, ctx, os.fsdecode(target)))
+            return self._count_lookup(
+                self._add(parent_inode, name, stat.S_IFLNK | 0o777, ctx, os.fsdecode(target))
+            )
 
     async def readlink(self, inode: Ino, ctx: Ctx) -> Name:
         with _as_fuse():
@@ -127,7 +129,7 @@ class LossyOperations(pyfuse3.Operations):
     async def link(self, inode: Ino, new_parent_inode: Ino, new_name: Name, ctx: Ctx) -> Attr:
         with _as_fuse():
             self._disk.link(inode, new_parent_inode, os.fsdecode(new_name))
-            return self._told(inode)
+            return self._count_lookup(inode)
 
     async def create(
         self, parent_inode: Ino, name: Name, mode: pyfuse3.ModeT, flags: pyfuse3.FlagT, ctx: Ctx
@@ -136,7 +138,7 @@ class LossyOperations(pyfuse3.Operations):
             permissions = stat.S_IMODE(mode) & ~ctx.umask
             ino = self._add(parent_inode, name, stat.S_IFREG | permissions, ctx)
             self._open[ino] += 1
-            return pyfuse3.FileInfo(fh=pyfuse3.FileHandleT(ino)), self._told(ino)
+            return pyfuse3.FileInfo(fh=pyfuse3.FileHandleT(ino)), self._count_lookup(ino)
 
     async def open(self, inode: Ino, flags: pyfuse3.FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
         with _as_fuse():
@@ -167,7 +169,7 @@ class LossyOperations(pyfuse3.Operations):
 
     def _sync(self, ino: int) -> None:
         with _as_fuse():
-            lossy_backing.carry_out(self._backing, self._disk.sync(ino))
+            lossy_backing.persist(self._backing, self._disk.sync(ino))
 
     async def unlink(self, parent_inode: Ino, name: Name, ctx: Ctx) -> None:
         with _as_fuse():
@@ -206,7 +208,7 @@ class LossyOperations(pyfuse3.Operations):
                 told = pyfuse3.FileNameT(os.fsencode(name))
                 if not pyfuse3.readdir_reply(token, told, self._attributes(ino), ino):
                     return
-                self._known[ino] += 1
+                self._lookup_counts[ino] += 1
 
     async def statfs(self, ctx: Ctx) -> pyfuse3.StatvfsData:
         told = pyfuse3.StatvfsData()

@@ -37,7 +37,7 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     return names, contents
 
 
-def carry_out(folder: Path, change: Change) -> None:
+def persist(folder: Path, change: Change) -> None:
     """Make a change durable. Write the file's content first, then replace the file ``names`` atomically."""
     if change.is_file:
         descriptor = os.open(folder / str(change.ino), os.O_WRONLY | os.O_CREAT, 0o600)

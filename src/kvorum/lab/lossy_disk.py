@@ -211,7 +211,7 @@ class LossyDisk:
         """
         content = self._content(ino)
         old = len(content.data)
-        self._take(offset + len(data) - old)
+        self._reserve_space(offset + len(data) - old)
         if offset > old:
             content.data.extend(bytes(offset - old))
         content.data[offset : offset + len(data)] = data
@@ -222,7 +222,7 @@ class LossyDisk:
         """Set a file's length. Added bytes are zeros. Raises ``ENOSPC`` without enough room."""
         content = self._content(ino)
         old = len(content.data)
-        self._take(length - old)
+        self._reserve_space(length - old)
         if length < old:
             del content.data[length:]
             self._used -= old - length
@@ -269,7 +269,7 @@ class LossyDisk:
             raise OSError(errno.EISDIR, "not a file")
         return self._contents[ino]
 
-    def _take(self, more: int) -> None:
+    def _reserve_space(self, more: int) -> None:
         if more > self.free:
             raise OSError(errno.ENOSPC, "the disk is full")
         self._used += max(0, more)

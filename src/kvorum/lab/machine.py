@@ -27,7 +27,7 @@ from kvorum.lab.watchdog import SimulatedWatchdog
 _DEVICES = ("/dev/fuse", "/dev/net/tun")
 _BOOT_S = 60.0
 _KILL_S = 15.0
-_TOOL_S = 60.0
+_TOOL_TIMEOUT_S = 60.0
 
 
 class MachineRuntime:
@@ -51,12 +51,12 @@ class MachineRuntime:
         self.state = "off"
         self._lab = lab
         self._places = places
-        self._own = places.machine(machine.name)
+        self._own_places = places.machine(machine.name)
         self._cgroup = cgroup
         self._nspawn: asyncio.subprocess.Process | None = None
         self._lossy: asyncio.subprocess.Process | None = None
         self._watch: asyncio.Task[None] | None = None
-        self.watchdog = SimulatedWatchdog(self._own.watchdog, reset)
+        self.watchdog = SimulatedWatchdog(self._own_places.watchdog, reset)
 
     @property
     def cgroup(self) -> Cgroup:
@@ -67,9 +67,9 @@ class MachineRuntime:
     def _has_lossy(self) -> bool:
         return self._lab.lossy and not self.machine.plain
 
-    async def lay_out(self, root: Path, password_hash: str) -> None:
+    async def create_filesystems(self, root: Path, password_hash: str) -> None:
         """Create the machine's disks and its overlay over ``root``. Raises ``OSError`` or ``KvorumError``."""
-        own = self._own
+        own = self._own_places
         for folder in (own.root, own.upper, own.work, own.vz, own.btrfs, own.disks):
             folder.mkdir(parents=True, exist_ok=True)
         kernel.mount(
@@ -84,7 +84,7 @@ class MachineRuntime:
             await self.watchdog.open()
 
     def _write_files(self, password_hash: str) -> None:
-        root = self._own.root
+        root = self._own_places.root
         files = machine_setup.machine_files(self.machine, self._lab, password_hash, secrets.token_hex(16))
         for name, file in files.items():
             target = root / name
@@ -137,11 +137,11 @@ class MachineRuntime:
 
     async def _make_disks(self) -> None:
         for name in ("btrfs.img", "zfs.img"):
-            with (self._own.disks / name).open("ab") as disk:
+            with (self._own_places.disks / name).open("ab") as disk:
                 disk.truncate(plan.DISK_BYTES)
-        disk_path = str(self._own.disks / "btrfs.img")
+        disk_path = str(self._own_places.disks / "btrfs.img")
         await run("mkfs.btrfs", "--quiet", "--label", self.machine.name, disk_path)
-        await run("mount", "-t", "btrfs", "-o", "loop", disk_path, str(self._own.btrfs))
+        await run("mount", "-t", "btrfs", "-o", "loop", disk_path, str(self._own_places.btrfs))
 
     async def boot(self) -> None:
         """Switch the machine on and wait until its systemd has started everything.
@@ -174,7 +174,7 @@ class MachineRuntime:
         wanted = (*_DEVICES, kvm.DEVICE) if kvm.runs_guests() else _DEVICES
         devices = tuple(d for d in wanted if os.access(d, os.F_OK))
         argv = machine_setup.nspawn_argv(self.machine, self._places, lossy=self._has_lossy, devices=devices)
-        with heard, self._own.console.open("ab") as console:
+        with heard, self._own_places.console.open("ab") as console:
             self._nspawn = await asyncio.create_subprocess_exec(
                 *argv,
                 stdin=asyncio.subprocess.DEVNULL,
@@ -186,7 +186,7 @@ class MachineRuntime:
             await self._wait_ready(heard, self._nspawn)
         notify.unlink(missing_ok=True)
         if kvm.DEVICE in devices and not self.machine.plain:
-            kvm.note(Path(f"/proc/{self.leader}/root"))
+            kvm.cache_result(Path(f"/proc/{self.leader}/root"))
         self._watch = asyncio.create_task(self._follow(self._nspawn))
 
     async def _wait_ready(self, heard: socket.socket, nspawn: asyncio.subprocess.Process) -> None:
@@ -199,7 +199,7 @@ class MachineRuntime:
                     await asyncio.wait({said, gone}, return_when=asyncio.FIRST_COMPLETED)
                     if not said.done():
                         said.cancel()
-                        raise KvorumError(f"{self.machine.name} did not boot: {self._last_words()}")
+                        raise KvorumError(f"{self.machine.name} did not boot: {self._console_tail()}")
                     for line in said.result().decode(errors="replace").splitlines():
                         if line.startswith("X_NSPAWN_LEADER_PID="):
                             self.leader = int(line.partition("=")[2])
@@ -207,14 +207,16 @@ class MachineRuntime:
                             return
         except TimeoutError:
             raise DeadlineExceeded(
-                f"{self.machine.name} was not up within {_BOOT_S:g} s: {self._last_words()}"
+                f"{self.machine.name} was not up within {_BOOT_S:g} s: {self._console_tail()}"
             ) from None
         finally:
             gone.cancel()
 
-    def _last_words(self) -> str:
-        lines = [line for line in self._own.console.read_text(errors="replace").splitlines() if line.strip()]
-        return f"{lines[-1] if lines else 'it printed nothing'} (complete output: {self._own.console})"
+    def _console_tail(self) -> str:
+        lines = [
+            line for line in self._own_places.console.read_text(errors="replace").splitlines() if line.strip()
+        ]
+        return f"{lines[-1] if lines else 'it printed nothing'} (complete output: {self._own_places.console})"
 
     async def _follow(self, nspawn: asyncio.subprocess.Process) -> None:
         """Wait until the machine goes down by itself, and boot it again if it asked for a reboot."""
@@ -265,14 +267,14 @@ class MachineRuntime:
             )
         self.state = "frozen" if frozen else "running"
 
-    async def take_apart(self) -> None:
+    async def unmount_filesystems(self) -> None:
         """Unmount the machine's file systems. It must be off."""
-        for target in (self._own.btrfs, self._own.root):
+        for target in (self._own_places.btrfs, self._own_places.root):
             with suppress(OSError):
                 kernel.unmount(target)
 
     async def _start_lossy(self) -> None:
-        own = self._own
+        own = self._own_places
         for folder in (own.lossy_backing, own.lossy_mount):
             folder.mkdir(exist_ok=True)
         told, tell = os.pipe()
@@ -288,7 +290,7 @@ class MachineRuntime:
         )
         os.close(tell)
         try:
-            async with asyncio.timeout(_TOOL_S):
+            async with asyncio.timeout(_TOOL_TIMEOUT_S):
                 if await asyncio.to_thread(os.read, told, 1) != b"1":
                     raise KvorumError(
                         f"the lossy disk of {self.machine.name} did not start; see {self._places.log}"
@@ -313,7 +315,7 @@ class MachineRuntime:
             await self._lossy.wait()
             self._lossy = None
             with suppress(OSError):
-                kernel.unmount(self._own.lossy_mount, kernel.MNT_DETACH)
+                kernel.unmount(self._own_places.lossy_mount, kernel.MNT_DETACH)
         for network in self.machine.networks:
             with suppress(KvorumError):
                 await run("ip", "link", "delete", self.machine.port(network))
@@ -333,7 +335,7 @@ async def run(*argv: str, text: Sequence[str] | None = None) -> None:
         stderr=asyncio.subprocess.STDOUT,
     )
     given = None if text is None else ("\n".join(text) + "\n").encode()
-    async with asyncio.timeout(_TOOL_S):
+    async with asyncio.timeout(_TOOL_TIMEOUT_S):
         said, _ = await process.communicate(given)
     if process.returncode:
         raise KvorumError(

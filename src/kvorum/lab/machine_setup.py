@@ -9,7 +9,7 @@ from pathlib import Path
 from kvorum.lab.plan import Machine, Places, Plan, hosts
 from kvorum.lab.rootfs import apt_source
 
-_QUIET_UNITS = (
+_MASKED_UNITS = (
     "console-getty.service",
     "getty.target",
     "apt-daily.timer",
@@ -141,7 +141,7 @@ def machine_files(machine: Machine, plan: Plan, password_hash: str, machine_id: 
 
 def masked_units() -> tuple[str, ...]:
     """Returns the systemd units to mask. A lab machine does not need them, and they would slow its boot."""
-    return _QUIET_UNITS
+    return _MASKED_UNITS
 
 
 def with_root_password(shadow: str, password_hash: str) -> str:

@@ -50,7 +50,7 @@ class Host:
     container: bool = False
 
 
-def look(which: Callable[[str], str | None] = shutil.which) -> Host:
+def inspect_host(which: Callable[[str], str | None] = shutil.which) -> Host:
     """Returns this host's properties."""
     mountinfo = Path("/proc/self/mountinfo").read_text()
     return Host(
@@ -61,7 +61,7 @@ def look(which: Callable[[str], str | None] = shutil.which) -> Host:
         fuse=Path("/dev/fuse").exists(),
         loop=Path("/dev/loop-control").exists(),
         capabilities=_capabilities(Path("/proc/self/status").read_text()),
-        namespaces=_makes_namespaces(),
+        namespaces=_can_create_namespaces(),
         container=any(Path(mark).exists() for mark in _CONTAINER_MARKS),
         cgroup_kill=tuple(int(part) for part in os.uname().release.split("-")[0].split(".")[:2]) >= (5, 14),
     )
@@ -72,7 +72,7 @@ def _capabilities(status: str) -> int:
     return next((int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff:")), -1)
 
 
-def _makes_namespaces() -> bool:
+def _can_create_namespaces() -> bool:
     try:
         argv = ["unshare", "--mount", "--net", "--pid", "--fork", "true"]
         return subprocess.run(argv, capture_output=True, timeout=10, check=False).returncode == 0
@@ -82,7 +82,7 @@ def _makes_namespaces() -> bool:
 
 def missing(host: Host) -> str | None:
     """Returns a message that says why this host can't run a lab, or ``None`` if it can."""
-    if found := impossible(host):
+    if found := fatal_obstacle(host):
         return found
     absent = [tool for tool in _TOOLS if tool not in host.tools]
     if absent:
@@ -94,7 +94,7 @@ def missing(host: Host) -> str | None:
     return None
 
 
-def impossible(host: Host) -> str | None:
+def fatal_obstacle(host: Host) -> str | None:
     """Returns a message about the first obstacle that installing a package can't fix, or ``None``."""
     if host.uid != 0:
         return "The lab needs root. Run it with sudo."
@@ -135,7 +135,7 @@ def main() -> int:
 
     If there is one, print it and return 1. Otherwise return 0.
     """
-    if lack := impossible(look()):
+    if lack := fatal_obstacle(inspect_host()):
         print(lack, file=sys.stderr)
         return 1
     return 0

@@ -33,10 +33,10 @@ async def serve(folder: Path, switch: Switch) -> asyncio.Server:
             await writer.drain()
         writer.close()
 
-    return await asyncio.start_unix_server(answer, _place(folder))
+    return await asyncio.start_unix_server(answer, _prepare_socket_path(folder))
 
 
-def _place(folder: Path) -> str:
+def _prepare_socket_path(folder: Path) -> str:
     folder.mkdir(parents=True, exist_ok=True)
     (folder / NAME).unlink(missing_ok=True)
     return str(folder / NAME)

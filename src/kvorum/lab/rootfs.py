@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab.cache import alone, hold, place, remove
+from kvorum.lab.cache import cache_dir, exclusive_lock, hold, remove
 
 SUITE = "trixie"
 """Debian 13."""
@@ -29,7 +29,7 @@ MIRROR = "http://deb.debian.org"
 """The source of Debian's packages, unless ``KVORUM_DEBIAN_MIRROR`` names another."""
 REPOSITORY = "usr/share/kvorum-lab/packages"
 """The path of a local apt repository inside a root. Machines can install packages from it offline."""
-KEPT = 2
+MAX_CACHED = 2
 """The number of roots that stay in the cache, for each variant and layer."""
 FORMAT = 1
 """A part of every key. It must be increased when this module builds roots differently."""
@@ -80,13 +80,13 @@ def cached_root(
     root (``REPOSITORY``). Machines can't reach a Debian mirror, but their apt can install these packages.
 
     ``variant`` names the kind of root (``node``, ``plain``, ``build``). The returned root stays in the cache
-    at least until this process ends. For each variant, the cache keeps the ``KEPT`` most recently used roots
-    and all that are in use.
+    at least until this process ends. For each variant, the cache keeps the ``MAX_CACHED`` most recently used
+    roots and all that are in use.
 
     Raises ``RootError``.
     """
     tell = say or _say
-    folder = cache or place()
+    folder = cache or cache_dir()
     needed = sorted({*packages, *(dependencies(deb) if deb else ())})
     content = [*needed, *(f"offered {package}" for package in offered)]
     base_name = f"{variant}-base-{key(variant, content, None)}"
@@ -95,11 +95,13 @@ def cached_root(
     if hold(root):
         return root
     _check_host()
-    with alone(folder, tell):
-        base = _whole(folder / base_name, lambda beside: _bootstrap(beside, variant, needed, offered, tell))
+    with exclusive_lock(folder, tell):
+        base = _build_atomically(
+            folder / base_name, lambda beside: _bootstrap(beside, variant, needed, offered, tell)
+        )
         if deb:
             package = deb
-            _whole(root, lambda beside: _install(base, beside, variant, package, tell))
+            _build_atomically(root, lambda beside: _install(base, beside, variant, package, tell))
         if not hold(root):
             raise RootError(
                 f"The root {root} was removed while it was being built. Run the same command again."
@@ -188,7 +190,7 @@ def _check_host() -> None:
         )
 
 
-def _whole(root: Path, build: Callable[[Path], None]) -> Path:
+def _build_atomically(root: Path, build: Callable[[Path], None]) -> Path:
     """Build ``root`` in a temporary directory and rename it when complete, unless it exists already."""
     if root.is_dir():
         os.utime(root)
@@ -222,7 +224,7 @@ def _bootstrap(
             "--dpkgopt=path-exclude=/usr/share/man/*",
             "--dpkgopt=path-exclude=/usr/share/locale/*",
             f"--include={','.join(packages)}",
-            *_fetching(offered),
+            *_download_options(offered),
             SUITE,
             str(root),
             *sources(mirror),
@@ -233,7 +235,7 @@ def _bootstrap(
         _index(root / REPOSITORY)
 
 
-def _fetching(offered: Sequence[str]) -> list[str]:
+def _download_options(offered: Sequence[str]) -> list[str]:
     """Returns options for mmdebstrap that download packages without installing them (customize-hook)."""
     if not offered:
         return []
@@ -299,15 +301,15 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
 def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
     """Remove a variant's old roots from the cache.
 
-    The ``KEPT`` newest roots of each layer stay. So do the roots in ``keep``, and those that a process has
-    locked or mounted.
+    The ``MAX_CACHED`` newest roots of each layer stay. So do the roots in ``keep``, and those that a process
+    has locked or mounted.
     """
     mounted = _mounted()
     for layer in ("base", "deb"):
         found = sorted(
             folder.glob(f"{variant}-{layer}-*"), key=lambda root: root.stat().st_mtime, reverse=True
         )
-        for root in found[KEPT:]:
+        for root in found[MAX_CACHED:]:
             if root not in keep and str(root) not in mounted:
                 remove(root)
 

@@ -71,7 +71,7 @@ class Supervisor:
 
     async def _first_boot(self, name: str, root: Path, password_hash: str) -> None:
         async with self._locks[name]:
-            await self._machines[name].lay_out(root, password_hash)
+            await self._machines[name].create_filesystems(root, password_hash)
             if not self._machines[name].machine.plain:
                 await power_switch.serve(self._places.machine(name).watchdog, self._switch)
             await self._machines[name].boot()
@@ -160,7 +160,7 @@ class Supervisor:
         more = faults.parse_partition(
             str(request.get("sides")), self._machines, None if link is None else int(str(link))
         )
-        return await self._apply(self._faults.and_partitions(more))
+        return await self._apply(self._faults.with_partitions(more))
 
     async def _loss(self, request: dict[str, object]) -> Answer:
         link = request.get("link")
@@ -218,11 +218,11 @@ class Supervisor:
         for runtime in self._machines.values():
             if runtime.state != "cut":
                 await runtime.cut()
-            await runtime.take_apart()
+            await runtime.unmount_filesystems()
         return {}, []
 
 
-async def _converse(supervisor: Supervisor, connection: socket.socket) -> None:
+async def _handle_connection(supervisor: Supervisor, connection: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     descriptors: list[int] = []
     with connection:
@@ -276,7 +276,7 @@ async def _serve(order: dict[str, object], report: int, page: int | None) -> Non
     loop = asyncio.get_running_loop()
     while True:
         connection, _ = await loop.sock_accept(listening)
-        task = asyncio.create_task(_converse(supervisor, connection))
+        task = asyncio.create_task(_handle_connection(supervisor, connection))
         running.add(task)
         task.add_done_callback(running.discard)
 

@@ -116,7 +116,7 @@ class Vm:
         """Run a Python script that may import Kvorum, and return its output."""
         return self.run(PYTHON, "-", *arguments, input=script, **options).stdout
 
-    def ended(self, timeout_s: float) -> str:
+    def wait_for_shutdown(self, timeout_s: float) -> str:
         """Wait until the machine goes down, and return QEMU's reason, such as ``guest-reset``.
 
         Raises ``VmError`` if it still runs after ``timeout_s``.
@@ -125,9 +125,11 @@ class Vm:
             self._qemu.wait(timeout_s)
         except subprocess.TimeoutExpired:
             raise VmError(
-                f"the machine is still running after {timeout_s:g} s: {self._last_words()}"
+                f"the machine is still running after {timeout_s:g} s: {self._console_tail()}"
             ) from None
-        reasons = [event["data"]["reason"] for event in self._told() if event.get("event") == "SHUTDOWN"]
+        reasons = [
+            event["data"]["reason"] for event in self._read_events() if event.get("event") == "SHUTDOWN"
+        ]
         return str(reasons[-1]) if reasons else "QEMU failed"
 
     def close(self) -> None:
@@ -146,8 +148,8 @@ class Vm:
             except GuestError:
                 await asyncio.sleep(_POLL_S)  # QEMU does not listen yet
             if b"Kernel panic" in self._console.read_bytes():
-                raise KernelPanic(f"the machine did not boot: {self._last_words()}")
-        raise VmError(f"the machine did not boot: {self._last_words()}")
+                raise KernelPanic(f"the machine did not boot: {self._console_tail()}")
+        raise VmError(f"the machine did not boot: {self._console_tail()}")
 
     async def _run(self, command: Sequence[str], given: str, timeout_s: float) -> CompletedProcess[str]:
         end = time.monotonic() + timeout_s
@@ -169,14 +171,14 @@ class Vm:
                     )
                 await asyncio.sleep(_POLL_S)
         except AgentAbsent:
-            raise VmError(f"the machine went down: {self._last_words()}") from None
+            raise VmError(f"the machine went down: {self._console_tail()}") from None
         raise VmError(f"{' '.join(command)[:200]} did not end within {timeout_s:g} s")
 
-    def _told(self) -> list[Mapping[str, Any]]:
+    def _read_events(self) -> list[Mapping[str, Any]]:
         lines = self._events.read_text(errors="replace").splitlines()
         return [json.loads(line) for line in lines if line.startswith("{")]
 
-    def _last_words(self) -> str:
+    def _console_tail(self) -> str:
         """Returns the last lines on the console, or QEMU's last output if the kernel did not start."""
         for file in (self._console, self._events):
             if file.exists() and (lines := file.read_text(errors="replace").split("\n")[-10:]) != [""]:

@@ -3,7 +3,7 @@
 The machine has two read-only disks. The first is a lab node's root file system. The second has what lab nodes
 lack: Debian's kernel modules and the packages in ``PACKAGES``. The initramfs combines both disks with a
 writable layer in memory (overlayfs), so the machine starts with the same files each time. If the second disk
-has the folder ``INSTEAD``, the files in that folder replace the node's files.
+has the folder ``OVERRIDES_DIR``, the files in that folder replace the node's files.
 
 The packages are unpacked, not installed. This needs neither a mount nor initramfs-tools.
 """
@@ -19,12 +19,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.lab import vm_zfs
-from kvorum.lab.cache import alone, hold, place, remove
+from kvorum.lab.cache import cache_dir, exclusive_lock, hold, remove
 from kvorum.lab.guest import initramfs
 from kvorum.lab.guest.packages import Apt, run
 from kvorum.lab.rootfs import write_disk
 
-KEPT = 2
+MAX_CACHED = 2
 """The number of disks of each kind that stay in the cache."""
 PACKAGES = (
     "linux-image-cloud-amd64",
@@ -41,7 +41,7 @@ UNUSED = ("systemd", "udev", "initramfs-tools", "linux-image-cloud-amd64", "drac
 Nodes already have some of them. The others are needed only to install packages.
 """
 EARLY_MODULES = ("virtio_blk", "ext4", "overlay")
-INSTEAD = "instead"
+OVERRIDES_DIR = "instead"
 INIT = Path(__file__).with_name("vm_init")
 _TIMEOUT_S = 120.0
 
@@ -70,27 +70,27 @@ def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmI
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
     """
-    images = place() / "images"
+    images = cache_dir() / "images"
     own = json.dumps([PACKAGES, UNUSED, EARLY_MODULES, zfs]).encode()
     sources = (Path(__file__), INIT, Path(initramfs.__file__), *([Path(vm_zfs.__file__)] if zfs else []))
     key = hashlib.sha256(own + b"".join(source.read_bytes() for source in sources)).hexdigest()[:16]
     apt = Apt(images / "apt", vm_zfs.COMPONENTS if zfs else "main")
     kind = "vm-zfs-kernel" if zfs else "vm-kernel"
-    kernel = _kept(kind, key, lambda folder: _make_kernel(apt, folder, say, zfs=zfs), say)
-    disk = _kept("vm-root", root.name, lambda folder: write_disk(root, folder / "disk.raw"), say)
+    kernel = _cached_folder(kind, key, lambda folder: _make_kernel(apt, folder, say, zfs=zfs), say)
+    disk = _cached_folder("vm-root", root.name, lambda folder: write_disk(root, folder / "disk.raw"), say)
     return VmImage(disk / "disk.raw", kernel / "disk.raw", kernel / "vmlinuz", kernel / "initrd")
 
 
-def _kept(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
+def _cached_folder(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
     """Returns the cache folder for ``kind`` and ``key``. If it is missing, ``make`` is called to fill it.
 
     The folder is locked against removal until this process ends.
     """
-    images = place() / "images"
+    images = cache_dir() / "images"
     folder = images / f"{kind}-{key}"
     if hold(folder):
         return folder
-    with alone(images, say):
+    with exclusive_lock(images, say):
         _fill(kind, folder, make)
     return folder
 
@@ -98,7 +98,8 @@ def _kept(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
 def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
     """Create a cache folder with ``make`` if it is missing, and lock it against removal.
 
-    Old folders of the same kind are removed. The caller must have the cache's exclusive lock (``alone``).
+    Old folders of the same kind are removed. The caller must have the cache's exclusive lock
+    (``exclusive_lock``).
     """
     images = folder.parent
     if not folder.is_dir():
@@ -108,7 +109,7 @@ def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
             make(made)
             made.rename(folder)
     hold(folder)
-    for old in sorted(images.glob(f"{kind}-*"), key=lambda path: path.stat().st_mtime)[:-KEPT]:
+    for old in sorted(images.glob(f"{kind}-*"), key=lambda path: path.stat().st_mtime)[:-MAX_CACHED]:
         remove(old)
 
 
@@ -124,7 +125,7 @@ def _make_kernel(apt: Apt, folder: Path, say: Say, *, zfs: bool) -> None:
             _add_zfs(apt, root, tree, say)
         _index_modules(root, tree.name)
         shutil.copyfile(root / "boot" / f"vmlinuz-{tree.name}", folder / "vmlinuz")
-        (folder / "initrd").write_bytes(initramfs.archive(_early(root, tree)))
+        (folder / "initrd").write_bytes(initramfs.archive(_initramfs_files(root, tree)))
         shutil.rmtree(root / "boot")
         write_disk(root, folder / "disk.raw")
 
@@ -132,12 +133,12 @@ def _make_kernel(apt: Apt, folder: Path, say: Say, *, zfs: bool) -> None:
 def _add_zfs(apt: Apt, root: Path, tree: Path, say: Say) -> None:
     """Add ZFS's kernel modules and programs to ``root``. The programs replace those of the node's zfs-fuse.
 
-    The caller must have the cache's exclusive lock (``alone``).
+    The caller must have the cache's exclusive lock (``exclusive_lock``).
     """
     chosen = [each for each in apt.closure(vm_zfs.PROGRAMS) if each.partition("=")[0] in vm_zfs.PROGRAMS]
-    apt.unpack(chosen, root / INSTEAD)
+    apt.unpack(chosen, root / OVERRIDES_DIR)
     versions = hashlib.sha256("\n".join(vm_zfs.versions(apt)).encode()).hexdigest()[:16]
-    built = place() / "images" / f"vm-zfs-modules-{versions}"
+    built = cache_dir() / "images" / f"vm-zfs-modules-{versions}"
     if not built.is_dir():
         say("building ZFS's kernel modules, which takes ten minutes of processor time")
     _fill("vm-zfs-modules", built, lambda folder: vm_zfs.make_modules(apt, folder))
@@ -156,7 +157,7 @@ def _index_modules(root: Path, version: str) -> None:
     run([*by_loader, str(root / "usr/bin/kmod"), "--basedir", str(root), version], _TIMEOUT_S)
 
 
-def _early(root: Path, tree: Path) -> dict[str, initramfs.Entry]:
+def _initramfs_files(root: Path, tree: Path) -> dict[str, initramfs.Entry]:
     """Returns the files of the initramfs: busybox, ``vm_init``, and the modules for the disks."""
     modules = initramfs.modules(tree, EARLY_MODULES)
     return {

@@ -54,9 +54,9 @@ class SimulatedWatchdog:
     def _fire(self) -> None:
         self._timer = None
         self.resets += 1
-        self._resetting = asyncio.create_task(self._carry_out())
+        self._resetting = asyncio.create_task(self._reset_machine())
 
-    async def _carry_out(self) -> None:
+    async def _reset_machine(self) -> None:
         try:
             await self._reset()
         except (KvorumError, OSError) as error:

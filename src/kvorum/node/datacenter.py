@@ -15,7 +15,7 @@ from kvorum.core.sections import Problem
 from kvorum.interface.formats import IP_ADDRESS
 
 FILE = "datacenter.cfg"
-FOR_ALL = frozenset({"console", "consent-text", "description", "keyboard", "language", "tag-style"})
+PUBLIC_OPTIONS = frozenset({"console", "consent-text", "description", "keyboard", "language", "tag-style"})
 """The options that every user may read, because the web page needs them."""
 NEXT_ID = (100, 1_000_000)
 
@@ -68,7 +68,7 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
 Each format is a pair. The first item is the default key, which applies to a value without ``key=``. The
 second item maps each key to its allowed values.
 """
-_WORDS = {
+_CHOICES = {
     "console": "applet|vv|html5|xtermjs",
     "fencing": "watchdog|hardware|both",
     "keyboard": (
@@ -76,11 +76,11 @@ _WORDS = {
     ),
     "language": "ar|ca|da|de|en|es|eu|fa|fr|hr|he|it|ja|ka|kr|nb|nl|nn|pl|pt_BR|ru|sl|sv|tr|ukr|zh_CN|zh_TW",
 }
-_FREE = frozenset(
+_FREE_FORM = frozenset(
     {"consent-text", "email_from", "http_proxy", "max_workers", "migration_unsecure", "registered-tags"}
 )
 """Options without a fixed format."""
-_FORMS = {
+_TYPE_PATTERNS = {
     "": "[^,=]+",
     "boolean": "[01]",
     "number": r"[0-9]+(?:\.[0-9]+)?",
@@ -91,8 +91,8 @@ _MAC_PREFIX = re.compile(r"[0-9A-Fa-f][02468ACEace](?::[0-9A-Fa-f]{2}){0,4}:?")
 
 def check(key: str, text: str) -> str:
     """Validate the value of the option ``key``, and return it. Raises ``ValueError`` if it is invalid."""
-    if key in _WORDS:
-        _check_value(key, text, _WORDS[key])
+    if key in _CHOICES:
+        _check_value(key, text, _CHOICES[key])
     elif key == "mac_prefix":
         if not _MAC_PREFIX.fullmatch(text):
             raise ValueError(
@@ -109,14 +109,14 @@ def check(key: str, text: str) -> str:
     return text
 
 
-def form(key: str) -> str:
+def value_pattern(key: str) -> str:
     """Returns a regular expression that describes the valid values of the option ``key``."""
-    if key in _WORDS:
-        return _WORDS[key]
+    if key in _CHOICES:
+        return _CHOICES[key]
     if key == "mac_prefix":
         return _MAC_PREFIX.pattern
     default, keys = _FORMATS[key]
-    parts = [f"{name}=(?:{_FORMS.get(allowed, allowed)})" for name, allowed in keys.items()]
+    parts = [f"{name}=(?:{_TYPE_PATTERNS.get(allowed, allowed)})" for name, allowed in keys.items()]
     if default is not None:
         parts.append(keys[default])
     part = "|".join(parts)
@@ -127,13 +127,13 @@ def problems(text: str) -> tuple[Problem, ...]:
     """Returns the errors in a datacenter.cfg. An invalid option does not affect the others."""
     file = OptionsFile.parse(text)
     found = list(file.problems)
-    known = (*_WORDS, *_FORMATS, *_FREE, "mac_prefix")
+    known = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
     for key, value in file.values.items():
         cause = ""
         if key not in known:
             near = difflib.get_close_matches(key, known, 1)
             cause = f"'{key}' is not an option" + (f"; write '{near[0]}'" if near else "")
-        elif key not in _FREE and value:
+        elif key not in _FREE_FORM and value:
             try:
                 check(key, value)
             except ValueError as error:
@@ -173,7 +173,7 @@ def without_password(text: str) -> str:
     return re.sub(r"(http_proxy[ \t]*:[ \t]*(?:\w+://)?).*@", r"\1", text)
 
 
-def shown(file: OptionsFile) -> dict[str, object]:
+def api_options(file: OptionsFile) -> dict[str, object]:
     """Returns the options in the API's format.
 
     A property string (``key=value,…``) becomes a dict. ``bwlimit`` and unparsable values stay text.

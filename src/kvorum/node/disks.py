@@ -12,7 +12,7 @@ Row = dict[str, object]
 SYSFS, UDEV, MOUNTS = Path("/sys"), Path("/run/udev/data"), Path("/proc/self/mountinfo")
 SECTOR_BYTES = 512
 """The unit of every ``size`` in sysfs, whatever the disk's sector size."""
-_NO_DISKS = ("loop", "ram", "zram", "dm-", "md", "nbd", "sr", "fd", "zd", "rbd")
+_IGNORED_PREFIXES = ("loop", "ram", "zram", "dm-", "md", "nbd", "sr", "fd", "zd", "rbd")
 
 
 def disks(
@@ -30,7 +30,7 @@ def disks(
     mounted = _mounted(mounts)
     rows: list[Row] = []
     for folder in sorted((sysfs / "block").glob("*")):
-        if folder.name.startswith(_NO_DISKS):
+        if folder.name.startswith(_IGNORED_PREFIXES):
             continue
         parts = [part for part in sorted(folder.glob(f"{folder.name}*")) if (part / "partition").exists()]
         row = _row(folder, udev, mounted)

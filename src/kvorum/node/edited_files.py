@@ -20,7 +20,7 @@ from kvorum.ha import config as ha_config
 from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES
 from kvorum.node import datacenter, node_config
 from kvorum.notifications import matching
-from kvorum.notifications.conditions import speaks
+from kvorum.notifications.conditions import is_reporter
 from kvorum.storage import StorageConfig, StorageError
 from kvorum.store import File, Store
 
@@ -64,24 +64,24 @@ async def watch(store: Store, tell: Callable[[str], None]) -> None:
     If a change introduces a new error, ``tell`` is also called with its message. To avoid duplicates, only
     the online node with the lowest id calls ``tell``.
     """
-    known = {path: _of(path, store.read(path)) for path in _CHECKS}
+    known = {path: _file_problems(path, store.read(path)) for path in _CHECKS}
     for sentences in known.values():
         for sentence in sentences:
             log.warning("%s", sentence)
     async for change in store.watch():
         if change.directory:
             continue
-        before, now = known.get(change.path, ()), _of(change.path, change.file)
+        before, now = known.get(change.path, ()), _file_problems(change.path, change.file)
         if now or before:
             known[change.path] = now
         for sentence in now:
             if sentence not in before:
                 log.warning("%s", sentence)
-                if speaks(store.membership, store.node):
+                if is_reporter(store.membership, store.node):
                     tell(sentence)
 
 
-def _of(path: str, file: File | None) -> tuple[str, ...]:
+def _file_problems(path: str, file: File | None) -> tuple[str, ...]:
     return problems(path, file.text) if file is not None else ()
 
 

@@ -43,8 +43,8 @@ class Sampler:
             uptime=uptime_s(),
             version=kvorum.__version__,
             accelerator=self._accelerator,
-            wait=cpu_fraction(_waiting_and_total(self._times), _waiting_and_total(times)),
-            features=features.own(kvorum.__version__).features,
+            wait=cpu_fraction(_iowait_and_total(self._times), _iowait_and_total(times)),
+            features=features.own_advertised(kvorum.__version__).features,
         )
         self._times = times
         return self.record
@@ -112,7 +112,7 @@ def status(record: NodeRecord) -> dict[str, object]:
     }
 
 
-def _waiting_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
+def _iowait_and_total(times: psutil._ntuples.scputimes) -> tuple[float, float]:
     return times.iowait, _busy_and_total(times)[1]
 
 

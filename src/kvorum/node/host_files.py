@@ -21,10 +21,10 @@ from zoneinfo import ZoneInfo
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.plain_text import ending, key_and_value, lines, readable
+from kvorum.core.plain_text import key_and_value, line_ending, lines, readable
 
 MAX_BYTES = 16 << 20
-SERVERS = 3
+MAX_NAME_SERVERS = 3
 """The maximum number of name servers that the resolver uses.
 
 Further entries in resolv.conf are neither shown nor changed.
@@ -67,7 +67,7 @@ class HostFiles:
             word, value = _resolver_setting(line)
             if word in _SEARCH and value:
                 found["search"] = value
-            elif word == "nameserver" and value and servers < SERVERS:
+            elif word == "nameserver" and value and servers < MAX_NAME_SERVERS:
                 servers += 1
                 found[f"dns{servers}"] = value
         return found
@@ -128,7 +128,7 @@ class HostFiles:
             if (self.etc / "timezone").exists():
                 self.write("timezone", f"{name}\n")
         except OSError as error:
-            raise _refused("localtime", error) from error
+            raise _write_error("localtime", error) from error
 
     # All files
 
@@ -184,7 +184,7 @@ class HostFiles:
         except OSError as error:
             with contextlib.suppress(OSError):
                 beside.unlink()
-            raise _refused(name, error, touched=touched) from error
+            raise _write_error(name, error, touched=touched) from error
 
     def remove(self, name: str) -> None:
         """Remove a file if it exists."""
@@ -211,13 +211,13 @@ def digest(text: str) -> str:
 def _with_dns(text: str, search: str, servers: Sequence[str]) -> str:
     """Returns a resolv.conf(5) with its search domain and name servers replaced."""
     found = lines(text)
-    end = ending(found[0]) if found else "\n"
+    end = line_ending(found[0]) if found else "\n"
     last = found[-1] if found and not found[-1].endswith("\n") else ""
     if last:
         found[-1] += end
     words = [_resolver_setting(line) for line in found]
     searches = [at for at, (word, _) in enumerate(words) if word in _SEARCH]
-    old = [at for at, (word, value) in enumerate(words) if word == "nameserver" and value][:SERVERS]
+    old = [at for at, (word, value) in enumerate(words) if word == "nameserver" and value][:MAX_NAME_SERVERS]
     new: dict[int, str] = {at: f"nameserver {server}{end}" for at, server in zip(old, servers, strict=False)}
     new |= dict.fromkeys(old[len(servers) :], "")
     if searches:
@@ -242,6 +242,6 @@ def _resolver_setting(line: str) -> tuple[str, str]:
     return word, re.split(r"[\s;#]", value)[0] if word == "nameserver" else " ".join(value.split())
 
 
-def _refused(name: str, error: OSError, *, touched: bool = False) -> KvorumError:
+def _write_error(name: str, error: OSError, *, touched: bool = False) -> KvorumError:
     state = "the file may have been changed, so check it" if touched else "the file was not changed"
     return KvorumError(f"can't write /etc/{name}: {error.strerror}; {state}")

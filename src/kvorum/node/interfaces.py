@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.core.plain_text import ending, indented, lines, readable, stripped
+from kvorum.core.plain_text import indented, line_ending, lines, readable, stripped
 
 _KEYWORDS = (
     "iface", "auto", "mapping", "source", "source-directory", "rename", "template", "no-auto-down",
@@ -21,7 +21,7 @@ _OPTION = re.compile(r"(?P<key>[A-Za-z][\w.-]*)(?:\s+(?P<value>.*))?", re.DOTALL
 _INDENT = "\t"
 _OLD_NAMES = {"slaves": "bond-slaves"}
 """Maps old option names to their current names. The old names predate ifupdown2 and ifenslave 2."""
-_OFTEN = frozenset({"address", "netmask"})
+_REPEATABLE = frozenset({"address", "netmask"})
 """Options that a stanza may repeat, once for each address. An edit changes only the first occurrence."""
 
 
@@ -106,7 +106,7 @@ class Interfaces:
         for line in lines(text):
             match = None if continued else _START.fullmatch(stripped(line).rstrip("\\"))
             if match:
-                next_above = _directly_above(current)
+                next_above = _pop_trailing_comments(current)
                 blocks.append(_block(word, words, above, current))
                 word, words = match["word"], tuple((match["rest"] or "").split())
                 above, current = next_above, []
@@ -185,12 +185,14 @@ class Interfaces:
         for block in reversed(stanzas):
             there = {key_of(key) for key, _ in block.options}
             first = block is stanzas[0]
-            mine = {key: left.pop(key) for key in list(left) if first or (key in there and key not in _OFTEN)}
-            drop = gone if first else gone - _OFTEN
+            mine = {
+                key: left.pop(key) for key in list(left) if first or (key in there and key not in _REPEATABLE)
+            }
+            drop = gone if first else gone - _REPEATABLE
             said = comments if first or comments is None else ""
             new_method = method if first or method != "static" else block.method
             new = _changed(block, new_method, mine, drop, said)
-            changed[id(block)] = new if block is self.blocks[-1] else _set_apart(new)
+            changed[id(block)] = new if block is self.blocks[-1] else _add_blank_line_if_needed(new)
         return Interfaces(tuple(changed.get(id(block), block) for block in self.blocks))
 
     def without_stanza(self, name: str, family: str) -> Interfaces:
@@ -256,7 +258,7 @@ class Interfaces:
                 if not left:
                     gone.append(block)
                 else:
-                    head = f"{block.word} {' '.join(left)}{ending(block.lines[0])}"
+                    head = f"{block.word} {' '.join(left)}{line_ending(block.lines[0])}"
                     block = replace(block, words=left, lines=(head, *block.lines[1:]))
             blocks.append(block)
         return Interfaces(tuple(blocks))._drop(gone)
@@ -264,7 +266,7 @@ class Interfaces:
     def _end(self) -> str:
         """Returns the line ending of the file."""
         first = next((line for block in self.blocks for line in (*block.lines, *block.below)), "\n")
-        return ending(first)
+        return line_ending(first)
 
 
 def key_of(option: str) -> str:
@@ -286,7 +288,7 @@ def _block(word: str, words: tuple[str, ...], above: list[str], found: list[str]
     return Block(word, words, tuple(found[:last]), tuple(above), tuple(found[last:]))
 
 
-def _directly_above(found: list[str]) -> list[str]:
+def _pop_trailing_comments(found: list[str]) -> list[str]:
     """Remove the comment lines at the end of ``found`` and return them; they belong to the next stanza."""
     at = len(found)
     while at and _is_comment(found[at - 1]) and not indented(found[at - 1]):
@@ -298,11 +300,11 @@ def _directly_above(found: list[str]) -> list[str]:
     return above
 
 
-def _set_apart(block: Block) -> Block:
+def _add_blank_line_if_needed(block: Block) -> Block:
     """Add a blank line below a stanza if its last comment would otherwise belong to the next stanza."""
-    if block.below or not _directly_above(list(block.lines)):
+    if block.below or not _pop_trailing_comments(list(block.lines)):
         return block
-    return replace(block, below=(ending(block.lines[0]),))
+    return replace(block, below=(line_ending(block.lines[0]),))
 
 
 def _is_comment(line: str) -> bool:
@@ -337,7 +339,7 @@ def _changed(
 
     ``wanted`` maps each normalized option name to a pair: the name as it should be written, and the value.
     """
-    end = ending(block.lines[0])
+    end = line_ending(block.lines[0])
     left, drop, done = dict(wanted), set(gone) - wanted.keys(), set[str]()
     words, head = (block.words[0], block.family, method), block.lines[0]
     if method != block.method:
@@ -352,10 +354,10 @@ def _changed(
         key = key_of(match["key"]) if match else ""
         if match and key in left:
             value = left.pop(key)[1]
-            same = _meaning(value) == _meaning(match["value"] or "")
+            same = _normalized_value(value) == _normalized_value(match["value"] or "")
             found += lines_of_one if same else [f"{_INDENT}{match['key']} {value}{end}"]
             done.add(key)
-        elif match and (key in drop or key in wanted) and not (key in _OFTEN and key in done):
+        elif match and (key in drop or key in wanted) and not (key in _REPEATABLE and key in done):
             done.add(key)
         else:
             found += lines_of_one
@@ -366,7 +368,7 @@ def _changed(
     return replace(block, words=words if method != block.method else block.words, lines=(*closed, last))
 
 
-def _meaning(value: str) -> list[str]:
+def _normalized_value(value: str) -> list[str]:
     """Normalize an option's value for comparison: split it into words, and map booleans to ``1`` or ``0``."""
     words = value.split()
     if len(words) == 1 and words[0].lower() in ("1", "yes", "on", "true"):

@@ -19,10 +19,10 @@ from kvorum.core.errors import KvorumError, ParameterError
 if TYPE_CHECKING:
     from systemd.journal import Reader  # type: ignore[import-untyped]  # it ships no types
 
-MOST_LINES = 5000
+MAX_LINES = 5000
 """The maximum number of lines that one call returns. A client needs further calls to get more."""
 DEADLINE_S = 5.0
-COUNT_S = 1.0
+COUNT_TIMEOUT_S = 1.0
 """The seconds that ``page`` may spend counting the remaining lines of the journal.
 
 If time runs out, ``page`` reports the lines counted so far as the total.
@@ -36,7 +36,7 @@ async def page(
 
     ``since`` and ``until`` are Unix times.
     """
-    return await asyncio.to_thread(_page, start, limit or MOST_LINES, since, until, service)
+    return await asyncio.to_thread(_page, start, limit or MAX_LINES, since, until, service)
 
 
 async def span(
@@ -73,7 +73,7 @@ def _page(
                 lines.append(line(entry))
             if len(lines) >= limit:
                 break
-        ends = time.monotonic() + COUNT_S
+        ends = time.monotonic() + COUNT_TIMEOUT_S
         for _ in _positions(reader, ends, until):
             number += 1
         return lines, number
@@ -89,7 +89,7 @@ def _span(
             if last is not None and after is None:
                 if last == 0:
                     return []
-                first_entry = _seek_last(reader, until, before, min(last, MOST_LINES))
+                first_entry = _seek_last(reader, until, before, min(last, MAX_LINES))
             elif after is not None:
                 reader.seek_cursor(after)
                 if reader.get_next().get("__CURSOR") != after:
@@ -109,7 +109,7 @@ def _span(
                 break
             first, end = first or str(entry["__CURSOR"]), str(entry["__CURSOR"])
             lines.append(line(entry))
-            if len(lines) >= MOST_LINES:
+            if len(lines) >= MAX_LINES:
                 break
         return [first, *lines, end] if lines else []
 

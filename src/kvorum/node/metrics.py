@@ -39,7 +39,7 @@ _GUEST_COUNTERS = (
 )
 
 
-class _Told(Collector):
+class _StaticCollector(Collector):
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = metrics
 
@@ -50,7 +50,9 @@ class _Told(Collector):
 def text(snapshot: Snapshot, node: str) -> str:
     """Returns the metrics of ``node`` in Prometheus' text format, version 0.0.4."""
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(_Told([*_cluster(snapshot), *_node(snapshot, node), *_own(snapshot, node)]))
+    registry.register(
+        _StaticCollector([*_cluster(snapshot), *_node(snapshot, node), *_guest_metrics(snapshot, node)])
+    )
     return generate_latest(registry).decode()
 
 
@@ -81,7 +83,7 @@ def _node(snapshot: Snapshot, node: str) -> Iterator[Metric]:
     yield version
 
 
-def _own(snapshot: Snapshot, node: str) -> Iterator[Metric]:
+def _guest_metrics(snapshot: Snapshot, node: str) -> Iterator[Metric]:
     guests = [guest for guest in snapshot.guests.get(node, ()) if snapshot.owners.get(guest.vmid) == node]
     labels = ["node", "vmid", "name"]
     up = GaugeMetricFamily("kvorum_guest_up", "Whether the guest runs.", labels=labels)

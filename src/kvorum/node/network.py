@@ -17,7 +17,7 @@ DEADLINE_S = 5.0
 LOCAL_BRIDGES = frozenset({"bridge", "OVSBridge"})
 ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 
-_OF_GUESTS = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
+_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
 _LOOPBACK, _UP = 0x8, 0x1  # IFF_LOOPBACK, IFF_UP: netdevice(7)
 _FOREVER_S = 0xFFFFFFFF
 _TYPES = {"bridge": "bridge", "bond": "bond", "vlan": "vlan"}
@@ -83,14 +83,14 @@ def read() -> list[Link]:
 def rows(links: Iterable[Link]) -> list[Row]:
     """Returns a row for each interface except the loopback and the guests' taps, sorted by name."""
     found = {link.index: link for link in links}
-    own = [link for link in found.values() if not link.loopback and not _OF_GUESTS.fullmatch(link.name)]
+    own = [link for link in found.values() if not link.loopback and not _GUEST_INTERFACE.fullmatch(link.name)]
     return [
         _row(link, number, own, found)
         for number, link in enumerate(sorted(own, key=lambda each: each.name), 1)
     ]
 
 
-def wanted(row: Row, type: str | None) -> bool:
+def matches_type(row: Row, type: str | None) -> bool:
     """Returns whether a row has the requested type, which may be a group such as ``any_bridge``."""
     if type in (None, "include_sdn"):
         return True

@@ -27,9 +27,9 @@ from kvorum.node.interfaces import Interfaces
 from kvorum.node.network_rollback import CONFIRM_S, Reachability, Trial, Verdict
 
 DEADLINE_S = 120.0
-LOOK_EACH_S = 1.0
+POLL_INTERVAL_S = 1.0
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
-BEFORE = "network/interfaces.before"
+BACKUP_FILE = "network/interfaces.before"
 """The backup of the old interfaces file. It is kept until the change is final or has been rolled back."""
 IFRELOAD = "ifreload"
 LOCKS = Path("/run/network")
@@ -50,18 +50,18 @@ class NetworkChange:
 
     def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Reachability]]) -> None:
         self._files = files
-        self._look = look
+        self._probe = look
         self._busy = asyncio.Lock()
-        self._heard: asyncio.Event | None = None
+        self._confirmed: asyncio.Event | None = None
 
-    def hear(self) -> bool:
+    def record_confirmation(self) -> bool:
         """Record that the client has reached this node, which confirms the change that is being applied.
 
         Returns whether a change was waiting for confirmation.
         """
-        if self._heard is None:
+        if self._confirmed is None:
             return False
-        self._heard.set()
+        self._confirmed.set()
         return True
 
     async def apply(
@@ -71,7 +71,7 @@ class NetworkChange:
 
         If ``wanted`` is ``None``, the current file is reloaded. ``remote`` means that the change was
         requested over the network. In that case, the client must confirm the change with another request (see
-        ``hear``).
+        ``record_confirmation``).
 
         If ifupdown2 is not installed, the file only takes effect at the next boot, and the task logs a
         warning. Raises ``KvorumError`` after a rollback.
@@ -85,9 +85,9 @@ class NetworkChange:
                     "neither ifupdown2 nor ifupdown is installed on this node, so another program "
                     "manages its network and ignores /etc/network/interfaces"
                 )
-            before = await self._look()
+            before = await self._probe()
             old = await asyncio.to_thread(self._files.read, CURRENT)
-            await durable.in_thread(self._files.write, BEFORE, old)
+            await durable.in_thread(self._files.write, BACKUP_FILE, old)
             try:
                 if wanted is not None:
                     await durable.in_thread(self._files.write, CURRENT, wanted)
@@ -100,31 +100,31 @@ class NetworkChange:
                     await self._watch(Trial(before, remote, confirm_s), log)
             except BaseException as error:
                 failure = error if isinstance(error, KvorumError) else None
-                await self._take_back(old, command, log, failure)
+                await self._roll_back(old, command, log, failure)
                 raise
-            await durable.in_thread(self._keep, wanted)
+            await durable.in_thread(self._commit, wanted)
 
     async def recover(self) -> None:
         """Restore and reload the old interfaces file, if the daemon was interrupted during a change."""
         async with self._busy:
-            if not await asyncio.to_thread((self._files.etc / BEFORE).exists):
-                await durable.in_thread(self._forget_applied)
+            if not await asyncio.to_thread((self._files.etc / BACKUP_FILE).exists):
+                await durable.in_thread(self._remove_pending_if_applied)
                 return
             _log.warning("a change of /etc/%s was interrupted; restoring the old configuration", CURRENT)
-            old = await asyncio.to_thread(self._files.read, BEFORE)
-            await self._put_back(old, _find(IFRELOAD), _DaemonLog())
+            old = await asyncio.to_thread(self._files.read, BACKUP_FILE)
+            await self._restore(old, _find(IFRELOAD), _DaemonLog())
 
     async def _watch(self, trial: Trial, log: TaskLog) -> None:
         """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long."""
-        self._heard = heard = asyncio.Event()
+        self._confirmed = heard = asyncio.Event()
         begun, told = time.monotonic(), ""
         try:
             while trial.verdict is Verdict.WAIT:
-                reachability = await self._look()
+                reachability = await self._probe()
                 if heard.is_set():
-                    trial = trial.hear()
+                    trial = trial.record_confirmation()
                 after_s = time.monotonic() - begun
-                trial = trial.look(reachability, after_s)
+                trial = trial.observe(reachability, after_s)
                 if trial.verdict is Verdict.WAIT:
                     log.progress(
                         min(after_s / trial.confirm_s, 1.0),
@@ -135,12 +135,12 @@ class NetworkChange:
                         log.line(f"{told}; the old configuration is restored after {trial.confirm_s:g} s")
                     await _pause(heard)
         finally:
-            self._heard = None
+            self._confirmed = None
         if trial.verdict is Verdict.BACK:
             raise KvorumError(trial.why)
         log.line(trial.why)
 
-    async def _take_back(
+    async def _roll_back(
         self, old: str, command: str | None, log: TaskLog, failure: KvorumError | None
     ) -> None:
         """Restore the old interfaces file, and log the reason.
@@ -151,13 +151,13 @@ class NetworkChange:
         why = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{why}; restoring the old configuration")
         try:
-            await self._put_back(old, command, log)
+            await self._restore(old, command, log)
         except KvorumError as error:
             raise KvorumError(f"{why}; {error}") from error
         if failure is not None:
             raise KvorumError(f"{why}; the old configuration was restored, and the change is still pending")
 
-    async def _put_back(self, old: str, command: str | None, log: TaskLog) -> None:
+    async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
         """Restore the old file and load it. Raises ``KvorumError``.
 
         The backup is removed last, so that the daemon can repeat an interrupted restore at its next start. It
@@ -168,29 +168,29 @@ class NetworkChange:
                 await durable.in_thread(self._files.write, CURRENT, old)
         except KvorumError as error:
             raise KvorumError(
-                f"the old file could not be restored: {error}; on the node, move /etc/{BEFORE} to "
+                f"the old file could not be restored: {error}; on the node, move /etc/{BACKUP_FILE} to "
                 f"/etc/{CURRENT}, then run 'ifreload -a'"
             ) from error
         try:
             if command is not None:
                 await _run(command, log)
         except (KvorumError, OSError) as error:
-            await durable.in_thread(self._files.remove, BEFORE)
+            await durable.in_thread(self._files.remove, BACKUP_FILE)
             raise KvorumError(
                 f"the old file was restored, but could not be loaded: {error}; run 'ifreload -a' on the node"
             ) from error
-        await durable.in_thread(self._files.remove, BEFORE)
+        await durable.in_thread(self._files.remove, BACKUP_FILE)
 
-    def _keep(self, wanted: str | None) -> None:
+    def _commit(self, wanted: str | None) -> None:
         """Make the new interfaces file final by removing the backup.
 
         If someone made further edits while the change was being applied, those edits remain pending.
         """
-        self._files.remove(BEFORE)
+        self._files.remove(BACKUP_FILE)
         if wanted is not None:
-            self._forget_applied()
+            self._remove_pending_if_applied()
 
-    def _forget_applied(self) -> None:
+    def _remove_pending_if_applied(self) -> None:
         """Remove the pending file if it is equal to the current one."""
         if self._files.read(PENDING) == self._files.read(CURRENT):
             self._files.remove(PENDING)
@@ -199,10 +199,10 @@ class NetworkChange:
 async def _pause(heard: asyncio.Event) -> None:
     """Wait until the next reachability check is due. The client's first confirmation ends the wait early."""
     if heard.is_set():
-        await asyncio.sleep(LOOK_EACH_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         return
     try:
-        async with asyncio.timeout(LOOK_EACH_S):
+        async with asyncio.timeout(POLL_INTERVAL_S):
             await heard.wait()
     except TimeoutError:
         return
@@ -221,12 +221,12 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     other failing exit status is only logged as a warning, because ifupdown2 can fail even though all
     interfaces are fine. For example, it fails on Debian 13 because /etc/iproute2/rt_tables.d is missing.
     """
-    await asyncio.to_thread(_make_room_for_lock)
+    await asyncio.to_thread(_create_lock_dir)
     for _ in range(LOCKED_TRIES):
-        status, lines = await _once(command, log)
+        status, lines = await _run_once(command, log)
         if status != _LOCKED:
             break
-        await asyncio.sleep(LOOK_EACH_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
     if status == 0:
         return
     if status == _LOCKED:
@@ -237,13 +237,13 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     log.warn(f"ifreload ended with status {status}, but reported no error for a configured interface")
 
 
-def _make_room_for_lock() -> None:
+def _create_lock_dir() -> None:
     """Create ifupdown2's lock directory. Without it, ifreload wrongly reports another running instance."""
     with contextlib.suppress(OSError):
         LOCKS.mkdir(exist_ok=True)
 
 
-async def _once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
+async def _run_once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
     process = await asyncio.create_subprocess_exec(
         command,
         "-a",

@@ -33,8 +33,8 @@ _OPTIONS = {
     "ovs_tag": "ovs_tag",
 }
 """Maps each API parameter to its option in the ``inet`` stanza."""
-_SHOWN = {key_of(option): name for name, option in _OPTIONS.items()} | {"bond-slaves": "slaves"}
-_OF_NEW = {
+_API_NAMES = {key_of(option): name for name, option in _OPTIONS.items()} | {"bond-slaves": "slaves"}
+_DEFAULTS_BY_TYPE = {
     "bridge": {"bridge-ports": "none", "bridge-stp": "off", "bridge-fd": "0"},
     "bond": {"bond-miimon": "100"},
 }
@@ -56,7 +56,7 @@ def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iter
     removed = {_OPTIONS[key] for key in gone if key in _OPTIONS}
     type = str(given.get("type", ""))
     if new:
-        settings = _OF_NEW.get(type, {}) | settings
+        settings = _DEFAULTS_BY_TYPE.get(type, {}) | settings
     if type in _OVS:
         settings["ovs_type"] = type
     changed = old
@@ -64,7 +64,7 @@ def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iter
         changed = _change_family(changed, name, given, gone, (suffix, family, version), settings, removed)
     if "autostart" in given or "autostart" in gone:
         changed = changed.with_automatic(name, bool(given.get("autostart")))
-    _check_others(changed, name)
+    _check_address_conflicts(changed, name)
     return changed
 
 
@@ -158,7 +158,7 @@ def _address(given: Mapping[str, object], suffix: str, version: int) -> str:
     return str(interface)
 
 
-def _check_others(file: Interfaces, name: str) -> None:
+def _check_address_conflicts(file: Interfaces, name: str) -> None:
     """Refuse an interface's address if another interface already has it.
 
     Also refuse a second default gateway for the same address family.
@@ -222,13 +222,13 @@ def _show_family(row: Row, suffix: str, stanzas: list[Block]) -> None:
             plain = key_of(key)
             if plain == "gateway":
                 row[f"gateway{suffix}"] = value
-            elif plain in _SHOWN:
-                row[_SHOWN[plain]] = _shown(_SHOWN[plain], value)
+            elif plain in _API_NAMES:
+                row[_API_NAMES[plain]] = _api_value(_API_NAMES[plain], value)
             elif plain not in ("address", "netmask"):
                 unknown.append(f"{key} {value}".strip())
     first, *others = _addresses(stanzas) or [""]
     if first:
-        _spell_address(row, suffix, first)
+        _set_address_fields(row, suffix, first)
     unknown += [f"address {address}" for address in others]
     if unknown:
         row[f"options{suffix}"] = unknown
@@ -236,7 +236,7 @@ def _show_family(row: Row, suffix: str, stanzas: list[Block]) -> None:
         row[f"comments{suffix}"] = comments
 
 
-def _spell_address(row: Row, suffix: str, text: str) -> None:
+def _set_address_fields(row: Row, suffix: str, text: str) -> None:
     row[f"address{suffix}"] = text
     try:
         interface = ipaddress.ip_interface(text)
@@ -299,7 +299,7 @@ def _option_text(value: object) -> str:
     return " ".join(value) if isinstance(value, tuple | list) else str(value)
 
 
-def _shown(name: str, value: str) -> object:
+def _api_value(name: str, value: str) -> object:
     if name == "bridge_vlan_aware":
         return value.lower() in ("yes", "1", "on", "true")
     if name in _INTEGERS and value.isdigit():

@@ -17,13 +17,15 @@ from kvorum.node.network_rollback import Reachability
 from kvorum.store import Store
 
 PORT = 8006
-ANSWER_S = 1.5
+PROBE_TIMEOUT_S = 1.5
 _ECHO = {4: (8, 0), 6: (128, 129)}
 """Maps each IP version to the ICMP types of echo request and echo reply (RFC 792, RFC 4443)."""
 
 
-async def look(store: Store, port: int = PORT) -> Reachability:
-    """Returns which nodes and gateways answer now. All probes run in parallel and wait up to ``ANSWER_S``."""
+async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
+    """Returns which nodes and gateways answer now. All probes run in parallel and wait up to
+    ``PROBE_TIMEOUT_S``.
+    """
     membership = store.membership
     others = {member.name: member.address for member in membership.members if member.name != store.node}
     try:
@@ -63,7 +65,7 @@ def _needs_interface(gateway: str) -> bool:
 async def _connects(address: str, port: int) -> bool:
     """Returns whether a machine answers at the address. A refused TCP connection counts as an answer."""
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
             _, writer = await asyncio.open_connection(address, port)
     except ConnectionRefusedError:
         return True
@@ -86,7 +88,7 @@ async def _pings(address: str) -> bool:
             target = socket.getaddrinfo(address, None, family)[0][4]
             raw.connect(target)
             raw.send(_echo(request, number))  # can't block, since a new socket's send buffer is empty
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
                 while True:
                     packet = await asyncio.get_running_loop().sock_recv(raw, 2048)
                     header = (packet[0] & 15) * 4 if version == 4 else 0

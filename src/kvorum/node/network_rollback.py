@@ -46,7 +46,7 @@ class Verdict(enum.Enum):
 class Trial:
     """The state of the reachability test that follows a change of the network configuration.
 
-    ``look`` takes an observation and returns the next state of the test.
+    ``observe`` takes an observation and returns the next state of the test.
     """
 
     before: Reachability
@@ -61,20 +61,20 @@ class Trial:
     why: str = ""
     """The reason for the verdict, or what the test is waiting for."""
 
-    def hear(self) -> Trial:
+    def record_confirmation(self) -> Trial:
         """Record that the client has reached this node again after the change."""
         return replace(self, heard=True)
 
-    def look(self, now: Reachability, after_s: float) -> Trial:
+    def observe(self, now: Reachability, after_s: float) -> Trial:
         """Returns the next state of the test, given what is reachable ``now``.
 
         ``after_s`` is the number of seconds since the configuration was applied.
         """
-        lacking = self._lacking(now)
+        lacking = self._failed_checks(now)
         since = None if lacking else after_s if self.answered_since_s is None else self.answered_since_s
         verdict, why = Verdict.WAIT, ", ".join(lacking)
         if since is not None and after_s - since >= (SETTLE_S if self.before.nodes else 0):
-            verdict, why = Verdict.KEEP, self._proof()
+            verdict, why = Verdict.KEEP, self._success_message()
         elif after_s >= self.confirm_s:
             why = why or "the connection was not stable"
             verdict, why = (
@@ -83,7 +83,7 @@ class Trial:
             )
         return replace(self, answered_since_s=since, verdict=verdict, why=why)
 
-    def _lacking(self, now: Reachability) -> list[str]:
+    def _failed_checks(self, now: Reachability) -> list[str]:
         """Returns a phrase for each check that fails now, such as "no quorum"."""
         lacking = []
         if gone := sorted(self.before.nodes - now.nodes):
@@ -96,7 +96,7 @@ class Trial:
             lacking.append("no request from the client that made the change")
         return lacking
 
-    def _proof(self) -> str:
+    def _success_message(self) -> str:
         """Returns a log message that says why the node counts as reachable."""
         proofs = []
         if self.before.nodes:

@@ -19,7 +19,7 @@ from kvorum.node.interfaces import Block, Interfaces, key_of
 NAME_MAX = 15
 """The maximum length of an interface name: IFNAMSIZ in linux/if.h, minus the final zero byte."""
 _VLAN_NAME = re.compile(r"(?P<raw>\S+)\.(?P<tag>\d{1,4})|vlan(?P<alone>\d{1,4})")
-_HASHED = frozenset({"balance-xor", "802.3ad", "balance-tlb"})
+_HASH_POLICY_MODES = frozenset({"balance-xor", "802.3ad", "balance-tlb"})
 _WITH_PRIMARY = frozenset({"active-backup", "balance-tlb", "balance-alb"})
 _Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
@@ -71,7 +71,7 @@ def check(file: Interfaces, name: str, type: str, present: Collection[str]) -> N
 
 def check_unused(file: Interfaces, name: str) -> None:
     """Refuse to remove an interface that others depend on. Raises ``ParameterError``."""
-    if user := _user(file, name, but=name):
+    if user := _find_dependent(file, name, but=name):
         raise ParameterError({"iface": f"interface '{user}' needs '{name}'; change or remove '{user}' first"})
 
 
@@ -80,7 +80,7 @@ def options_of(file: Interfaces, name: str) -> dict[str, str]:
     return {key_of(key): value for block in file.stanzas(name) for key, value in block.options}
 
 
-def parts(options: Mapping[str, str]) -> list[str]:
+def member_devices(options: Mapping[str, str]) -> list[str]:
     """Returns the member devices of a bridge or bond, given its options."""
     words = f"{options.get('bridge-ports', '')} {options.get('bond-slaves', options.get('slaves', ''))}"
     return [word for word in words.split() if word != "none"]
@@ -113,21 +113,21 @@ def _check_vlan(file: Interfaces, name: str, options: Mapping[str, str], known: 
 
 
 def _check_bond(file: Interfaces, name: str, options: Mapping[str, str], known: Collection[str]) -> None:
-    slaves = parts({"bond-slaves": options.get("bond-slaves", options.get("slaves", ""))})
+    slaves = member_devices({"bond-slaves": options.get("bond-slaves", options.get("slaves", ""))})
     if not slaves:
         raise ParameterError({"slaves": f"set the interfaces of the bond '{name}'"})
-    _check_parts(file, name, slaves, known, "slaves")
+    _check_member_devices(file, name, slaves, known, "slaves")
     mode, primary = options.get("bond-mode", ""), options.get("bond-primary", "")
     if primary and primary not in slaves:
         raise ParameterError({"bond-primary": f"'{primary}' is not an interface of the bond"})
     if primary and mode not in _WITH_PRIMARY:
         raise ParameterError({"bond-primary": f"has no effect in mode '{mode or 'balance-rr'}'"})
-    if options.get("bond-xmit-hash-policy") and mode not in _HASHED:
+    if options.get("bond-xmit-hash-policy") and mode not in _HASH_POLICY_MODES:
         raise ParameterError({"bond_xmit_hash_policy": f"has no effect in mode '{mode or 'balance-rr'}'"})
 
 
 def _check_bridge(file: Interfaces, name: str, options: Mapping[str, str], known: Collection[str]) -> None:
-    _check_parts(file, name, parts(options), known, "bridge_ports")
+    _check_member_devices(file, name, member_devices(options), known, "bridge_ports")
     vids = options.get("bridge-vids", "")
     if not vids:
         return
@@ -146,7 +146,7 @@ def _check_bridge(file: Interfaces, name: str, options: Mapping[str, str], known
             )
 
 
-def _check_parts(
+def _check_member_devices(
     file: Interfaces, name: str, wanted: Iterable[str], known: Collection[str], parameter: str
 ) -> None:
     seen: set[str] = set()
@@ -160,7 +160,7 @@ def _check_parts(
         if part not in known and not (vlan and vlan["raw"] in known):
             raise ParameterError({parameter: f"this node has no interface '{part}'"})
         for other in file.names():
-            if other != name and part in parts(options_of(file, other)):
+            if other != name and part in member_devices(options_of(file, other)):
                 raise ParameterError({parameter: f"'{part}' is already part of '{other}'"})
         if any(key_of(key) == "address" for block in file.stanzas(part) for key, _ in block.options):
             raise ParameterError(
@@ -230,13 +230,13 @@ def _is_point_to_point(address: _Address) -> bool:
     return address.network.num_addresses <= 2
 
 
-def _user(file: Interfaces, name: str, but: str) -> str:
+def _find_dependent(file: Interfaces, name: str, but: str) -> str:
     """Returns a bridge, bond, VLAN or alias that depends on interface ``name``, or "" if there is none."""
     for other in file.names():
         if other == but:
             continue
         options = options_of(file, other)
         vlan = vlan_of(other, options)
-        if name in parts(options) or (vlan and vlan.raw == name) or other.split(":")[0] == name:
+        if name in member_devices(options) or (vlan and vlan.raw == name) or other.split(":")[0] == name:
             return other
     return ""

@@ -31,7 +31,7 @@ def path(node: str) -> str:
     return f"nodes/{node}/config"
 
 
-def shown(file: OptionsFile) -> dict[str, object]:
+def api_options(file: OptionsFile) -> dict[str, object]:
     """Returns the options for the API."""
     values: dict[str, object] = {
         key: int(text) if key in _NUMBERS and text.isdigit() else text for key, text in file.values.items()

@@ -12,7 +12,7 @@ from kvorum.core.sections import Section
 from kvorum.interface import Authority, Context, Identity, Services
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
-from kvorum.tasks.scheduler import Scheduler, SharedMemory
+from kvorum.tasks.scheduler import Scheduler, SharedJobStateStore
 
 TYPE = "realm-sync"
 OPTIONS = ("realm", "scope", "remove-vanished", "enable-new")
@@ -25,7 +25,7 @@ def scheduler(services: Services, store: Store) -> Scheduler:
     async def start(job: Section) -> None:
         await start_job(services, store, job.options)
 
-    return Scheduler(store, TYPE, SharedMemory(store), start, repeat_missed=True)
+    return Scheduler(store, TYPE, SharedJobStateStore(store), start, repeat_missed=True)
 
 
 async def start_job(services: Services, store: Store, options: Mapping[str, str]) -> None:

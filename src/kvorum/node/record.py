@@ -6,7 +6,7 @@ import msgspec
 
 from kvorum.core import features
 
-KEY = features.RECORD
+KEY = features.NODE_RECORD_KEY
 """The key under which each node publishes its record in the store."""
 TTL_S = 20.0
 INTERVAL_S = 4.0

@@ -50,7 +50,7 @@ class ResourceRows:
             self._make_guests
         )
         self._owners = Memo(owners)
-        self._spoken: dict[str, Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]] = {}
+        self._guest_row_caches: dict[str, Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]] = {}
         self._nodes = Memo(_make_nodes)
         self._storages = Memo(_make_storages)
         self._users = Memo(_parse_users)
@@ -94,9 +94,9 @@ class ResourceRows:
         self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
     ) -> dict[int, bytes]:
         told, strays, paths, notes = inputs
-        for gone in self._spoken.keys() - told.keys():
-            del self._spoken[gone]
-        spoken = {node: self._spoken_of(node).of((data, notes)) for node, data in told.items()}
+        for gone in self._guest_row_caches.keys() - told.keys():
+            del self._guest_row_caches[gone]
+        spoken = {node: self._guest_row_cache_for(node).of((data, notes)) for node, data in told.items()}
         names: dict[int, str] | None = None
         nothing: dict[int, tuple[str, bytes]] = {}
         rows = {}
@@ -119,7 +119,7 @@ class ResourceRows:
         }
         return dict(sorted({**rows, **without}.items())) if without else rows
 
-    def _spoken_of(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
+    def _guest_row_cache_for(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
         """Returns the cache for the rows of the guests on ``node``.
 
         The cached dict maps each VM id to the guest's name and JSON row. It is built from the records that
@@ -136,7 +136,7 @@ class ResourceRows:
                 for one in _decoded(data)
             }
 
-        return self._spoken.setdefault(node, Memo(make))
+        return self._guest_row_caches.setdefault(node, Memo(make))
 
 
 def _make_notes(inputs: tuple[Mapping[int, str], Mapping[int, str]]) -> dict[int, Note]:

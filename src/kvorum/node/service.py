@@ -20,7 +20,7 @@ from kvorum.node.network_apply import NetworkChange
 from kvorum.node.services import ServiceControl
 from kvorum.node.updates import Updates
 from kvorum.store import ClusterLog, Severity, Store
-from kvorum.store.node_versions import keep_notes
+from kvorum.store.node_versions import update_version_files
 
 log = logging.getLogger(__name__)
 
@@ -41,12 +41,12 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Updates, Updates())
     files = HostFiles()
     services.add(HostFiles, files)
-    change = NetworkChange(files, lambda: network_probe.look(store))
+    change = NetworkChange(files, lambda: network_probe.probe_reachability(store))
     services.add(NetworkChange, change)
     work = [
         asyncio.create_task(_recover_network(change), name="network"),
         keep_running("publish node record", lambda: _publish(sampler, store)),
-        keep_running("note nodes' versions", lambda: _keep_notes(store)),
+        keep_running("note nodes' versions", lambda: _track_node_versions(store)),
         keep_running("record history", recorder.run),
         keep_running("watch the cluster's files", lambda: _watch_files(services, store)),
         keep_running("realm-sync jobs", realm_sync.scheduler(services, store).run),
@@ -89,14 +89,14 @@ async def _publish(sampler: Sampler, store: Store) -> None:
         await asyncio.sleep(record.INTERVAL_S)
 
 
-async def _keep_notes(store: Store) -> None:
+async def _track_node_versions(store: Store) -> None:
     """Keep the store's copy of each node's Kvorum version up to date.
 
     This has to poll, because no event signals a version change.
     """
     while True:
         try:
-            await keep_notes(store)
+            await update_version_files(store)
         except KvorumError as error:
             log.info("can't record the versions of the nodes: %s", error)
         await asyncio.sleep(record.INTERVAL_S)

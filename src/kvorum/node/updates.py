@@ -42,15 +42,15 @@ class Updates:
     def __init__(self, sources: Sequence[Path] = SOURCES) -> None:
         self._sources = sources
         self._lock = asyncio.Lock()
-        self._kept: tuple[State, list[Row]] | None = None
+        self._cached: tuple[State, list[Row]] | None = None
 
     async def rows(self) -> list[Row]:
         """Returns a row for each update, sorted by package name. Raises ``KvorumError`` if apt fails."""
         async with self._lock:  # simultaneous requests share one run of apt
             state = await asyncio.to_thread(_state, self._sources)
-            if self._kept is None or self._kept[0] != state:
-                self._kept = (state, await updates())
-            return self._kept[1]
+            if self._cached is None or self._cached[0] != state:
+                self._cached = (state, await updates())
+            return self._cached[1]
 
 
 def _state(sources: Sequence[Path]) -> State:

@@ -52,7 +52,7 @@ class LostQuorum:
 
     def __init__(self) -> None:
         self._since: float | None = None
-        self._told = False
+        self._reported = False
 
     def look(self, membership: Membership, node: str, now: float) -> bool:
         """Returns whether this node should report the loss of quorum now.
@@ -60,12 +60,12 @@ class LostQuorum:
         The result is true only once per loss, after the loss has lasted for ``LOST_AFTER_S``.
         """
         if membership.quorate:
-            self._since, self._told = None, False
+            self._since, self._reported = None, False
             return False
         self._since = now if self._since is None else min(self._since, now)
-        if self._told or not is_lowest(membership, node) or now - self._since < LOST_AFTER_S:
+        if self._reported or not is_lowest(membership, node) or now - self._since < LOST_AFTER_S:
             return False
-        self._told = True
+        self._reported = True
         return True
 
 
@@ -97,7 +97,7 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]], told: Collecti
     A shared storage's key is its name. A local storage's key also names the node, such as ``local n1``.
     ``told`` contains the keys that were already reported.
     """
-    shares = _shares(records)
+    shares = _usage_by_storage(records)
     # A reported storage without usage data stays in the result, because its node may just be off.
     silent = {key for key in told if key not in shares}
     return silent | {
@@ -107,7 +107,7 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]], told: Collecti
 
 def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageRecord]]) -> Event:
     """Returns the event that reports the storages in ``keys`` as nearly full."""
-    shares = _shares(records)
+    shares = _usage_by_storage(records)
     storages = []
     for key in keys:
         share, record = shares[key]
@@ -125,7 +125,9 @@ def node_of_storage(key: str) -> str:
     return key.partition(" ")[2]
 
 
-def _shares(records: Mapping[str, Sequence[StorageRecord]]) -> dict[str, tuple[float, StorageRecord]]:
+def _usage_by_storage(
+    records: Mapping[str, Sequence[StorageRecord]],
+) -> dict[str, tuple[float, StorageRecord]]:
     return {
         each.storage if each.shared else f"{each.storage} {node}": (each.disk / each.maxdisk, each)
         for node, found in sorted(records.items())

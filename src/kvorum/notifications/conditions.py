@@ -34,18 +34,18 @@ INTERVAL_S = 30.0
 
 Reported = Mapping[str, tuple[str, ...]]
 """Maps the name of each condition to the objects that have already been reported for it."""
-Look = Callable[[Collection[str], float], Awaitable[Collection[str]]]
+FindAffected = Callable[[Collection[str], float], Awaitable[Collection[str]]]
 """A function that returns the objects that a condition applies to now.
 
 Its arguments are the objects that were already reported, and the time in Unix seconds.
 """
-Make = Callable[[Sequence[str]], Event]
+MakeEvent = Callable[[Sequence[str]], Event]
 
 
 @dataclass(frozen=True, slots=True)
 class _Condition:
-    look: Look
-    make: Make
+    look: FindAffected
+    make: MakeEvent
     node_of: Callable[[str], str]
 
 
@@ -65,13 +65,15 @@ class Conditions:
         check at once.
         """
         self._store = store
-        self._tell = tell
+        self._notify = tell
         self._prefixes = tuple(prefixes)
         self._clock = clock
         self._conditions: dict[str, _Condition] = {}
         self._changed = asyncio.Event()
 
-    def add(self, name: str, look: Look, make: Make, node_of: Callable[[str], str] = lambda each: "") -> None:
+    def add(
+        self, name: str, look: FindAffected, make: MakeEvent, node_of: Callable[[str], str] = lambda each: ""
+    ) -> None:
         """Register a condition.
 
         ``node_of`` returns the node that an object belongs to. Each node's objects get an event of their own,
@@ -85,7 +87,7 @@ class Conditions:
             group.create_task(self._watch(), name="changes for notifications")
             while True:
                 self._changed.clear()
-                for name in self._conditions if speaks(self._store.membership, self._store.node) else ():
+                for name in self._conditions if is_reporter(self._store.membership, self._store.node) else ():
                     try:
                         await self.check(name)
                     except KvorumError as error:
@@ -116,7 +118,7 @@ class Conditions:
             if each not in before:
                 by_node.setdefault(condition.node_of(each), []).append(each)
         for event in [condition.make(new) for new in by_node.values()]:
-            await self._tell(event)
+            await self._notify(event)
 
     async def _watch(self) -> None:
         async for change in self._store.watch():
@@ -124,7 +126,7 @@ class Conditions:
                 self._changed.set()
 
 
-def speaks(membership: Membership, node: str) -> bool:
+def is_reporter(membership: Membership, node: str) -> bool:
     """Returns whether ``node`` is the one that checks and reports the conditions.
 
     This is the online node with the lowest id. Without quorum, no node checks them.

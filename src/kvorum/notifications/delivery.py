@@ -21,7 +21,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.errors import DeliveryError, Refused
 from kvorum.notifications.model import Notification
-from kvorum.notifications.waiting import GIVE_UP_S, MOST, Waiting, delivered, failed, next_due
+from kvorum.notifications.waiting import GIVE_UP_S, MAX_QUEUED, Waiting, delivered, failed, next_due
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ class Deliveries:
         """Keep the queue in ``folder``. ``note`` is a function that writes a message to the cluster log."""
         self._folder = folder
         self._send = send
-        self._note = note
+        self._cluster_log = note
         self._clock = clock
         self._waiting: dict[str, Waiting] = {}
         self._busy: dict[str, asyncio.Task[None]] = {}
@@ -62,9 +62,9 @@ class Deliveries:
 
     async def put(self, notification: Notification, target: str, mailto: tuple[str, ...] = ()) -> None:
         """Add a notification to the queue. Returns when it is on disk, without waiting for a server."""
-        if len(self._waiting) >= MOST:
-            self._note(
-                f"notification '{notification.title}' was dropped, because {MOST} others are already "
+        if len(self._waiting) >= MAX_QUEUED:
+            self._cluster_log(
+                f"notification '{notification.title}' was dropped, because {MAX_QUEUED} others are already "
                 "waiting for their targets"
             )
             return
@@ -121,7 +121,9 @@ class Deliveries:
             (log.info if each.attempts else log.warning)("%s could not be delivered yet: %s", named, why)
             await self._store(left)
         else:
-            self._note(f"{named} was not delivered within {GIVE_UP_S / 3600:g} hours and is dropped: {why}")
+            self._cluster_log(
+                f"{named} was not delivered within {GIVE_UP_S / 3600:g} hours and is dropped: {why}"
+            )
             await self._forget(each)
 
     async def _store(self, each: Waiting) -> None:

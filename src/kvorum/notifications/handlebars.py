@@ -23,10 +23,10 @@ from dataclasses import dataclass, field
 from urllib.parse import quote
 
 Helper = Callable[..., object]
-MOST_CHARACTERS = 1 << 20
+MAX_CHARACTERS = 1 << 20
 """The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""The cost of each variable and each loop iteration, counted as characters against ``MOST_CHARACTERS``.
+"""The cost of each variable and each loop iteration, counted as characters against ``MAX_CHARACTERS``.
 
 This way, the length limit also limits the run time of a template that produces little text.
 """
@@ -143,16 +143,16 @@ class _Rendering:
     def __init__(self, out: list[str], escape_html: bool) -> None:
         self._out = out
         self._escape = escape_html
-        self._left = MOST_CHARACTERS
+        self._left = MAX_CHARACTERS
 
     def parts(self, parts: Sequence[str | _Output | _Block], scopes: Sequence[Mapping[str, object]]) -> None:
         for part in parts:
             if isinstance(part, str):
-                self._say(part)
+                self._emit(part)
             elif isinstance(part, _Output):
                 self._spend(_COST)
                 text = _text(_evaluate(part.expression, scopes))
-                self._say(html.escape(text) if self._escape and not part.raw else text)
+                self._emit(html.escape(text) if self._escape and not part.raw else text)
             elif part.name == "each":
                 self._each(part, scopes)
             else:
@@ -179,7 +179,7 @@ class _Rendering:
         if not pairs:
             self.parts(block.otherwise or (), scopes)
 
-    def _say(self, text: str) -> None:
+    def _emit(self, text: str) -> None:
         self._spend(len(text))
         self._out.append(text)
 
@@ -187,7 +187,7 @@ class _Rendering:
         self._left -= count
         if self._left < 0:
             raise TemplateError(
-                f"its text has more than {MOST_CHARACTERS} characters, or takes too long to create"
+                f"its text has more than {MAX_CHARACTERS} characters, or takes too long to create"
             )
 
 

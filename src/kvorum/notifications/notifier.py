@@ -41,16 +41,16 @@ class Notifier:
         self._deliveries = deliveries
         self._clock = clock
 
-    async def tell(self, event: Event) -> None:
+    async def notify(self, event: Event) -> None:
         """Queue a notification about an event for each target that the matchers choose."""
-        notification = self._made(event)
+        notification = self._render(event)
         file = self._store.read(FILE)
         for name in await choose(Question(readable(file.text) if file else "", notification)):
             await self._deliveries.put(notification, name)
 
     async def mail(self, event: Event, mailto: Sequence[str]) -> None:
         """Mail an event to these addresses with the node's sendmail, without using the matchers."""
-        await self._deliveries.put(self._made(event), "", tuple(mailto))
+        await self._deliveries.put(self._render(event), "", tuple(mailto))
 
     async def test(self, name: str) -> None:
         """Send a test to a target at once. Raises ``KvorumError`` with the reason if that fails."""
@@ -59,7 +59,7 @@ class Notifier:
             raise KvorumError(f"notification target '{name}' does not exist")
         event = Event("test", "info", {"hostname": self._store.node}, {"target": name})
         try:
-            await self._senders.send(target, self._made(event), uuid.uuid4().hex)
+            await self._senders.send(target, self._render(event), uuid.uuid4().hex)
         except KvorumError as error:
             raise KvorumError(f"the test of target '{name}' failed: {error}") from None
 
@@ -78,7 +78,7 @@ class Notifier:
             return
         await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
 
-    def _made(self, event: Event) -> Notification:
+    def _render(self, event: Event) -> Notification:
         common = {"fqdn": self._senders.hostname, "cluster": self._store.membership.cluster or ""}
         notification, problems = wording.notification(event, int(self._clock()), self._template, common)
         for problem in problems:

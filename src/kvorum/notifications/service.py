@@ -39,7 +39,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     senders = Senders(store, await asyncio.to_thread(full_name, store.node))
     notifier = Notifier(store, senders, deliveries)
     services.add(Notifier, notifier)
-    conditions = Conditions(store, notifier.tell)
+    conditions = Conditions(store, notifier.notify)
     services.add(Conditions, conditions)
     lost = cluster_state.LostNodes()
     _register(conditions, store, lost)
@@ -57,7 +57,7 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
     lost = cluster_state.LostQuorum()
     while True:
         if lost.look(store.membership, store.node, time.time()):
-            await notifier.tell(cluster_state.quorum_lost(store.node, store.membership))
+            await notifier.notify(cluster_state.quorum_lost(store.node, store.membership))
         # Poll, because no event signals that the quorum has been lost for long enough.
         await asyncio.sleep(INTERVAL_S)
 

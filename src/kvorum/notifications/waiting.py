@@ -17,7 +17,7 @@ from kvorum.notifications.model import Notification
 FIRST_PAUSE_S = 10.0
 LONGEST_PAUSE_S = 3600.0
 GIVE_UP_S = 48 * 3600.0
-MOST = 1000
+MAX_QUEUED = 1000
 """The number of notifications that may wait on a node."""
 
 

@@ -41,7 +41,7 @@ def request(target: Entry, notification: Notification) -> Request:
     return _gotify(target, notification) if target.type == "gotify" else _webhook(target, notification)
 
 
-def named(text: str) -> tuple[str, str | None]:
+def parse_name_value(text: str) -> tuple[str, str | None]:
     """Parse ``name=NAME[,value=BASE64]``, and return the name and the decoded value (or ``None``).
 
     Raises ``ValueError`` with a message for the user.
@@ -63,7 +63,7 @@ def decoded(text: str) -> str:
 def _webhook(target: Entry, notification: Notification) -> Request:
     secrets = {}
     for text in target.secrets():
-        name, value = _lenient(text)
+        name, value = _parse_lenient(text)
         secrets[name] = value
     values = {
         "title": notification.title,
@@ -77,7 +77,7 @@ def _webhook(target: Entry, notification: Notification) -> Request:
         url = render(target.get("url"), values)
         headers = {
             name: " ".join(render(value, values).split())
-            for name, value in map(_lenient, target.all("header"))
+            for name, value in map(_parse_lenient, target.all("header"))
         }
         body = render(_body(target.get("body")), values) if target.get("body") else None
     except TemplateError as error:
@@ -113,7 +113,7 @@ def check_url(url: str) -> None:
         raise KvorumError("the URL must have the form https://SERVER/PATH")
 
 
-def _lenient(text: str) -> tuple[str, str]:
+def _parse_lenient(text: str) -> tuple[str, str]:
     """Parse a header or secret into its name and value.
 
     Accepts ``name=NAME,value=VALUE``, and also ``NAME: VALUE``, which people write by hand.
@@ -139,7 +139,7 @@ def encoded(text: str) -> str:
 
 def name_of(text: str) -> str:
     """Returns the name of a stored header or secret, which may have been written by hand."""
-    return _lenient(text)[0]
+    return _parse_lenient(text)[0]
 
 
 def names(texts: Sequence[str]) -> list[str]:

@@ -17,7 +17,7 @@ import msgspec
 
 from kvorum import notifications
 from kvorum.backup.restore_test import boot
-from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, lacking_memory
+from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, memory_shortage
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 KEY = "boot-tests"
 """The key under which each node publishes its boot test results in the store."""
 TTL_S = 60.0
-LOOK_S = 10.0
+POLL_S = 10.0
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,7 +101,7 @@ class BootTests:
         self._folder = folder / "results"
         self._vms = boot.TestVms(manager, Removal(manager, storages, unfinished), folder / "vms")
         self._free_memory = free_memory
-        self._turn = asyncio.Lock()
+        self._test_lock = asyncio.Lock()
         self._under_way: asyncio.Task[None] | None = None
         """The scheduled test in progress."""
 
@@ -112,16 +112,16 @@ class BootTests:
                 try:
                     if self._manager.store.membership.quorate:
                         await self._vms.finish()
-                        await self._look()
+                        await self._poll()
                 except KvorumError as error:
                     log.warning("boot test of a replica: %s", error)
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
         finally:
             if self._under_way is not None:
                 self._under_way.cancel()
                 await asyncio.gather(self._under_way, return_exceptions=True)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         store, now = self._manager.store, time.time()
         here = [job for job in jobs(store).values() if job.target == store.node]
         results = await asyncio.to_thread(self._read)
@@ -143,7 +143,7 @@ class BootTests:
 
     async def _can_test(self, job: str) -> bool:
         try:
-            return not await self.lacking(job)
+            return not await self.memory_error(job)
         except KvorumError as error:
             log.warning("boot test of a replica: %s", error)
             return False
@@ -154,21 +154,21 @@ class BootTests:
         except KvorumError as error:
             log.info("replication job %s: %s", job, error)
 
-    async def lacking(self, job: str) -> str:
+    async def memory_error(self, job: str) -> str:
         """Returns an error message if the node lacks the free memory for a test, or else an empty string.
 
         Raises ``KvorumError`` if the job has no restore point.
         """
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
-        return lacking_memory(GuestConfig.parse(replica.vmid, point.config), self._free_memory())
+        return memory_shortage(GuestConfig.parse(replica.vmid, point.config), self._free_memory())
 
     async def test(self, job: str, said: TaskLog) -> Result:
         """Test the newest restore point of a job, and store the result.
 
         Raises ``KvorumError`` if there is no restore point or not enough free memory.
         """
-        async with self._turn:
-            if why := await self.lacking(job):
+        async with self._test_lock:
+            if why := await self.memory_error(job):
                 raise ReplicationError(f"not enough resources for a boot test: {why}")
             try:
                 ok, text = True, await self._boot(job, said)
@@ -180,10 +180,10 @@ class BootTests:
             await durable.in_thread(self._write, result)
         (said.line if ok else said.warn)(f"replication job {job}: {text}")
         if not ok and (before is None or before.ok or not before.at):
-            await self._tell_failure(job, text)
+            await self._notify_failure(job, text)
         return result
 
-    async def _tell_failure(self, id: str, text: str) -> None:
+    async def _notify_failure(self, id: str, text: str) -> None:
         store = self._manager.store
         if self.tell is not None and (job := jobs(store).get(id)) is not None:
             await self.tell(notice.boot_failed(job, store.node, text))

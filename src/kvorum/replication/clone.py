@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections.abc import Collection
 
-from kvorum.backup.restore_test.isolation import is_outside
+from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.clone import plan
@@ -19,7 +19,7 @@ from kvorum.guests.config.devices import boot_order
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication.replicas import Replicas
-from kvorum.storage import Storages, convert, make_last
+from kvorum.storage import Storages, convert, make_durable
 
 _LEFT_OUT = re.compile(r"(ipconfig|unused)\d+|watchdog")
 
@@ -68,7 +68,7 @@ async def clone(
                     await convert(
                         reading.path, reading.format, target, snapshot=reading.snapshot, progress=log.progress
                     )
-                await asyncio.to_thread(make_last, kind.path(volume))
+                await asyncio.to_thread(make_durable, kind.path(volume))
                 made[key] = str(disk.with_volume(volume, size))
             await manager.registry.replace(new, new.edit(made, frozenset({"lock"})), who=who)
     log.line(
@@ -87,7 +87,11 @@ def cloned(
     """
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
     new, lines = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
-    gone = {key for key, value in new.settings.items() if _LEFT_OUT.fullmatch(key) or is_outside(key, value)}
+    gone = {
+        key
+        for key, value in new.settings.items()
+        if _LEFT_OUT.fullmatch(key) or has_external_effects(key, value)
+    }
     for key, disk in config.disks.items():
         if key not in disks and not disk.is_cdrom:
             lines.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")

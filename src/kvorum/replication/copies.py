@@ -20,7 +20,7 @@ from kvorum.interface import TaskLog
 from kvorum.replication.failover import identity, uuid_of
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.replica import Replica
-from kvorum.replication.source import MIB, Sender, tracker
+from kvorum.replication.source import MIB, Sender, bitmap_prefix
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 
@@ -31,7 +31,7 @@ FEW_BYTES = 16 * MIB
 While the guest has written more than this since the last run, the job runs again, up to ``RUNS`` times in
 total.
 """
-MOST_BYTES = 64 * MIB
+MAX_BYTES = 64 * MIB
 """The maximum amount of changed data that may be left to send while the guest is paused."""
 MEMORY_MIB_S = 100
 """The assumed speed at which a migration copies memory, in MiB/s.
@@ -83,10 +83,10 @@ class ReplicaCopies(Copies):
             if point is None:
                 return None
             volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
-            copy = Copy(job.id, volumes, f"{tracker(job.id)}.{point.id}", uses)
+            copy = Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses)
             if guest is None:
                 return copy
-            found = await self._points.recorded(job.vmid, copy.record, volumes)
+            found = await self._points.dirty_bytes(job.vmid, copy.record, volumes)
             if found is None:
                 return None
             written, at = found, point.at
@@ -95,7 +95,7 @@ class ReplicaCopies(Copies):
         assert guest is not None
         seconds = 2 + guest.config.memory_mib / MEMORY_MIB_S
         expected = written + written / max(0.1, time.time() - at) * seconds
-        if expected > MOST_BYTES:
+        if expected > MAX_BYTES:
             log.line(
                 "the VM writes too much data for an incremental copy, so its disks are copied completely"
             )
@@ -106,7 +106,7 @@ class ReplicaCopies(Copies):
         if self._manager.running(vmid) is None:
             current = self._points.uses(vmid) == copy.uses + 1  # the migration itself counts as one use
         else:
-            current = await self._points.recorded(vmid, copy.record, copy.volumes) is not None
+            current = await self._points.dirty_bytes(vmid, copy.record, copy.volumes) is not None
         job = jobs(self._manager.store).get(copy.job)
         if not current or job is None:
             return False

@@ -18,13 +18,13 @@ from kvorum.guests.point_in_time import Extent, NbdClient, PointDisk
 PIECE_BYTES = 1 << 20
 THREADS = 2
 """The number of threads that copy each disk."""
-MOST_THREADS = 8
+MAX_THREADS = 8
 """The maximum number of threads for all disks of a guest."""
 WRITES = 8
 """The maximum number of write requests that each thread has in flight."""
 
 
-class Pace:
+class RateLimiter:
     """A rate limit in bytes per second that several threads share. 0 means no limit."""
 
     def __init__(self, bytes_s: float) -> None:
@@ -43,7 +43,7 @@ async def copy(
     disks: Mapping[str, PointDisk],
     target: Path,
     extents: Mapping[str, Sequence[Extent]],
-    pace: Pace,
+    pace: RateLimiter,
     synced: Collection[str] = (),
 ) -> int:
     """Copy ranges of disks to the NBD server at the socket ``target``. Returns the number of bytes sent.
@@ -51,10 +51,12 @@ async def copy(
     Each disk is written to the export that is named after the disk's key, such as ``scsi0``, and is then
     flushed. The disks in ``synced`` are not flushed, because the target node flushes them itself.
     """
-    shares = [(disk, share) for key, disk in disks.items() for share in shared_out(extents[key], THREADS)]
+    shares = [
+        (disk, share) for key, disk in disks.items() for share in split_among_threads(extents[key], THREADS)
+    ]
     # A copy can take hours, so it gets its own threads. If it occupied the event loop's small thread pool,
     # all other operations would have to wait.
-    threads, loop = ThreadPoolExecutor(MOST_THREADS, "replication"), asyncio.get_running_loop()
+    threads, loop = ThreadPoolExecutor(MAX_THREADS, "replication"), asyncio.get_running_loop()
     copies = (
         partial(_copy, disk, target, share, pace, flush=disk.key not in synced) for disk, share in shares
     )
@@ -64,7 +66,7 @@ async def copy(
         threads.shutdown(wait=False, cancel_futures=True)
 
 
-def shared_out(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
+def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
     """Split ranges into pieces, and return one list of pieces for each thread. Pure.
 
     Uses at most ``threads`` threads, and fewer if there is little data.
@@ -78,7 +80,7 @@ def shared_out(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
     return [pieces[first::used] for first in range(used)]
 
 
-def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: Pace, *, flush: bool) -> int:
+def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: RateLimiter, *, flush: bool) -> int:
     """Copy pieces of a disk. Returns the number of bytes. Blocks."""
     total = 0
     with disk.open() as source, NbdClient(target, disk.key, behind=WRITES) as to:

@@ -100,7 +100,7 @@ def uuid_of(config: GuestConfig) -> str:
         return ""
 
 
-def gone_back(store: Store, config: GuestConfig) -> dict[str, str]:
+def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
     """Returns a new ``vmgenid`` setting, which tells the guest that its disks were rolled back.
 
     The result is empty for a guest without ``vmgenid``. It is also empty while any node lacks the feature
@@ -118,7 +118,7 @@ def shared_storages(text: str) -> frozenset[str]:
     return frozenset(entry.id for entry in entries if entry.shared)
 
 
-def shared_in(store: Store) -> frozenset[str]:
+def read_shared_storages(store: Store) -> frozenset[str]:
     """Returns the storages that all nodes share."""
     file = store.read("storage.cfg")
     return shared_storages(file.text if file is not None else "")

@@ -32,8 +32,8 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)
 
-TELL_S = 10.0
-LEAST_PAUSE_S = 1.0
+PUBLISH_INTERVAL_S = 10.0
+MIN_PUBLISH_INTERVAL_S = 1.0
 """The minimum time between two publications of this node's replicas. Each causes work on all nodes."""
 RETRY_S = 5.0
 
@@ -47,7 +47,7 @@ class Failovers:
         self._manager, self._storages, self._unfinished = manager, storages, unfinished
         self._receiver = receiver
         self._store: Store = manager.store
-        self._told: tuple[float, bytes] = (0.0, failover.encode(()))
+        self._last_published: tuple[float, bytes] = (0.0, failover.encode(()))
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
 
     async def run(self) -> None:
@@ -61,13 +61,13 @@ class Failovers:
                 early_s = next_report - time.monotonic()
                 try:
                     if early_s <= 0:
-                        next_report = time.monotonic() + LEAST_PAUSE_S
-                        await self._tell()
+                        next_report = time.monotonic() + MIN_PUBLISH_INTERVAL_S
+                        await self._publish()
                     done = not self._store.membership.quorate or await self._settle_all()
                 except Exception:
                     log.exception("replicas")  # an error with one replica must not block the others
                     done = False
-                pause_s = TELL_S if done else RETRY_S
+                pause_s = PUBLISH_INTERVAL_S if done else RETRY_S
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(early_s if early_s > 0 else pause_s):
                         await wake.wait()
@@ -78,17 +78,19 @@ class Failovers:
         async for _ in self._store.watch(failover.FOLDER):
             wake.set()
 
-    async def _tell(self) -> None:
-        """Publish this node's replicas if they have changed, and otherwise every ``TELL_S`` seconds."""
+    async def _publish(self) -> None:
+        """Publish this node's replicas if they have changed, and otherwise every ``PUBLISH_INTERVAL_S``
+        seconds.
+        """
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         self._copies.keep_only({replica.job for replica in replicas})
-        data, (told_at, told) = failover.encode(filter(None, map(self._copy, replicas))), self._told
+        data, (told_at, told) = failover.encode(filter(None, map(self._copy, replicas))), self._last_published
         now = time.monotonic()
-        if data == told and (now - told_at < TELL_S or data == failover.encode(())):
+        if data == told and (now - told_at < PUBLISH_INTERVAL_S or data == failover.encode(())):
             return
         with contextlib.suppress(KvorumError):
             await self._store.publish(failover.KEY, data, failover.TTL_S)
-            self._told = (now, data)
+            self._last_published = (now, data)
 
     def _copy(self, replica: Replica) -> Copy | None:
         return self._copies.of(replica.job, replica)
@@ -120,7 +122,7 @@ class Failovers:
             file = self._store.read(config_path(node, vmid))
             if record is None or record.settled or record.target != node or file is None:
                 return
-            async with self._receiver.alone(record.job):
+            async with self._receiver.exclusive(record.job):
                 await self._use_replica(record, file, said)
                 await self._remove_replica(record, said)
 
@@ -135,7 +137,7 @@ class Failovers:
             return False
         async with (
             self._manager.exclusive(record.vmid, "remove restore points"),
-            self._receiver.alone(record.job),
+            self._receiver.exclusive(record.job),
         ):
             return await self._remove_replica(record, DaemonLog())
 
@@ -168,14 +170,14 @@ class Failovers:
                 f"node '{self._store.node}' no longer has a complete replica of VM {vmid}; switch on "
                 f"node '{record.source}', which has its disks"
             )
-        shared = failover.shared_in(self._store)
+        shared = failover.read_shared_storages(self._store)
         before = awake(GuestConfig.parse(vmid, file.text, file.path))
 
         def local(disk: Disk) -> bool:
             return disk.volume is not None and disk.volume.storage not in shared
 
         after, lines = taken_over(before, replica, point, local)
-        after = after.edit(failover.gone_back(self._store, after))
+        after = after.edit(failover.new_vmgenid_setting(self._store, after))
         for line in lines:
             said.warn(line)
         # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
@@ -183,7 +185,7 @@ class Failovers:
         if "tpmstate0" not in point.disks:
             after = with_earlier_points(after, replica, point, local)
         for volume in point.disks.values():
-            await replicas.put_back(replica, volume, point)
+            await replicas.roll_back_volume(replica, volume, point)
         async with self._unfinished.operation(vmid, "start from replica", log=said) as under_way:
             state = after.disks.get("tpmstate0")
             if state is not None and state.volume is not None and state.volume.storage not in shared:
@@ -219,7 +221,7 @@ class Failovers:
         if file is None:
             return
         if job is not None:
-            needs = failover.needs(GuestConfig.parse(vmid, file.text), failover.shared_in(store))
+            needs = failover.needs(GuestConfig.parse(vmid, file.text), failover.read_shared_storages(store))
             copies = failover.decode(store.published(failover.KEY)).get(job.target, ())
             if needs is not None and failover.newest(needs, vmid, copies) is None:
                 return

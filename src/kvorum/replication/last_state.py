@@ -31,9 +31,9 @@ from kvorum.replication.replica import PREFIX, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
-from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_last
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_durable
 
-PATIENCE_S = 60.0
+CONVERT_WAIT_S = 60.0
 """How long a replication run waits while the old disks are turned into a replica.
 
 The run waits inside an API call, so this time must be shorter than the call's timeout.
@@ -77,9 +77,11 @@ class LastStates(Keeper):
             found = await self._receiver.replicas.current(job)
             if found is not None and (found.volumes or found.points):
                 return
-            self._under_way[job] = asyncio.create_task(self._use(record, request), name=f"last state {job}")
+            self._under_way[job] = asyncio.create_task(
+                self._convert_to_replica(record, request), name=f"last state {job}"
+            )
         work = self._under_way[job]
-        await asyncio.wait({work}, timeout=PATIENCE_S)
+        await asyncio.wait({work}, timeout=CONVERT_WAIT_S)
         if not work.done():
             raise ReplicationError(
                 f"node '{self._manager.store.node}' is still saving the disks that VM {request.vmid} had "
@@ -88,7 +90,7 @@ class LastStates(Keeper):
         del self._under_way[job]
         await work
 
-    async def _use(self, record: Failover, request: Request) -> None:
+    async def _convert_to_replica(self, record: Failover, request: Request) -> None:
         """Create a replica from the VM's old disks, without losing their content.
 
         A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
@@ -104,14 +106,14 @@ class LastStates(Keeper):
         for key, old, new in await self._present(record, sizes):
             if self._storages.of(old).format(old) in self._storages.of(old).capabilities.snapshots:
                 kept[key] = volumes[key] = str(new)
-                await durable.in_thread(self._note, record, kept)
-                await self._keep(record.vmid, old, new, _snapshot(record))
+                await durable.in_thread(self._write_record, record, kept)
+                await self._snapshot_and_rename(record.vmid, old, new, _snapshot(record))
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
         if volumes:
             whole = {key: (volume, sizes[key]) for key, volume in volumes.items()}
             replica = msgspec.structs.replace(replica, volumes=whole, made=tuple(volumes.values()))
-            await asyncio.to_thread(replicas.take_in, replica)
+            await asyncio.to_thread(replicas.register, replica)
 
     async def _present(
         self, record: Failover, sizes: Mapping[str, int]
@@ -127,7 +129,7 @@ class LastStates(Keeper):
             old = VolumeId.parse(name)
             kind = self._storages.of(old)
             try:
-                new = kind.handed_to(old, record.vmid, f"{PREFIX}{number}-{key}-{mark}")
+                new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{mark}")
             except StorageError:
                 continue  # a volume that can't be renamed is not reused
             present = old if await self._exists(old) else new
@@ -135,13 +137,13 @@ class LastStates(Keeper):
                 found.append((key, old, new))
         return found
 
-    async def _keep(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
+    async def _snapshot_and_rename(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
         """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
         kind = self._storages.of(old)
         if await self._exists(old):
             if snapshot not in await kind.snapshots(old):
                 await kind.snapshot(old, snapshot)
-            await kind.hand_over(old, vmid, _rest(new, vmid))
+            await kind.hand_over(old, vmid, _name_suffix(new, vmid))
 
     async def _copy(
         self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]
@@ -151,12 +153,12 @@ class LastStates(Keeper):
 
         def reserving(volume: VolumeId | None) -> None:
             made = (*volumes.values(), *([str(volume)] if volume is not None else []))
-            replicas.take_in(msgspec.structs.replace(replica, made=made))
+            replicas.register(msgspec.structs.replace(replica, made=made))
 
-        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{_rest(new, replica.vmid)}"
+        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{_name_suffix(new, replica.vmid)}"
         made = await kind.allocate(replica.vmid, size, format, name, reserving)
         await convert(kind.path(old), kind.format(old), ("-n", "-O", format, str(kind.path(made))))
-        await asyncio.to_thread(make_last, kind.path(made))
+        await asyncio.to_thread(make_durable, kind.path(made))
         return str(made)
 
     async def _exists(self, volume: VolumeId) -> bool:
@@ -196,7 +198,7 @@ class LastStates(Keeper):
             if state.vmid == vmid:
                 async with (
                     self._manager.exclusive(vmid, "removal of its last state"),
-                    self._receiver.alone(state.job),
+                    self._receiver.exclusive(state.job),
                 ):
                     await self._remove(state, log)
                 await durable.in_thread(self._intent(state).remove)
@@ -220,7 +222,7 @@ class LastStates(Keeper):
     def _read(self) -> list[LastState]:
         return [each for _, each in read_all(self._folder, LastState) if isinstance(each, LastState)]
 
-    def _note(self, record: Failover, volumes: Mapping[str, str]) -> None:
+    def _write_record(self, record: Failover, volumes: Mapping[str, str]) -> None:
         state = LastState(vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes)
         self._intent(state).write(state)
 
@@ -237,6 +239,6 @@ def _snapshot(record: Failover) -> str:
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 
 
-def _rest(volume: VolumeId, vmid: int) -> str:
+def _name_suffix(volume: VolumeId, vmid: int) -> str:
     """Returns the part of a volume's name after its guest's id."""
     return str(volume).rpartition(f"-{vmid}-")[2].partition(".")[0]

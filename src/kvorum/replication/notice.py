@@ -8,7 +8,7 @@ from kvorum.notifications import Event
 from kvorum.replication import schedule
 from kvorum.replication.jobs import Job
 
-TOLD_AT = 4
+NOTIFY_AT_FAILURES = 4
 """The number of consecutive failures at which a notification is sent.
 
 The first three failures only cause retries, after 5, 10 and 20 seconds.
@@ -17,7 +17,7 @@ The first three failures only cause retries, after 5, 10 and 20 seconds.
 
 def failed(job: Job, state: schedule.Job, node: str) -> Event | None:
     """Returns the event for a failed run, or ``None`` if no notification is due."""
-    if state.failures != TOLD_AT:
+    if state.failures != NOTIFY_AT_FAILURES:
         return None
     last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(state.last_sync)) if state.last_sync else ""
     return Event(

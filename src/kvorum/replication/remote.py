@@ -14,12 +14,12 @@ from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.replication.serving import Endpoint
 
-OPEN_S = 20.0
+KEEP_OPEN_S = 20.0
 """How long a connection stays open after a run, so that the next run need not start a new process."""
 
 
 @contextlib.asynccontextmanager
-async def reaching(
+async def connect_nbd(
     endpoint: Endpoint, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
 ) -> AsyncIterator[Path]:
     """Connect to another node's NBD server, and yield a local Unix socket that gives access to its disks.
@@ -52,7 +52,7 @@ class _Connection:
     path: Path
     behind: contextlib.AsyncExitStack
     ending: asyncio.Task[None] | None = None
-    """The task that closes the connection after ``OPEN_S``. ``None`` during a run."""
+    """The task that closes the connection after ``KEEP_OPEN_S``. ``None`` during a run."""
 
 
 class Connections:
@@ -75,14 +75,16 @@ class Connections:
         return job in self._open and self._open[job].endpoint == endpoint
 
     @contextlib.asynccontextmanager
-    async def to(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
-        """Yield a socket path for the target's disks, like ``reaching``. Reuses an open connection."""
+    async def connect(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
+        """Yield a socket path for the target's disks, like ``connect_nbd``. Reuses an open connection."""
         async with self._lock(job):
-            connection = self._stop_ending(job)
+            connection = self._cancel_delayed_close(job)
             if connection is None or connection.endpoint != endpoint:
                 await self._close(job)
                 behind = contextlib.AsyncExitStack()
-                path = await behind.enter_async_context(reaching(endpoint, self._folder, job, endpoint.disks))
+                path = await behind.enter_async_context(
+                    connect_nbd(endpoint, self._folder, job, endpoint.disks)
+                )
                 connection = self._open[job] = _Connection(endpoint, path, behind)
         try:
             yield connection.path
@@ -91,19 +93,19 @@ class Connections:
                 self._open.pop(job, None)
                 await asyncio.shield(connection.behind.__aexit__(type(error), error, error.__traceback__))
             raise
-        connection.ending = asyncio.create_task(self._end_later(job), name=f"connection of {job}")
+        connection.ending = asyncio.create_task(self._close_later(job), name=f"connection of {job}")
 
     async def close(self) -> None:
         """Close all connections."""
         for job in list(self._open):
             async with self._lock(job):
-                self._stop_ending(job)
+                self._cancel_delayed_close(job)
                 await self._close(job)
 
     def _lock(self, job: str) -> asyncio.Lock:
         return self._locks.setdefault(job, asyncio.Lock())
 
-    def _stop_ending(self, job: str) -> _Connection | None:
+    def _cancel_delayed_close(self, job: str) -> _Connection | None:
         """Cancel the delayed closing of a job's connection, and return the connection.
 
         The caller must hold the job's lock.
@@ -118,7 +120,7 @@ class Connections:
         if (connection := self._open.pop(job, None)) is not None:
             await connection.behind.aclose()
 
-    async def _end_later(self, job: str) -> None:
-        await asyncio.sleep(OPEN_S)
+    async def _close_later(self, job: str) -> None:
+        await asyncio.sleep(KEEP_OPEN_S)
         async with self._lock(job):  # until the lock is acquired, a run may cancel this task
             await self._close(job)

@@ -20,7 +20,7 @@ import msgspec
 PREFIX = "replica-"
 
 
-class Known(Protocol):
+class GuestIdentity(Protocol):
     """The fields by which replication identifies a guest."""
 
     @property
@@ -35,7 +35,7 @@ class Known(Protocol):
         """The guest's SMBIOS UUID (empty if it has none). A rollback or failover does not change it."""
 
 
-def same_guest(one: Known, other: Known) -> bool:
+def same_guest(one: GuestIdentity, other: GuestIdentity) -> bool:
     """Returns whether two records refer to the same guest, even if its ``vmgenid`` has changed."""
     return one.guest == other.guest or (one.uuid != "" and one.uuid == other.uuid)
 
@@ -102,7 +102,7 @@ class Send(Enum):
     """Send all data to an empty volume."""
 
 
-def how(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
+def send_mode(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> Send:
     """Returns how to send a disk.
 
     ``fresh`` says that the disk's volume on the target is new. ``incremental`` says that a dirty bitmap has
@@ -142,7 +142,7 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     return msgspec.structs.replace(replica, points=kept)
 
 
-def named(replica: Replica, id: str) -> Point | None:
+def find_point(replica: Replica, id: str) -> Point | None:
     """Returns the restore point with this id, or the newest one for an empty id."""
     return next((each for each in replica.points if each.id == id), None) if id else replica.newest
 
@@ -158,7 +158,7 @@ def space(replica: Replica) -> dict[str, int]:
     return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}
 
 
-def surplus(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
+def orphaned_snapshots(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
     """Returns a volume's ``replica-…`` snapshots that belong to no restore point."""
     named = {point.snapshot for point in replica.points if volume in point.disks.values()}
     return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in named)

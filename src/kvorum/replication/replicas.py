@@ -143,7 +143,7 @@ class Replicas:
         If so, the volumes may stay open during ``begin``.
         """
         found = await self.current(guest.job)
-        if found is None or guest.job not in self._tidied or not _is_of(found, guest):
+        if found is None or guest.job not in self._tidied or not _is_same_guest(found, guest):
             return False
         return {key: size for key, (_, size) in found.volumes.items()} == _sizes(disks)
 
@@ -158,7 +158,7 @@ class Replicas:
         """
         job, sizes = guest.job, _sizes(disks)
         found = await self.current(job)
-        if found is not None and not _is_of(found, guest):
+        if found is not None and not _is_same_guest(found, guest):
             await self.remove(job)  # another guest had the same id
             found = None
         now = found or guest
@@ -183,7 +183,7 @@ class Replicas:
 
             volumes[key] = (
                 await self._volumes.make(
-                    guest.vmid, disks[key].storage, _rest(job, key), sizes[key], reserve
+                    guest.vmid, disks[key].storage, _name_suffix(job, key), sizes[key], reserve
                 ),
                 sizes[key],
             )
@@ -200,7 +200,7 @@ class Replicas:
         does not exist.
         """
         found = self.read(job)
-        point = core.named(found, id) if found is not None else None
+        point = core.find_point(found, id) if found is not None else None
         if found is None or point is None:
             which = f"restore point '{id}'" if id else "restore point"
             raise ReplicationError(f"replication job {job} has no {which}; see 'pvesr points {job}'")
@@ -264,7 +264,7 @@ class Replicas:
             await self._tidy(now)
         self._tidied.add(job)
 
-    def take_in(self, replica: Replica) -> None:
+    def register(self, replica: Replica) -> None:
         """Write the record of a new replica whose volumes the caller provides.
 
         Blocks. Raises ``KvorumError``.
@@ -297,15 +297,15 @@ class Replicas:
 
         kept = {}
         for key, (volume, size) in volumes.items():
-            kept[key] = (await self._volumes.rename(volume, vmid, _rest(job, key), reserve), size)
+            kept[key] = (await self._volumes.rename(volume, vmid, _name_suffix(job, key), reserve), size)
             await asyncio.to_thread(renamed, volume, kept[key][0])
         self._tidied.discard(job)
         await self._write(msgspec.structs.replace(now, volumes=kept))
 
-    async def put_back(self, replica: Replica, volume: str, point: core.Point) -> None:
+    async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
         # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
-        for name in core.surplus(replica, volume, await self._volumes.snapshots(volume)):
+        for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
             await self._volumes.delete_snapshot(volume, name)
         await self._volumes.roll_back(volume, point.snapshot)
 
@@ -343,7 +343,7 @@ class Replicas:
                 await self._volumes.free(volume)
                 gone.append(volume)
                 continue
-            for name in core.surplus(now, volume, await self._volumes.snapshots(volume)):
+            for name in core.orphaned_snapshots(now, volume, await self._volumes.snapshots(volume)):
                 await self._volumes.delete_snapshot(volume, name)
         if gone:
             left = tuple(volume for volume in now.made if volume not in gone)
@@ -374,11 +374,11 @@ def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
     return {key: disk.size for key, disk in disks.items()}
 
 
-def _is_of(found: Replica, guest: Replica) -> bool:
+def _is_same_guest(found: Replica, guest: Replica) -> bool:
     return found.vmid == guest.vmid and core.same_guest(found, guest)
 
 
-def _rest(job: str, key: str) -> str:
+def _name_suffix(job: str, key: str) -> str:
     """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
     return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 

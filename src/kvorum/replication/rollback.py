@@ -24,9 +24,9 @@ from kvorum.guests.point_in_time import Extent, PointDisk, storage_daemon
 from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
-from kvorum.replication.copying import Pace, copy
+from kvorum.replication.copying import RateLimiter, copy
 from kvorum.replication.jobs import Job
-from kvorum.replication.remote import reaching
+from kvorum.replication.remote import connect_nbd
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.serving import Endpoint
 from kvorum.replication.source import MIB, Sender, replicated, size_of
@@ -74,7 +74,7 @@ class Rollback:
         async with self._manager.exclusive(vmid, purpose):
             config = self.check(vmid)
             if config.lock != LOCK:
-                await self._note(vmid, unsaved=True)
+                await self._set_unsaved_marker(vmid, unsaved=True)
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
             begun = not await asyncio.to_thread((self._folder / str(vmid)).exists)
         try:
@@ -85,18 +85,23 @@ class Rollback:
             else:
                 log.line("saving the current disks as a restore point")
                 saved = (await self._sender.run(job, log, beside=id)).id
-                await self._note(vmid, unsaved=False)
+                await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.exclusive(vmid, purpose):
-                async with self._shown(job, id) as theirs, self._own(config, theirs, log) as ours:
-                    extents = {key: await self._wanted(job, ours[key], theirs[key]) for key in ours}
+                async with (
+                    self._open_point_disks(job, id) as theirs,
+                    self._open_guest_disks(config, theirs, log) as ours,
+                ):
+                    extents = {key: await self._differing_ranges(job, ours[key], theirs[key]) for key in ours}
                     size = sum(each.length for found in extents.values() for each in found)
                     log.line(f"receiving {size / MIB:.1f} MiB of differences")
                     begun = True
                     for disk in ours.values():
                         await asyncio.to_thread(_clear_end, disk, theirs[disk.key])
                     target = next(iter(ours.values())).socket
-                    await copy({key: theirs[key] for key in ours}, target, extents, Pace(job.rate_bytes_s))
-                changes = failover.gone_back(self._manager.store, config)
+                    await copy(
+                        {key: theirs[key] for key in ours}, target, extents, RateLimiter(job.rate_bytes_s)
+                    )
+                changes = failover.new_vmgenid_setting(self._manager.store, config)
                 await registry.edit(vmid, changes, frozenset({"lock"}), who=who)
         except BaseException as error:
             if not begun:
@@ -117,7 +122,7 @@ class Rollback:
                 "failover would use the disks from before the rollback"
             )
 
-    async def _note(self, vmid: int, *, unsaved: bool) -> None:
+    async def _set_unsaved_marker(self, vmid: int, *, unsaved: bool) -> None:
         """Create a guest's marker file if ``unsaved`` is true, or else remove it.
 
         The marker means that the guest's current disks have not been saved as a restore point yet. Raises
@@ -135,19 +140,21 @@ class Rollback:
             ) from error
 
     @contextlib.asynccontextmanager
-    async def _shown(self, job: Job, id: str) -> AsyncIterator[Mapping[str, PointDisk]]:
+    async def _open_point_disks(self, job: Job, id: str) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Yield the disks of a restore point, which are read from the target."""
         endpoint = msgspec.convert(await self._sender.call(job, "show", point=id), Endpoint, strict=False)
         name = f"{job.id}-back"  # the connection of the last run may still be open under the job's id
         try:
-            async with reaching(endpoint, self._sender.folder, name, endpoint.disks, read_only=True) as path:
+            async with connect_nbd(
+                endpoint, self._sender.folder, name, endpoint.disks, read_only=True
+            ) as path:
                 yield {key: PointDisk(key, path) for key in endpoint.disks}
         finally:
             with contextlib.suppress(KvorumError):
                 await self._sender.call(job, "end")
 
     @contextlib.asynccontextmanager
-    async def _own(
+    async def _open_guest_disks(
         self, config: GuestConfig, wanted: Collection[str], log: TaskLog
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Open the guest's own disks for writing, and yield them by key.
@@ -170,7 +177,7 @@ class Rollback:
             async with storage_daemon.serving(server, nodes):
                 yield {key: PointDisk(key, path) for key in nodes}
 
-    async def _wanted(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
+    async def _differing_ranges(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
         """Returns the ranges in which the guest's disk differs from the restore point.
 
         Raises ``ReplicationError`` if the disk is now smaller than it was in the restore point.

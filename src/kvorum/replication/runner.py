@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from kvorum import notifications
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
-from kvorum.core.features import RECORD
+from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.waiting import until_first
 from kvorum.guests import GuestLocked, config_path
 from kvorum.guests.point_in_time import PointsInTime
@@ -19,14 +19,14 @@ from kvorum.replication import notice, schedule
 from kvorum.replication.failover import pending
 from kvorum.replication.jobs import FILE, Job, changed, jobs, without
 from kvorum.replication.schedule import Asked, Configured, Ended, Event, State, TargetBack, Tick
-from kvorum.replication.source import Sender, Sent, tracker
+from kvorum.replication.source import Sender, Sent, bitmap_prefix
 from kvorum.replication.target import Receiver
 from kvorum.store import Expect, Store, Write
 
 log = logging.getLogger(__name__)
 
 LONGEST_WAIT_S = 1.0
-MOST_LINES = 1000
+MAX_LINES = 1000
 
 
 class JobLog:
@@ -37,7 +37,7 @@ class JobLog:
 
     def line(self, text: str) -> None:
         """Add a line."""
-        if len(self.lines) < MOST_LINES:
+        if len(self.lines) < MAX_LINES:
             self.lines.append(f"{time.strftime('%F %T')} {text}")
 
     def warn(self, text: str) -> None:
@@ -122,7 +122,7 @@ class Runner:
         if id not in self._state.jobs or self._state.jobs[id].removed:
             raise self._not_enabled(id)
         if self._runs.get(id) is before:  # otherwise the job is new, and has just started
-            self._take(Asked(id))
+            self._handle_event(Asked(id))
 
     async def run(self, id: str, say: Callable[[str], None]) -> None:
         """Make a restore point of the guest's disks as they are now, and pass the job's log to ``say``.
@@ -149,10 +149,10 @@ class Runner:
                 try:
                     # Do nothing without quorum, because other nodes may have taken over the guests.
                     if self._store.membership.quorate:
-                        await self._settle()
+                        await self._reconcile()
                         self._configure()
                         self._look_for_targets()
-                        self._take(Tick())
+                        self._handle_event(Tick())
                     else:
                         self._present = frozenset()
                 except KvorumError as error:
@@ -186,7 +186,7 @@ class Runner:
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
             and self._here(job)
         }  # fmt: skip
-        self._take(Configured(wanted))
+        self._handle_event(Configured(wanted))
 
     def _look_for_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.
@@ -195,12 +195,14 @@ class Runner:
         again.
         """
         online = set(self._store.membership.online)
-        present = frozenset(online & self._store.published(RECORD).keys())
+        present = frozenset(online & self._store.published(NODE_RECORD_KEY).keys())
         if returned := present - self._present:
-            self._take(TargetBack({job.id for job in jobs(self._store).values() if job.target in returned}))
+            self._handle_event(
+                TargetBack({job.id for job in jobs(self._store).values() if job.target in returned})
+            )
         self._present = present
 
-    def _take(self, event: Event) -> None:
+    def _handle_event(self, event: Event) -> None:
         self._state, started = schedule.step(self._state, event, time.time())
         for id in started:
             said = self._logs[id] = JobLog()
@@ -234,9 +236,9 @@ class Runner:
             if before is None or before.error != ended.error:
                 log.warning("replication job %s: %s", id, ended.error)
         self._runs.pop(id, None)
-        self._take(ended)
+        self._handle_event(ended)
         self._woken.set()
-        await self._tell_failure(id, ended)
+        await self._notify_failure(id, ended)
         return ended
 
     async def _send(self, job: Job, said: JobLog) -> Sent:
@@ -257,30 +259,30 @@ class Runner:
             raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
         return sending.result()
 
-    async def _tell_failure(self, id: str, ended: Ended) -> None:
+    async def _notify_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)
         if self.tell is None or job is None or state is None or not ended.error or ended.busy:
             return
         if (event := notice.failed(job, state, self._store.node)) is not None:
             await self.tell(event)
 
-    async def _settle(self) -> None:
+    async def _reconcile(self) -> None:
         """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
         found = jobs(self._store)
         for job in found.values():
             try:
-                await self._settle_one(job)
+                await self._reconcile_job(job)
             except KvorumError as error:
                 log.info("replication job %s: %s", job.id, error)
         self._known.update(found, self._state.jobs)
         for id in self._known - found.keys() - self._runs.keys():
             try:
-                await self._points.forget(int(id.partition("-")[0]), tracker(id))
+                await self._points.forget(int(id.partition("-")[0]), bitmap_prefix(id))
                 self._known.discard(id)
             except KvorumError as error:
                 log.info("replication job %s: %s", id, error)
 
-    async def _settle_one(self, job: Job) -> None:
+    async def _reconcile_job(self, job: Job) -> None:
         node, id = self._store.node, job.id
         if job.keeps_replica:
             await self._edit(lambda text: without(text, id))

@@ -2,7 +2,7 @@
 
 This module is pure: ``step(state, event, now)`` returns the next state and the jobs to start. A job never
 runs twice at the same time. A job that becomes due during its own run starts again when that run has ended.
-At most ``MOST_AT_ONCE`` jobs run at once, and the job that has waited longest starts first.
+At most ``MAX_AT_ONCE`` jobs run at once, and the job that has waited longest starts first.
 
 If another operation is using the guest, the job waits 5 s. A failed job is retried after 5 s, and the pause
 doubles after each failure, up to five minutes. When the job's target comes back online, a failed job is
@@ -21,7 +21,7 @@ from kvorum.tasks.schedule import next_run
 
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
-MOST_AT_ONCE = 4
+MAX_AT_ONCE = 4
 AFTER_REQUEST_S = 1.0
 """The minimum pause between a requested run and the next scheduled run.
 
@@ -123,13 +123,13 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     # If the clock was set back, due times lie too far in the future. Move them to the next scheduled run.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
-            latest = max(_following(job.event, now) or job.due, _retry(job), now + AFTER_REQUEST_S)
+            latest = max(_next_due(job.event, now) or job.due, _retry(job), now + AFTER_REQUEST_S)
             jobs[id] = replace(job, due=latest) if latest < job.due else job
-    free = MOST_AT_ONCE - sum(job.running for job in jobs.values())
+    free = MAX_AT_ONCE - sum(job.running for job in jobs.values())
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
     started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
     for id in started:
-        job, due = jobs[id], _following(jobs[id].event, now)
+        job, due = jobs[id], _next_due(jobs[id].event, now)
         jobs[id] = replace(job, running=True, asked=False, on_request=job.asked, last_try=now, due=due)
     return State(MappingProxyType(jobs)), started
 
@@ -144,7 +144,7 @@ def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], no
         if id not in found:
             found[id] = Job(event, now)  # a new job is due at once, to get its first restore point
         elif (job := found[id]).event != event:
-            found[id] = replace(job, event=event, due=job.due if job.asked else _following(event, now))
+            found[id] = replace(job, event=event, due=job.due if job.asked else _next_due(event, now))
     return found
 
 
@@ -162,24 +162,24 @@ def _ended(job: Job, event: Ended, now: float) -> Job:
         return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
     if not event.busy:
         job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
-    pause = FIRST_RETRY_S if event.busy else _pause(job)
+    pause = FIRST_RETRY_S if event.busy else _retry_delay(job)
     return job if job.asked else replace(job, due=now + pause)
 
 
-def _pause(job: Job) -> float:
+def _retry_delay(job: Job) -> float:
     return min(LONGEST_RETRY_S, FIRST_RETRY_S * 2.0 ** min(job.retries - 1, 10)) if job.retries else 0.0
 
 
 def _retry(job: Job) -> float:
     """Returns the earliest time at which a failed job is retried, or 0 if it has not failed."""
-    return job.last_try + _pause(job) if job.failures else 0.0
+    return job.last_try + _retry_delay(job) if job.failures else 0.0
 
 
-def _following(event: CalendarEvent, now: float) -> float | None:
-    return _after_second(event, int(now))
+def _next_due(event: CalendarEvent, now: float) -> float | None:
+    return _next_due_cached(event, int(now))
 
 
 # Cached, because every step needs the next run of every job, and many jobs have the same schedule.
 @functools.lru_cache(maxsize=32)
-def _after_second(event: CalendarEvent, second: int) -> float | None:
+def _next_due_cached(event: CalendarEvent, second: int) -> float | None:
     return next_run(event, second)

@@ -44,7 +44,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     failovers = Failovers(manager, storages, services.get(Unfinished), receiver)
     services.add(Failovers, failovers)
     last_states = LastStates(manager, storages, receiver, paths.state / "last-states")
-    receiver.before_first = last_states.begin
+    receiver.before_run = last_states.begin
     receiver.renamed = last_states.renamed
     services.get(Leftovers).keepers.append(last_states)
     if peers is None:
@@ -60,7 +60,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Runner, runner)
     tests = BootTests(manager, storages, services.get(Unfinished), replicas, paths.state / "boot-tests")
     if (notifier := services.find(Notifier)) is not None:
-        runner.tell = tests.tell = notifier.tell
+        runner.tell = tests.tell = notifier.notify
     services.add(BootTests, tests)
     work = [
         keep_running("boot tests", tests.run),

@@ -49,7 +49,7 @@ class Served(OpenVolumes):
         self._control = control
         self._monitor: Monitor | None = None
 
-    async def answers(self) -> bool:
+    async def is_alive(self) -> bool:
         """Returns whether the volumes are still served."""
         try:
             await self._connected()

@@ -22,11 +22,11 @@ from kvorum.guests.point_in_time import (
     PointsInTime,
 )
 from kvorum.interface import Peers, TaskLog
-from kvorum.replication.copying import Pace, copy
+from kvorum.replication.copying import RateLimiter, copy
 from kvorum.replication.failover import LOCK, identity, uuid_of
 from kvorum.replication.jobs import Job
 from kvorum.replication.remote import Connections
-from kvorum.replication.replica import Send, how
+from kvorum.replication.replica import Send, send_mode
 from kvorum.replication.replicas import Disk, ReplicationError
 from kvorum.replication.serving import Endpoint
 from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
@@ -35,7 +35,7 @@ from kvorum.storage import Storages
 COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
 CALL_S = 120.0
-BROKEN_S = 10.0
+STALE_CONNECTION_S = 10.0
 """If a reused connection fails within this time, it counts as stale, and a new connection is tried."""
 MIB = 1 << 20
 
@@ -95,7 +95,7 @@ class Sender:
         with contextlib.ExitStack() as left:
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
-                wanted=lambda key, _: key in disks, tracker=tracker(job.id), base=base,
+                wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
                 sizes = await asyncio.to_thread(_sizes, point.disks.values())
                 ready = await self._begin(job, config, {key: disks[key] for key in point.disks}, sizes)
@@ -103,7 +103,7 @@ class Sender:
                 for key, disk in point.disks.items():
                     newest = ready.replica.newest
                     known = disk.incremental and newest is not None and newest.id == base
-                    way = how(ready.replica, key, fresh=key in ready.fresh, incremental=known)
+                    way = send_mode(ready.replica, key, fresh=key in ready.fresh, incremental=known)
                     extents[key] = await self._extents(job, disk, way, sizes[key])
                     size = sum(each.length for each in extents[key])
                     log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({way.value})")
@@ -167,14 +167,16 @@ class Sender:
         endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
 
         async def send() -> int:
-            async with self._connections.to(endpoint, job.id) as path:
-                return await copy(point.disks, path, extents, Pace(job.rate_bytes_s), synced=endpoint.synced)
+            async with self._connections.connect(endpoint, job.id) as path:
+                return await copy(
+                    point.disks, path, extents, RateLimiter(job.rate_bytes_s), synced=endpoint.synced
+                )
 
         used_before, begun = self._connections.has(endpoint, job.id), time.monotonic()
         try:
             return await send()
         except GuestError:
-            if not used_before or time.monotonic() - begun > BROKEN_S:
+            if not used_before or time.monotonic() - begun > STALE_CONNECTION_S:
                 raise  # don't retry, or the run would wait twice for a target that does not answer
         return await send()  # the connection may have broken since the last run
 
@@ -184,7 +186,7 @@ class Sender:
         return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
 
 
-def tracker(id: str) -> str:
+def bitmap_prefix(id: str) -> str:
     """Returns the prefix of the names of a job's dirty bitmaps, such as ``replication-100-0``."""
     return f"replication-{id}"
 

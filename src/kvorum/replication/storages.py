@@ -49,7 +49,7 @@ class StorageVolumes(Volumes):
 
     async def rename(self, volume: str, vmid: int, rest: str, reserve: Callable[[str], None]) -> str:
         kind, old = self._of(volume), VolumeId.parse(volume)
-        await asyncio.to_thread(reserve, str(kind.handed_to(old, vmid, rest)))
+        await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, rest)))
         return str(await kind.hand_over(old, vmid, rest))
 
     async def free(self, volume: str) -> None:

@@ -30,7 +30,7 @@ from kvorum.replication.failover import Failover
 from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
-from kvorum.storage import Storages, convert, make_last
+from kvorum.storage import Storages, convert, make_durable
 from kvorum.store import Expect, MakeDirectory, Operation, Rename, Write
 
 
@@ -50,7 +50,7 @@ async def take_over(
     """
     store, node = manager.store, manager.store.node
     vmid = int(job.partition("-")[0])
-    async with manager.exclusive(vmid, "take over from replica"), receiver.alone(job):
+    async with manager.exclusive(vmid, "take over from replica"), receiver.exclusive(job):
         replica = await receiver.replicas.current(job)
         point = replica.newest if replica is not None else None
         if replica is None or point is None:
@@ -73,11 +73,11 @@ async def take_over(
                 f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
             )
         after, lines = taken_over(before, replica, point, local)
-        after = after.edit(failover.gone_back(store, after))
+        after = after.edit(failover.new_vmgenid_setting(store, after))
         for line in lines:
             log.warn(line)
         for volume in point.disks.values():
-            await receiver.replicas.put_back(replica, volume, point)
+            await receiver.replicas.roll_back_volume(replica, volume, point)
         async with unfinished.operation(vmid, "take over from replica", log=log) as under_way:
             state = after.disks.get("tpmstate0")
             if state is not None and state.volume is not None and local(state):
@@ -88,7 +88,7 @@ async def take_over(
                 Rename(source, target),
                 Write.of(target, after.document.render()),
             ]
-            if needs := failover.needs(before, failover.shared_in(store)):
+            if needs := failover.needs(before, failover.read_shared_storages(store)):
                 record = Failover(
                     vmid=vmid, job=job, source=home, target=node, at=point.at, lost_s=0.0, settled=True,
                     guest=failover.identity(after), volumes=needs.disks, uuid=needs.uuid,
@@ -116,7 +116,7 @@ async def raw_tpm_state(
         return volume
     new = await kind.allocate(vmid, await kind.size(volume), "raw", reserving=under_way.reserving)
     await convert(kind.path(volume), kind.format(volume), ("-n", "-O", "raw", str(kind.path(new))))
-    await asyncio.to_thread(make_last, kind.path(new))
+    await asyncio.to_thread(make_durable, kind.path(new))
     return new
 
 

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 BLOCK_BYTES = 64 << 10
 CLOSE_S = 10.0
-OPEN_S = 20.0
+KEEP_OPEN_S = 20.0
 """How long the volumes stay open after a run, so that the next run need not start new processes."""
 LEAVING_TRIES = 600
 DIGEST_BYTES = 16
@@ -78,11 +78,11 @@ class Receiver:
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
         """The jobs whose current run has opened the volumes for writing. Their data may not be synced yet."""
-        self._after: dict[str, asyncio.Task[None]] = {}
+        self._cleanup_tasks: dict[str, asyncio.Task[None]] = {}
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
-        self.before_first: Callable[[Request], Awaitable[None]] | None = None
+        self.before_run: Callable[[Request], Awaitable[None]] | None = None
         """A callback that is called before each run, and may raise ``KvorumError``.
 
         If the guest has failed over from this node, the callback turns its old disks into the replica.
@@ -101,10 +101,10 @@ class Receiver:
             if not self._held(request.vmid):
                 break
             await asyncio.sleep(0.1)
-        async with self.alone(request.job, while_served=True):
+        async with self.exclusive(request.job, while_served=True):
             await self._check_replica(request.job)
-            if self.before_first is not None:
-                await self.before_first(request)
+            if self.before_run is not None:
+                await self.before_run(request)
             disks = {disk.key: disk for disk in request.disks}
             guest = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
@@ -136,9 +136,9 @@ class Receiver:
     async def open(self, job: str) -> Endpoint:
         """Serve the replica's volumes to the source for writing. Raises ``KvorumError``.
 
-        The volumes stay open for ``OPEN_S`` after the run, because the next run may follow soon.
+        The volumes stay open for ``KEEP_OPEN_S`` after the run, because the next run may follow soon.
         """
-        async with self.alone(job, while_served=True):
+        async with self.exclusive(job, while_served=True):
             self._opened.add(job)
             return (await self._open(job)).endpoint
 
@@ -147,7 +147,7 @@ class Receiver:
         served = self._served.get(job)
         if served is not None:
             same = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
-            if same and await served.answers():
+            if same and await served.is_alive():
                 return served
             await self._end(job)
         stack = self._serving[job] = contextlib.AsyncExitStack()
@@ -158,14 +158,14 @@ class Receiver:
         self._served[job] = served = Served(job, endpoint, control)
         return served
 
-    async def show(self, job: str, point: str) -> Endpoint:
+    async def serve_point(self, job: str, point: str) -> Endpoint:
         """Serve a restore point for reading, until ``end`` is called or the next run begins.
 
         The guest must be off, because this method may roll the replica's volumes back to the restore point. A
         stopped guest has no dirty bitmap, so the next run compares the volumes with the guest's disks and
         corrects every difference. Raises ``KvorumError``.
         """
-        async with self.alone(job):
+        async with self.exclusive(job):
             await self._check_replica(job)
             replica, found = await asyncio.to_thread(self.replicas.point, job, point)
             stack = self._serving[job] = contextlib.AsyncExitStack()
@@ -177,14 +177,14 @@ class Receiver:
                 reading = self._storages.of(volume).reading(volume, found.snapshot)
                 source = await stack.enter_async_context(reading)
                 if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
-                    await self.replicas.put_back(replica, name, found)
+                    await self.replicas.roll_back_volume(replica, name, found)
                 nodes[key] = storage_daemon.node(source)
             await serve_here(stack, self._run / f"{job}.nbd", nodes)
             return await serve(stack, self._address(), nodes, tls=self._tls(job))
 
     async def end(self, job: str) -> None:
         """Stop serving a job's volumes."""
-        async with self.alone(job):
+        async with self.exclusive(job):
             return
 
     async def complete(
@@ -198,7 +198,7 @@ class Receiver:
         lock = self._lock(job)
         await lock.acquire()
         try:
-            self._stop_waiting(job)
+            self._cancel_delayed_close(job)
             if job not in self._served:
                 if job in self._opened:
                     raise ReplicationError(
@@ -206,7 +206,7 @@ class Receiver:
                         "the next run repeats the transfer"
                     )
                 await self._end(job)
-                if time.monotonic() - self._completed_at.get(job, -OPEN_S) < OPEN_S:
+                if time.monotonic() - self._completed_at.get(job, -KEEP_OPEN_S) < KEEP_OPEN_S:
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
             await self._check_replica(job)
@@ -222,37 +222,37 @@ class Receiver:
                 lock.release()
             raise
         self._completed_at[job] = time.monotonic()
-        self._after[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
+        self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
 
     async def adopt(
         self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
     ) -> None:
         """Turn the volumes that a migrated guest has left here into its replica. Raises ``KvorumError``."""
-        async with self.alone(job):
+        async with self.exclusive(job):
             await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.renamed)
 
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""
-        async with self.alone(job):
+        async with self.exclusive(job):
             await self.replicas.remove(job)
 
     async def close(self) -> None:
         """Stop serving all volumes. Waits up to ``CLOSE_S`` per job for an operation in progress."""
-        for job in {*self._serving, *self._after}:
+        for job in {*self._serving, *self._cleanup_tasks}:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CLOSE_S), self.alone(job):
+                async with asyncio.timeout(CLOSE_S), self.exclusive(job):
                     continue
             await self._end(job)
 
     @contextlib.asynccontextmanager
-    async def alone(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
+    async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
         """Get exclusive access to a job's replica: hold its lock, and stop serving its volumes.
 
         With ``while_served``, the volumes stay open if they are being served to the source for writing.
         """
         async with self._lock(job):
-            self._stop_waiting(job)
+            self._cancel_delayed_close(job)
             if not (while_served and job in self._served):
                 await self._end(job)
             yield
@@ -260,9 +260,9 @@ class Receiver:
     def _lock(self, job: str) -> asyncio.Lock:
         return self._locks.setdefault(job, asyncio.Lock())
 
-    def _stop_waiting(self, job: str) -> None:
+    def _cancel_delayed_close(self, job: str) -> None:
         """Cancel the delayed closing of the volumes. The caller must hold the job's lock."""
-        if (after := self._after.pop(job, None)) is not None:
+        if (after := self._cleanup_tasks.pop(job, None)) is not None:
             after.cancel()
 
     async def _clean_up(self, job: str, lock: asyncio.Lock) -> None:
@@ -273,9 +273,9 @@ class Receiver:
             log.info("replication job %s: expired restore points are removed later: %s", job, error)
         finally:
             lock.release()
-        await asyncio.sleep(OPEN_S)
+        await asyncio.sleep(KEEP_OPEN_S)
         async with lock:
-            del self._after[job]
+            del self._cleanup_tasks[job]
             await self._end(job)
 
     def _transport(self) -> dict[str, str]:

@@ -24,12 +24,12 @@ from kvorum.core.ids import Upid
 from kvorum.interface import (
     Anyone,
     Caller,
-    Conversation,
     Identity,
     Match,
     Pairs,
     Route,
     Router,
+    WebSocketHandler,
     Where,
     is_picture,
     is_viewer_file,
@@ -42,7 +42,7 @@ from kvorum.server.events import PATH as PATH_OF_EVENTS
 from kvorum.server.events import Events
 from kvorum.server.events.ring import Right
 from kvorum.server.forward import FORWARDED, DaemonForwarder, NodeForwarder
-from kvorum.server.sockets import converse, wanted
+from kvorum.server.sockets import is_websocket_request, serve_websocket
 from kvorum.server.uploaded import UploadedFile
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
@@ -52,7 +52,7 @@ PREFIX = "/api2/"
 METRICS = "/metrics"
 """The path that Prometheus reads."""
 BODY_TIMEOUT_S = 30.0
-OPEN_BODY_BYTES = 16 << 10
+MAX_ANONYMOUS_BODY_BYTES = 16 << 10
 """The maximum body size in bytes for a request without credentials, such as a login or a cluster join."""
 
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
@@ -106,7 +106,7 @@ class Api:
         flavour, slash, rest = path[len(PREFIX) :].partition("/")
         if flavour in replies.FORMATS:
             return await self.handle_as(request, (slash + rest).rstrip("/") or "/", flavour)
-        if self._description.answers(path):
+        if self._description.handles_path(path):
             return self._description.handle(request, path)
         if path == PATH_OF_EVENTS:
             return await self.handle_as(request, path, flavour)
@@ -136,21 +136,21 @@ class Api:
         self, request: web.BaseRequest, path: str, query: str, flavour: str
     ) -> web.StreamResponse:
         match = self._router.match(request.method, path)
-        _has_format(match, flavour)
+        _check_format(match, flavour)
         sent = credentials.read(request.headers)
-        if sent.token and self._daemon is not None and not _open(match):
-            return await self._with_token(request, sent, self._daemon)
+        if sent.token and self._daemon is not None and not _is_public(match):
+            return await self._forward_token_request(request, sent, self._daemon)
         identity = self._identify(request, path, sent, match)
         target = match.target
         if isinstance(target, Route):
             if target.method.where is Where.NODE:
-                match = self._localise(match)
+                match = self._resolve_node(match)
                 node = match.values["node"]
-                if node != self._store.node and not (target.method.remembered and self._gone(node)):
+                if node != self._store.node and not (target.method.remembered and self._is_offline(node)):
                     return await self._to_node(request, node, sent, identity, target)
             if target.method.protected and self._daemon is not None:
                 self._require_login(identity, target)
-                body = await _short_body(request) if _open(match) and request.body_exists else None
+                body = await _short_body(request) if _is_public(match) and request.body_exists else None
                 return await self._daemon.forward(request, _address(request), body)
         if isinstance(target, Route) and target.method.upload:
             # Check the permission before the client sends a file. The path names the object.
@@ -158,7 +158,7 @@ class Api:
             fields, file = await UploadedFile.begin(request, BODY_TIMEOUT_S)
             sent_along = [*read_form(query), *fields]
             return replies.result(await self._caller.call(match, identity, sent_along, file), flavour)
-        stranger = self._daemon is not None and (identity is None or _open(match))
+        stranger = self._daemon is not None and (identity is None or _is_public(match))
         given = await self._parameters(request, query, short=stranger)
         if sent.node_ticket:
             self._authentication.check_parameters(
@@ -169,20 +169,20 @@ class Api:
             )
         self._caller.authorise(match, identity, given)
         if isinstance(target, Route) and target.method.websocket:
-            talk = cast(Conversation, await self._caller.call(match, identity, given))
-            if not wanted(request):
+            talk = cast(WebSocketHandler, await self._caller.call(match, identity, given))
+            if not is_websocket_request(request):
                 raise ParameterError({}, "this is a websocket; send 'Upgrade: websocket'")
-            return await converse(request, talk, self._still(sent, match, identity, given))
+            return await serve_websocket(request, talk, self._access_rechecker(sent, match, identity, given))
         return replies.result(await self._caller.call(match, identity, given), flavour)
 
-    async def _with_token(
+    async def _forward_token_request(
         self, request: web.BaseRequest, sent: Credentials, daemon: DaemonForwarder
     ) -> web.StreamResponse:
         """Forward a request that uses an API token to pvedaemon, since only root may read token secrets.
 
         Raises ``AuthenticationError`` if the token does not exist.
         """
-        self._authentication.known_token(sent)
+        self._authentication.require_active_token(sent)
         return await daemon.forward(request, _address(request))
 
     def _identify(
@@ -191,18 +191,18 @@ class Api:
         address = _address(request)
         if not sent:
             trusted = self._trusted(request)
-            return trusted or (Identity(user="nobody@none", address=address) if _open(match) else None)
-        if _open(match) and not sent.node_ticket:
+            return trusted or (Identity(user="nobody@none", address=address) if _is_public(match) else None)
+        if _is_public(match) and not sent.node_ticket:
             # A client that logs in again may still send its old cookie. Ignore it.
             return Identity(user="nobody@none", address=address)
         return self._authentication.identify(
             sent,
-            changes=request.method not in _READING and not _uploads_from_no_page(request, match),
+            changes=request.method not in _READING and not _is_non_browser_upload(request, match),
             address=address,
             call=NodeCall(self._store.node, request.method, unquote(path)) if sent.node_ticket else None,
         )
 
-    def _still(
+    def _access_rechecker(
         self, sent: Credentials, match: Match, identity: Identity | None, given: Pairs
     ) -> Callable[[], None]:
         """Returns a function that checks the caller's login and permissions again, for an open websocket.
@@ -211,7 +211,7 @@ class Api:
         """
 
         def ask() -> None:
-            if _open(match) or identity is None:
+            if _is_public(match) or identity is None:
                 return
             if not self._authentication.still_valid(sent, identity):
                 raise AuthenticationError("you were logged out")
@@ -225,7 +225,7 @@ class Api:
             raise NotImplementedHere(f"Method '{request.method} /events' not implemented")
         sent = credentials.read(request.headers)
         if sent.token and self._daemon is not None:
-            return await self._with_token(request, sent, self._daemon)
+            return await self._forward_token_request(request, sent, self._daemon)
 
         def who() -> Identity | None:
             if not sent:
@@ -245,9 +245,9 @@ class Api:
             upid = Upid.parse(task)
         except ValueError as error:
             raise ParameterError({"task": str(error)}) from None
-        node = self._named_now(upid.node)
+        node = self._current_node_name(upid.node)
         if node != self._store.node:
-            self._once(request, node)
+            self._check_not_forwarded(request, node)
             return await self._nodes.forward(request, node, self._own_ticket(sent, identity))
         if self._daemon is not None:
             return await self._daemon.forward(request, _address(request))
@@ -263,19 +263,19 @@ class Api:
         if not isinstance(route.method.permission, Anyone) and identity is None:
             self._caller.authorise(Match(route, {}), None, ())
 
-    def _localise(self, match: Match) -> Match:
+    def _resolve_node(self, match: Match) -> Match:
         node = match.values["node"]
-        now = self._store.node if node == "localhost" else self._named_now(node)
+        now = self._store.node if node == "localhost" else self._current_node_name(node)
         return match if now == node else replace(match, values={**match.values, "node": now})
 
-    def _named_now(self, node: str) -> str:
+    def _current_node_name(self, node: str) -> str:
         """Returns a node's current name. Task ids and bookmarks may still use a former name."""
         if node == self._store.node or node in self._store.membership.nodes:
             return node
         former = self._store.read(FORMER)
         return present_name(former.text, node) if former is not None else node
 
-    def _gone(self, node: str) -> bool:
+    def _is_offline(self, node: str) -> bool:
         return not self._store.membership.is_online(node)
 
     async def _to_node(
@@ -287,10 +287,10 @@ class Api:
         route: Route,
     ) -> web.StreamResponse:
         self._require_login(identity, route)
-        self._once(request, node)
+        self._check_not_forwarded(request, node)
         return await self._nodes.forward(request, node, self._own_ticket(sent, identity))
 
-    def _once(self, request: web.BaseRequest, node: str) -> None:
+    def _check_not_forwarded(self, request: web.BaseRequest, node: str) -> None:
         """Raise ``TooManyRedirections`` if another node has already forwarded the request."""
         if FORWARDED in request.headers:
             raise TooManyRedirections(
@@ -312,7 +312,7 @@ class Api:
     async def _parameters(self, request: web.BaseRequest, query: str, *, short: bool) -> Pairs:
         """Returns the parameters in the query and the body.
 
-        With ``short``, the body may have at most ``OPEN_BODY_BYTES``.
+        With ``short``, the body may have at most ``MAX_ANONYMOUS_BODY_BYTES``.
         """
         pairs = read_form(query) if query else ()
         if not request.body_exists:
@@ -328,19 +328,19 @@ class Api:
 async def _short_body(request: web.BaseRequest) -> bytes:
     """Read the body of a client that is not logged in.
 
-    Raises ``HTTPRequestEntityTooLarge`` if the body exceeds ``OPEN_BODY_BYTES``, and ``ParameterError`` if it
-    does not arrive in time.
+    Raises ``HTTPRequestEntityTooLarge`` if the body exceeds ``MAX_ANONYMOUS_BODY_BYTES``, and
+    ``ParameterError`` if it does not arrive in time.
     """
     size, body = request.content_length or 0, b""
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
-            while size <= OPEN_BODY_BYTES and (chunk := await request.content.readany()):
+            while size <= MAX_ANONYMOUS_BODY_BYTES and (chunk := await request.content.readany()):
                 body += chunk
                 size = max(size, len(body))
     except TimeoutError:
         raise ParameterError({}, f"the body was not received within {BODY_TIMEOUT_S:g} s") from None
-    if size > OPEN_BODY_BYTES:
-        raise web.HTTPRequestEntityTooLarge(OPEN_BODY_BYTES, size)
+    if size > MAX_ANONYMOUS_BODY_BYTES:
+        raise web.HTTPRequestEntityTooLarge(MAX_ANONYMOUS_BODY_BYTES, size)
     return body
 
 
@@ -357,7 +357,7 @@ def _read_body(content_type: str, body: bytes) -> Pairs:
     raise ParameterError({}, f"the content type '{content_type[:80]}' is not supported; send a form or JSON")
 
 
-def _has_format(match: Match, flavour: str) -> None:
+def _check_format(match: Match, flavour: str) -> None:
     """Raise ``NotImplementedHere`` if the method does not support the requested response format."""
     result = match.target.method.result if isinstance(match.target, Route) else None
     if flavour == replies.PNG and not is_picture(result):
@@ -366,11 +366,11 @@ def _has_format(match: Match, flavour: str) -> None:
         raise NotImplementedHere("this method returns no file for a viewer; use /api2/json")
 
 
-def _open(match: Match) -> bool:
+def _is_public(match: Match) -> bool:
     return isinstance(match.target, Route) and isinstance(match.target.method.permission, Anyone)
 
 
-def _uploads_from_no_page(request: web.BaseRequest, match: Match) -> bool:
+def _is_non_browser_upload(request: web.BaseRequest, match: Match) -> bool:
     """Returns whether this is an upload from a client other than a browser. It needs no CSRF token.
 
     Existing clients send no CSRF token with an upload. That is safe to accept, because CSRF only affects

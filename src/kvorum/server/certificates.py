@@ -26,8 +26,8 @@ class Certificates:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._made: dict[str, tuple[tuple[tuple[str, bytes], ...], ssl.SSLContext]] = {}
-        self._shown: ssl.SSLContext | None = None
+        self._cache: dict[str, tuple[tuple[tuple[str, bytes], ...], ssl.SSLContext]] = {}
+        self._page_context: ssl.SSLContext | None = None
 
     def page(self) -> ssl.SSLContext:
         """Returns the TLS context for the web page. Raises ``KvorumError`` if there is no certificate.
@@ -47,16 +47,16 @@ class Certificates:
             own = [self._store.read(f"{path}.{end}") for end in ("pem", "key")]
             if own[0] is not None and own[1] is not None:
                 try:
-                    self._shown = self._server(name, [own[0], own[1]])
-                    return self._shown
+                    self._page_context = self._server(name, [own[0], own[1]])
+                    return self._page_context
                 except ssl.SSLError:
                     continue  # keep the page reachable, so that the broken certificate can be replaced
         try:
-            self._shown = self.node()
+            self._page_context = self.node()
         except KvorumError:
-            if self._shown is None:
+            if self._page_context is None:
                 raise
-        return self._shown
+        return self._page_context
 
     def node(self) -> ssl.SSLContext:
         """Returns the TLS context for connections from other nodes.
@@ -79,7 +79,7 @@ class Certificates:
             if (file := self._store.read(f"nodes/{node}/pve-ssl.pem")) is not None
         ]
         files = [*own, *listed]
-        made = self._made.get("client")
+        made = self._cache.get("client")
         if made is None or made[0] != _state(files):
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -87,7 +87,7 @@ class Certificates:
             for file in listed:
                 context.load_verify_locations(cadata=file.text)
             _load(context, own[0], own[1])
-            made = self._made["client"] = (_state(files), context)
+            made = self._cache["client"] = (_state(files), context)
         return made[1]
 
     def listening(self) -> ssl.SSLContext:
@@ -124,11 +124,11 @@ class Certificates:
         return found
 
     def _server(self, kind: str, files: Sequence[File]) -> ssl.SSLContext:
-        made = self._made.get(kind)
+        made = self._cache.get(kind)
         if made is None or made[0] != _state(files):
             context = _server_context()
             _load(context, files[0], files[1])
-            made = self._made[kind] = (_state(files), context)
+            made = self._cache[kind] = (_state(files), context)
         return made[1]
 
 

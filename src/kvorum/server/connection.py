@@ -20,7 +20,7 @@ from kvorum.server.http_log import RateLimit
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 8192
-MAX_FROM_ONE = 1024
+MAX_PER_NETWORK = 1024
 """The maximum number of connections from one IPv4 address or IPv6 /64 network.
 
 The limit is high because many users may share one address behind a proxy or NAT.
@@ -63,8 +63,8 @@ class Server(web.Server):
             return
         self._networks[handler] = network
         self._open[network] += 1
-        if self._open[network] > MAX_FROM_ONE:
-            reason = f"it already has {MAX_FROM_ONE} connections, which is the limit for one client"
+        if self._open[network] > MAX_PER_NETWORK:
+            reason = f"it already has {MAX_PER_NETWORK} connections, which is the limit for one client"
         elif len(self._networks) > MAX_CONNECTIONS:
             reason = f"all clients together already have {MAX_CONNECTIONS} connections, which is the limit"
         else:

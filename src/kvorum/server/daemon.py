@@ -49,18 +49,18 @@ def plain_errors() -> Iterator[None]:
         raise error from None
 
 
-async def stay_small() -> None:
+async def trim_memory_periodically() -> None:
     """Release free memory to the kernel whenever this process has grown. Runs until cancelled."""
     least = malloc_trim.resident_bytes()
     while True:
         await asyncio.sleep(TRIM_EVERY_S)  # poll, because no event reports a growing heap
         if malloc_trim.resident_bytes() > least + GROWN_BYTES:
             gc.collect()
-            await asyncio.to_thread(malloc_trim.give_back)
+            await asyncio.to_thread(malloc_trim.release_free_memory)
             least = malloc_trim.resident_bytes()
 
 
-async def stopped() -> None:
+async def wait_for_stop_signal() -> None:
     """Wait for the signal to stop (SIGTERM, SIGINT)."""
     asked = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -90,8 +90,8 @@ async def _run(name: str, running: Running, paths: Paths) -> None:
                 gc.enable()
                 notify("READY=1")
                 log.info("%s is ready on node '%s'", name, store.node)
-                staying = asyncio.create_task(stay_small())
-                await stopped()
+                staying = asyncio.create_task(trim_memory_periodically())
+                await wait_for_stop_signal()
                 staying.cancel()
                 notify("STOPPING=1")
     except KvorumError as error:

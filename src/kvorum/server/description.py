@@ -34,9 +34,9 @@ class Description:
     """Serves the OpenAPI document and its HTML pages. The pages are built on first request and cached."""
 
     def __init__(self) -> None:
-        self._made: dict[str, bytes] = {}
+        self._page_cache: dict[str, bytes] = {}
 
-    def answers(self, path: str) -> bool:
+    def handles_path(self, path: str) -> bool:
         """Returns whether a path belongs to the API's documentation."""
         return path in (DOCUMENT, PAGES) or path.startswith(f"{PAGES}/")
 
@@ -54,15 +54,15 @@ class Description:
         return web.Response(body=page, headers=_HTML)
 
     def _pages(self) -> dict[str, bytes]:
-        if not self._made:
+        if not self._page_cache:
             from markdown_it import MarkdownIt
 
             markdown = MarkdownIt("commonmark", {"html": False}).enable("table")
             for name, text in reference.pages(json.loads(FILE.read_bytes())).items():
                 area = "" if name == "README.md" else name.removesuffix(".md")
                 body = _LINK.sub(r'href="\1"', markdown.render(text))
-                self._made[area] = _page(area, body).encode()
-        return self._made
+                self._page_cache[area] = _page(area, body).encode()
+        return self._page_cache
 
 
 def _page(area: str, body: str) -> str:

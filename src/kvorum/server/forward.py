@@ -17,7 +17,13 @@ from kvorum.core.errors import DeadlineExceeded, KvorumError, Unreachable
 from kvorum.server.credentials import FORWARDED_FOR
 from kvorum.server.liveness import LivenessProbe
 from kvorum.server.node_addresses import listed_nodes
-from kvorum.server.sockets import MAX_MESSAGE_BYTES, exchange, opening, protocols, wanted
+from kvorum.server.sockets import (
+    MAX_MESSAGE_BYTES,
+    exchange,
+    is_websocket_request,
+    protocols,
+    websocket_response,
+)
 from kvorum.store import Store
 
 FORWARDED = "Kvorum-Forwarded"
@@ -34,7 +40,7 @@ This detects a node that lost power while the connection was open. aiohttp may t
 which fails after ``CONNECT_TIMEOUT_S``. So the client gets an error within 3 s. Without this limit, it would
 wait two minutes for the response to time out.
 """
-KEPT_S = 2.0
+IDLE_TIMEOUT_S = 2.0
 """Seconds for which an idle connection to another node is kept. This must be shorter than a reboot.
 
 A node that loses power does not close its connections. If such a connection were reused after the node's
@@ -44,7 +50,7 @@ must not be repeated.
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006
 
-_WHOLE_BYTES = 256 << 10
+_MAX_BUFFERED_BYTES = 256 << 10
 """An answer up to this size is forwarded in one piece."""
 
 _HOP_BY_HOP = frozenset(
@@ -87,8 +93,8 @@ class DaemonForwarder:
             added = {FORWARDED_FOR: address or "unknown"}
             if FORWARDED in request.headers:  # pvedaemon decides where a request with an API token goes
                 added[FORWARDED] = request.headers[FORWARDED]
-            if wanted(request):
-                return await _pass_on(self._session, request, "http://pvedaemon", added)
+            if is_websocket_request(request):
+                return await _relay_websocket(self._session, request, "http://pvedaemon", added)
             return await _relay(self._session, request, "http://pvedaemon", added, body=body)
         except aiohttp.ClientConnectorError:
             raise KvorumError(
@@ -127,7 +133,7 @@ class NodeForwarder:
         ``DeadlineExceeded`` (596) if the node answers too slowly, and ``KvorumError`` if the node is unknown.
         """
         base, where = self.address(node)
-        relay = _pass_on if wanted(request) else _relay
+        relay = _relay_websocket if is_websocket_request(request) else _relay
         try:
             return await relay(
                 self.session(),
@@ -176,8 +182,8 @@ class NodeForwarder:
                     limit=0,
                     limit_per_host=32,
                     ttl_dns_cache=60,
-                    keepalive_timeout=KEPT_S,
-                    socket_factory=_impatient_socket,
+                    keepalive_timeout=IDLE_TIMEOUT_S,
+                    socket_factory=_socket_with_user_timeout,
                 )
             )
         return self._session
@@ -188,7 +194,7 @@ class NodeForwarder:
             await self._session.close()
 
 
-def _impatient_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+def _socket_with_user_timeout(address: aiohttp.AddrInfoType) -> socket.socket:
     """Returns a TCP socket that fails soon after the other side has died (tcp(7), TCP_USER_TIMEOUT)."""
     made = socket.socket(*address[:3])
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
@@ -255,7 +261,7 @@ async def _relay(
         headers = CIMultiDict(
             (name, value) for name, value in answer.headers.items() if name.lower() not in _HOP_BY_HOP
         )
-        if (answer.content_length or _WHOLE_BYTES + 1) <= _WHOLE_BYTES:
+        if (answer.content_length or _MAX_BUFFERED_BYTES + 1) <= _MAX_BUFFERED_BYTES:
             return web.Response(
                 body=await answer.read(), status=answer.status, reason=answer.reason, headers=headers
             )
@@ -291,7 +297,7 @@ def _end_to_end(headers: CIMultiDictProxy[str], added: Mapping[str, str]) -> CIM
     return passed
 
 
-async def _pass_on(
+async def _relay_websocket(
     session: aiohttp.ClientSession,
     request: web.BaseRequest,
     base: str,
@@ -323,7 +329,7 @@ async def _pass_on(
             # Repeat the request without the websocket upgrade, to get the reason for the refusal.
             return await _relay(session, request, base, added, ssl=ssl, server_hostname=server_hostname)
         async with there:
-            here = opening(request)
+            here = websocket_response(request)
             await here.prepare(request)
             await exchange(here, there)
             return here

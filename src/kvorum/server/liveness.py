@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 
 from kvorum.core.errors import KvorumError, Unreachable
 
-PATIENCE_S = 1.0
+PROBE_INTERVAL_S = 1.0
 """Seconds before the first test connection, and between two of them."""
-PROBE_S = 1.4
+PROBE_TIMEOUT_S = 1.4
 """The timeout of a test connection, in seconds.
 
-``PATIENCE_S + PROBE_S`` must stay below 3 s, the time within which a dead node is to be detected.
+``UNRESPONSIVE_TIMEOUT_S + PROBE_S`` must stay below 3 s, the time within which a dead node is to be detected.
 """
 
 Probe = Callable[[str], Awaitable[None]]
@@ -72,8 +72,8 @@ class LivenessProbe:
 
     async def _watch(self, node: str, watched: _Watched) -> None:
         while True:
-            await asyncio.sleep(PATIENCE_S)
-            if not await self._lives(node):
+            await asyncio.sleep(PROBE_INTERVAL_S)
+            if not await self._is_alive(node):
                 break
         watched.probing = None
         now = asyncio.get_running_loop().time()
@@ -81,14 +81,14 @@ class LivenessProbe:
             wait.reschedule(now)
         watched.waiting.clear()
 
-    async def _lives(self, node: str) -> bool:
+    async def _is_alive(self, node: str) -> bool:
         """Returns whether the node is alive.
 
         A refused connection counts as alive, because it means that the node is up and its pveproxy is
         restarting.
         """
         try:
-            async with asyncio.timeout(PROBE_S):
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
                 await self._probe(node)
         except ConnectionError:
             return True

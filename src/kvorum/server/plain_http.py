@@ -14,7 +14,7 @@ _REQUEST = re.compile(
     rb"(?P<path>/?[!-~]*) HTTP/1\.[01]\r?\n(?:.*\n)*?host:[ \t]*(?P<host>[\w.:\[\]-]+)[ \t]*\r?\n",
     re.IGNORECASE,
 )
-_MOST_BYTES = 16 << 10
+_MAX_BYTES = 16 << 10
 
 
 class RedirectingContext(ssl.SSLContext):
@@ -59,8 +59,8 @@ class Connection(ssl.SSLObject):
         if self.answered or self.lines is None:
             raise self.refused
         incoming, outgoing = self.lines
-        self.head += incoming.read(_MOST_BYTES)
-        if b"\r\n\r\n" in self.head or len(self.head) >= _MOST_BYTES:
+        self.head += incoming.read(_MAX_BYTES)
+        if b"\r\n\r\n" in self.head or len(self.head) >= _MAX_BYTES:
             outgoing.write(answer(self.head))
             self.answered = True
         raise ssl.SSLWantReadError

@@ -17,7 +17,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths
 from kvorum.server import pvedaemon, pveproxy
-from kvorum.server.daemon import allow_many_connections, plain_errors, stopped
+from kvorum.server.daemon import allow_many_connections, plain_errors, wait_for_stop_signal
 from kvorum.server.forward import PORT
 from kvorum.server.listen import PortTaken
 from kvorum.server.standalone import own_store
@@ -59,7 +59,7 @@ async def serve(directory: Path, port: int, address: str, realm: Realm, announce
         await stack.enter_async_context(pvedaemon.running(store, paths, [realm], port))
         await stack.enter_async_context(pveproxy.running(store, paths, [realm], port, address))
         print(announce, flush=True)  # noqa: T201  # the output of a command
-        await stopped()
+        await wait_for_stop_signal()
     if running := sorted(int(file.stem) for file in paths.guests_run.glob("*.pid") if file.stem.isdecimal()):
         print(  # noqa: T201
             f"Still running: VM {', '.join(map(str, running))}. Start kvorum serve again to manage or stop "
@@ -69,7 +69,7 @@ async def serve(directory: Path, port: int, address: str, realm: Realm, announce
 
 
 @contextmanager
-def _alone(directory: Path) -> Iterator[None]:
+def _lock_directory(directory: Path) -> Iterator[None]:
     """Create the directory and lock it. Raises ``KvorumError`` if that fails."""
     try:
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -94,16 +94,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     options = parser().parse_args(argv)
     directory = (options.dir or default_directory()).resolve()
     try:
-        with _alone(directory), plain_errors():
+        with _lock_directory(directory), plain_errors():
             _run(options, directory)
     except PortTaken as error:
-        return _refused(f"{error}. Choose another port with --port.")
+        return _print_error(f"{error}. Choose another port with --port.")
     except KvorumError as error:
-        return _refused(str(error))
+        return _print_error(str(error))
     return 0
 
 
-def _refused(sentence: str) -> int:
+def _print_error(sentence: str) -> int:
     print(f"kvorum serve: {sentence}", file=sys.stderr)  # noqa: T201
     return 1
 
@@ -125,10 +125,12 @@ def _run(options: argparse.Namespace, directory: Path) -> None:
     log_to_stderr(logging.WARNING if sys.stderr.isatty() else logging.INFO)
     allow_many_connections()
     host = options.address or "localhost"
-    asyncio.run(serve(directory, options.port, options.address, realm, welcome(host, options.port, how)))
+    asyncio.run(
+        serve(directory, options.port, options.address, realm, login_instructions(host, options.port, how))
+    )
 
 
-def welcome(host: str, port: int, how: str) -> str:
+def login_instructions(host: str, port: int, how: str) -> str:
     """Returns the login instructions printed at startup. ``how`` describes which password root must use."""
     return (
         f"Open https://{f'[{host}]' if ':' in host else host}:{port} in a browser, and accept the "

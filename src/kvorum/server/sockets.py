@@ -14,12 +14,12 @@ from aiohttp import WSMsgType, hdrs, web
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.waiting import until_first
-from kvorum.interface import Conversation, WebSocket
+from kvorum.interface import WebSocket, WebSocketHandler
 
 MAX_MESSAGE_BYTES = 4 << 20
 HEARTBEAT_S = 30.0
 """Seconds between pings. A client that does not answer within half of this time is disconnected."""
-ASK_S = 3.0
+RECHECK_INTERVAL_S = 3.0
 """Seconds between checks of the client's permissions.
 
 If the permissions are revoked, the client's console is closed within this time.
@@ -29,7 +29,7 @@ REASON_BYTES = 120
 """The length to which a close reason is cut. RFC 6455, 5.5 allows at most 123 bytes."""
 
 
-def wanted(request: web.BaseRequest) -> bool:
+def is_websocket_request(request: web.BaseRequest) -> bool:
     """Returns whether a request asks for a websocket."""
     return request.headers.get(hdrs.UPGRADE, "").strip().lower() == "websocket"
 
@@ -40,14 +40,14 @@ def protocols(request: web.BaseRequest) -> tuple[str, ...]:
     return tuple(name for name in PROTOCOLS if name in {word.strip() for word in offered})
 
 
-def opening(request: web.BaseRequest) -> web.WebSocketResponse:
+def websocket_response(request: web.BaseRequest) -> web.WebSocketResponse:
     """Returns the websocket response for a request. Calling its ``prepare`` completes the handshake."""
     return web.WebSocketResponse(
         protocols=protocols(request), heartbeat=HEARTBEAT_S, max_msg_size=MAX_MESSAGE_BYTES, compress=False
     )
 
 
-class Opened(WebSocket):
+class WebSocketAdapter(WebSocket):
     """Adapts an aiohttp websocket to the ``WebSocket`` interface that API methods use."""
 
     def __init__(self, socket: web.WebSocketResponse) -> None:
@@ -63,19 +63,19 @@ class Opened(WebSocket):
         await self._socket.send_bytes(data)
 
 
-async def converse(
-    request: web.BaseRequest, talk: Conversation, still: Callable[[], None] = lambda: None
+async def serve_websocket(
+    request: web.BaseRequest, talk: WebSocketHandler, still: Callable[[], None] = lambda: None
 ) -> web.StreamResponse:
     """Open the websocket and pass it to ``talk``. If ``talk`` fails, its error becomes the close reason.
 
-    ``still`` is called every ``ASK_S`` seconds to check the client's permissions. If it raises, the websocket
-    is closed.
+    ``still`` is called every ``RECHECK_INTERVAL_S`` seconds to check the client's permissions. If it raises,
+    the websocket is closed.
     """
-    socket = opening(request)
+    socket = websocket_response(request)
     await socket.prepare(request)
     try:
-        talking = asyncio.ensure_future(talk(Opened(socket)))
-        for task in await until_first(talking, asyncio.create_task(_ask(still))):
+        talking = asyncio.ensure_future(talk(WebSocketAdapter(socket)))
+        for task in await until_first(talking, asyncio.create_task(_recheck_access(still))):
             task.result()
     except KvorumError as error:
         reason = str(error).encode()[:REASON_BYTES].decode("utf-8", "ignore").encode()
@@ -87,9 +87,9 @@ async def converse(
     return socket
 
 
-async def _ask(still: Callable[[], None]) -> None:
+async def _recheck_access(still: Callable[[], None]) -> None:
     while True:
-        await asyncio.sleep(ASK_S)
+        await asyncio.sleep(RECHECK_INTERVAL_S)
         still()
 
 

@@ -64,7 +64,7 @@ class UploadedFile(Upload):
         except _BROKEN as error:
             raise ParameterError({}, f"the body is not valid multipart/form-data: {error}") from None
         except TimeoutError:
-            raise _stood_still(timeout_s) from None
+            raise _stalled_error(timeout_s) from None
         raise ParameterError({}, f"at most {MAX_FIELDS} fields are allowed before the file")
 
     async def chunks(self) -> AsyncIterator[bytes]:
@@ -80,7 +80,7 @@ class UploadedFile(Upload):
         except _BROKEN as error:
             raise ParameterError({}, f"the file was not received completely: {error}") from None
         except TimeoutError:
-            raise _stood_still(self._timeout_s) from None
+            raise _stalled_error(self._timeout_s) from None
         if after is not None:
             raise ParameterError({after.name or FILE: "must be sent before the file"} if isinstance(
                 after, BodyPartReader
@@ -96,5 +96,5 @@ async def _field(part: BodyPartReader) -> str:
     return data.decode("utf-8")
 
 
-def _stood_still(timeout_s: float) -> ParameterError:
+def _stalled_error(timeout_s: float) -> ParameterError:
     return ParameterError({}, f"no more data of the body was received within {timeout_s:g} s")

@@ -5,12 +5,12 @@ The exported names are imported on first use, because the HA manager needs only 
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.first_use import first_use
+from kvorum.core.first_use import lazy_getattr
 
 if TYPE_CHECKING:
     from kvorum.storage.bandwidth import UsedStorage, rate_kib_s
     from kvorum.storage.config import StorageConfig
-    from kvorum.storage.direct_io import guests_take_direct_io
+    from kvorum.storage.direct_io import supports_guest_direct_io
     from kvorum.storage.entry import StorageEntry
     from kvorum.storage.errors import (
         NoSpace,
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
         StorageError,
         UnreadableImage,
     )
-    from kvorum.storage.half_made import HalfMade
-    from kvorum.storage.images import Progress, convert, make_last
+    from kvorum.storage.half_made import IncompleteVolumes
+    from kvorum.storage.images import Progress, convert, make_durable
     from kvorum.storage.inspection import check_importable, inspect
     from kvorum.storage.kind import (
         Capabilities,
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 __all__ = [
     "Appliance",
     "Capabilities",
-    "HalfMade",
+    "IncompleteVolumes",
     "NoSpace",
     "NoVolume",
     "NotADiskImage",
@@ -70,31 +70,31 @@ __all__ = [
     "Volume",
     "check_importable",
     "convert",
-    "guests_take_direct_io",
     "inspect",
     "machine_settings",
-    "make_last",
+    "make_durable",
     "part",
     "protocol_of",
     "rate_kib_s",
     "read_appliance",
     "read_records",
     "snapshot_name",
+    "supports_guest_direct_io",
     "zfs_pools",
 ]
 
-__getattr__ = first_use(
+__getattr__ = lazy_getattr(
     __name__,
     {
         "bandwidth": "UsedStorage rate_kib_s",
         "config": "StorageConfig",
-        "direct_io": "guests_take_direct_io",
+        "direct_io": "supports_guest_direct_io",
         "entry": "StorageEntry",
         "errors": (
             "NoSpace NoVolume NotADiskImage NotAnAppliance StorageConfigError StorageError UnreadableImage"
         ),
-        "half_made": "HalfMade",
-        "images": "Progress convert make_last",
+        "half_made": "IncompleteVolumes",
+        "images": "Progress convert make_durable",
         "inspection": "check_importable inspect",
         "kind": "Capabilities SnapshotBy Source StorageKind StorageStatus Verification Volume snapshot_name",
         "ova": "Part part read_appliance=read",

@@ -1,9 +1,9 @@
 """Writes uploaded and downloaded files to a storage.
 
 A file is written under a hidden name in its destination folder, and its checksum is calculated along the way.
-The file gets its final name when it is complete. Until then, ``HalfMade`` keeps a record of it, so that the
-partial file is removed after a crash. In addition, each new transfer removes partial files older than a day
-from its folder, even if they have no record.
+The file gets its final name when it is complete. Until then, ``IncompleteVolumes`` keeps a record of it, so
+that the partial file is removed after a crash. In addition, each new transfer removes partial files older
+than a day from its folder, even if they have no record.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.storage.errors import NoSpace, StorageError
-from kvorum.storage.half_made import HalfMade, Note
+from kvorum.storage.half_made import IncompleteVolumes, Note
 from kvorum.storage.kind import StorageKind
 
 T = TypeVar("T")
@@ -34,7 +34,7 @@ BATCH_BYTES = 1 << 20
 """The maximum number of bytes that are buffered in memory."""
 
 _PREFIX = ".arriving-"
-_FORGOTTEN_S = 86400.0
+_STALE_AFTER_S = 86400.0
 _NAMES = {
     "iso": (re.compile(r".+\.(iso|img)", re.IGNORECASE), ".iso or .img"),
     "vztmpl": (
@@ -68,7 +68,7 @@ def file_name(content: str, given: str) -> str:
     return name
 
 
-def place(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
+def destination_of(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
     """Returns the volume id and the path under which a received file will be stored.
 
     Raises ``ParameterError`` for an invalid name, and ``StorageError`` if the storage does not allow this
@@ -87,25 +87,25 @@ class Access(Protocol):
     def __call__(self, function: Callable[..., T], /, *arguments: Any) -> Coroutine[Any, Any, T]: ...
 
 
-class Arrival:
+class IncomingFile:
     """An upload or download in progress, whose destination is ``path``."""
 
     def __init__(
         self,
         path: Path,
-        half_made: HalfMade,
+        half_made: IncompleteVolumes,
         algorithm: str | None = None,
         access: Access = asyncio.to_thread,
     ) -> None:
         self._path = path
         self._half_made = half_made
         self._intent: Intent[Note] | None = None
-        self._beside = path.with_name(f"{_PREFIX}{secrets.token_hex(8)}")
+        self._partial_path = path.with_name(f"{_PREFIX}{secrets.token_hex(8)}")
         self._hash = hashlib.new(algorithm, usedforsecurity=False) if algorithm else None
         self._algorithm = algorithm
         self._access = access
 
-    async def take(self, chunks: AsyncIterator[bytes]) -> int:
+    async def receive(self, chunks: AsyncIterator[bytes]) -> int:
         """Write the incoming data to the partial file, and return its length in bytes.
 
         On any error, the partial file is removed. Raises ``NoSpace``, ``StorageError``, and whatever
@@ -114,8 +114,8 @@ class Arrival:
         length, batch = 0, bytearray()
         try:
             await self._access(_prepare, self._path)
-            await durable.in_thread(self._note)
-            await self._access(_create, self._beside, self._path)
+            await durable.in_thread(self._begin_intent)
+            await self._access(_create, self._partial_path, self._path)
             async for chunk in chunks:
                 batch += chunk
                 length += len(chunk)
@@ -128,7 +128,7 @@ class Arrival:
             raise
         return length
 
-    async def settle(self, checksum: str = "", replace: bool = False) -> None:
+    async def commit(self, checksum: str = "", replace: bool = False) -> None:
         """Verify the checksum, and give the file its final name. On any error, the partial file is removed.
 
         Raises ``StorageError`` if the checksum is wrong. Also raises it if the final name is in use, unless
@@ -139,39 +139,41 @@ class Arrival:
                 raise StorageError(
                     f"checksum mismatch: {self._algorithm} is '{found}', expected '{checksum[:128]}'"
                 )
-            await self._access(_rename, self._beside, self._path, replace)
-            await durable.in_thread(self._forget)
+            await self._access(_rename, self._partial_path, self._path, replace)
+            await durable.in_thread(self._end_intent)
         except BaseException:
             await self.drop()
             raise
 
     async def drop(self) -> None:
-        """Remove the partial file, if any. If the storage does not answer, ``HalfMade`` removes it later."""
+        """Remove the partial file, if any. If the storage does not answer, ``IncompleteVolumes`` removes it
+        later.
+        """
         await asyncio.shield(self._drop())
 
     async def _drop(self) -> None:
         try:
-            await self._access(_remove, self._beside)
+            await self._access(_remove, self._partial_path)
         except StorageError:
             if self._intent is not None:
-                self._half_made.leave(self._intent)
+                self._half_made.defer_removal(self._intent)
         else:
-            await durable.in_thread(self._forget)
+            await durable.in_thread(self._end_intent)
 
-    def _note(self) -> None:
+    def _begin_intent(self) -> None:
         try:
-            self._intent = self._half_made.note(file=self._beside)
+            self._intent = self._half_made.begin_record(file=self._partial_path)
         except OSError as error:
             raise _failed(self._path, error) from error
 
-    def _forget(self) -> None:
+    def _end_intent(self) -> None:
         if self._intent is not None:
-            self._half_made.whole(self._intent)
+            self._half_made.delete_record(self._intent)
 
     async def _write(self, data: bytes) -> None:
         if self._hash is not None:
             await asyncio.to_thread(self._hash.update, data)
-        await self._access(_append, self._beside, self._path, data)
+        await self._access(_append, self._partial_path, self._path, data)
 
 
 # These functions access the storage, and may run in another process.
@@ -183,7 +185,7 @@ def _prepare(path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         for old in path.parent.glob(f"{_PREFIX}*"):
             with contextlib.suppress(FileNotFoundError):
-                if time.time() - old.stat().st_mtime > _FORGOTTEN_S:
+                if time.time() - old.stat().st_mtime > _STALE_AFTER_S:
                     old.unlink()
     except OSError as error:
         raise _failed(path, error) from error

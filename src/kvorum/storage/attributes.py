@@ -32,11 +32,11 @@ def read(path: Path, content: str) -> Attributes:
     """Returns the attributes of a backup, or an empty dict for any other type of content."""
     if content != "backup":
         return {}
-    found = Attributes(protected=_protection(path).exists())
+    found = Attributes(protected=_protection_path(path).exists())
     with contextlib.suppress(OSError):
-        found["notes"] = _notes(path).read_text("utf-8", "replace")
+        found["notes"] = _notes_path(path).read_text("utf-8", "replace")
     with contextlib.suppress(OSError, msgspec.MsgspecError):
-        found["verification"] = msgspec.json.decode(_verified(path).read_bytes(), type=Verification)
+        found["verification"] = msgspec.json.decode(_verification_path(path).read_bytes(), type=Verification)
     return found
 
 
@@ -49,47 +49,47 @@ def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | Non
         raise StorageError(f"volume '{volume}' does not exist ('{path}')")
     try:
         if notes:
-            _notes(path).write_text(notes, "utf-8")
+            _notes_path(path).write_text(notes, "utf-8")
         elif notes is not None:
-            _notes(path).unlink(missing_ok=True)
+            _notes_path(path).unlink(missing_ok=True)
         if protected:
-            _protection(path).touch()
+            _protection_path(path).touch()
         elif protected is not None:
-            _protection(path).unlink(missing_ok=True)
+            _protection_path(path).unlink(missing_ok=True)
     except (OSError, UnicodeEncodeError) as error:
         raise StorageError(f"can't write next to '{path}': {error}") from error
 
 
-def verify(path: Path, volume: VolumeId, verification: Verification) -> None:
+def write_verification(path: Path, volume: VolumeId, verification: Verification) -> None:
     """Store the result of a restore test. Raises ``StorageError``."""
     if not path.is_file():
         raise StorageError(f"volume '{volume}' does not exist ('{path}')")
     try:
-        _verified(path).write_bytes(msgspec.json.encode(verification))
+        _verification_path(path).write_bytes(msgspec.json.encode(verification))
     except OSError as error:
         raise StorageError(f"can't write next to '{path}': {error}") from error
 
 
-def forget(path: Path, volume: VolumeId) -> None:
+def remove_sidecars(path: Path, volume: VolumeId) -> None:
     """Remove a backup's notes, test result and log. Call this before removing the backup itself.
 
     Raises ``StorageError`` if the backup is protected.
     """
-    if _protection(path).exists():
+    if _protection_path(path).exists():
         raise StorageError(f"'{volume}' is protected; remove its protection first")
-    _notes(path).unlink(missing_ok=True)
-    _verified(path).unlink(missing_ok=True)
+    _notes_path(path).unlink(missing_ok=True)
+    _verification_path(path).unlink(missing_ok=True)
     if ".vma" in path.name:
         path.with_name(f"{path.name.partition('.vma')[0]}.log").unlink(missing_ok=True)
 
 
-def _notes(path: Path) -> Path:
+def _notes_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.notes")
 
 
-def _verified(path: Path) -> Path:
+def _verification_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.verified")
 
 
-def _protection(path: Path) -> Path:
+def _protection_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.protected")

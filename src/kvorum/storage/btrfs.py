@@ -18,15 +18,15 @@ from kvorum.storage import in_use, subvolumes
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.disk_files import make_folder
 from kvorum.storage.disk_names import DiskName
-from kvorum.storage.disks import only_on_bases
+from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import (
     Capabilities,
-    Reserving,
+    OnReserve,
     SnapshotBy,
     Source,
-    reserve_silently,
+    ignore_reservation,
     snapshot_name,
 )
 
@@ -66,71 +66,75 @@ class BtrfsStorage(DirectoryStorage):
             )
 
     def path(self, volume: VolumeId) -> Path:
-        return self._top(volume) / _FILE if _is_subvolume(volume) else super().path(volume)
+        return self._subvolume_path(volume) / _FILE if _is_subvolume(volume) else super().path(volume)
 
     async def free(self, volume: VolumeId) -> bool:
         if not _is_subvolume(volume):
             return await super().free(volume)
-        await asyncio.to_thread(in_use.check_free, str(volume), self.path(volume))
-        return await asyncio.shield(asyncio.to_thread(_remove, self._top(volume)))
+        await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
+        return await asyncio.shield(asyncio.to_thread(_remove, self._subvolume_path(volume)))
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         if not _is_subvolume(volume):
             return await super().hand_over(volume, vmid, rest)
-        new = self.handed_to(volume, vmid, rest)
-        await asyncio.shield(asyncio.to_thread(_rename, self._top(volume), self._top(new)))
+        new = self.reassigned_name(volume, vmid, rest)
+        await asyncio.shield(
+            asyncio.to_thread(_rename, self._subvolume_path(volume), self._subvolume_path(new))
+        )
         return new
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         if snapshot_name(name) in await self.snapshots(volume):
             raise StorageError(f"'{volume}' already has a snapshot '{name}'")
-        top = self._top(volume)
+        top = self._subvolume_path(volume)
         await self._call(volume, lambda: subvolumes.snapshot(top, _snapshot(top, name), read_only=True))
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
-        top = self._top(volume)
+        top = self._subvolume_path(volume)
         await self._call(volume, lambda: _roll_back(top, _snapshot(top, name)))
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if name not in await self.snapshots(volume):
             return False
-        await self._call(volume, lambda: subvolumes.delete(_snapshot(self._top(volume), name)))
+        await self._call(volume, lambda: subvolumes.delete(_snapshot(self._subvolume_path(volume), name)))
         return True
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         if not _is_subvolume(volume):
             raise self._no_snapshots(volume)
         await self._must_exist(volume)
-        found = await asyncio.to_thread(_snapshots, self._top(volume))
+        found = await asyncio.to_thread(_snapshots, self._subvolume_path(volume))
         return frozenset(path.name.partition("@")[2] for path in found)
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
         if not _is_subvolume(volume):
             return await super().make_base(volume)
-        base = self.based(volume)
+        base = self.name_as_base(volume)
         if base != volume:
-            await asyncio.shield(asyncio.to_thread(_rename, self._top(volume), self._top(base)))
+            await asyncio.shield(
+                asyncio.to_thread(_rename, self._subvolume_path(volume), self._subvolume_path(base))
+            )
         await asyncio.to_thread(self.path(base).chmod, 0o444)
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
         if not _is_subvolume(volume):
             return await super().clone(volume, snapshot, vmid, reserving)
         if snapshot is None and not self._disk(volume).is_base:
-            raise only_on_bases(self.id, volume)
+            raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
-        self._must_hold("images")
-        top = self._top(volume)
+        self._check_content_allowed("images")
+        top = self._subvolume_path(volume)
         source = top if snapshot is None else _snapshot(top, snapshot)
 
         def claim(made: VolumeId) -> None:
-            make_folder(self._top(made).parent)
-            subvolumes.snapshot(source, self._top(made))
+            make_folder(self._subvolume_path(made).parent)
+            subvolumes.snapshot(source, self._subvolume_path(made))
 
         made = await self._reserve(vmid, "raw", 0, None, reserving, claim=claim)
         await asyncio.to_thread(self.path(made).chmod, 0o600)
@@ -143,7 +147,7 @@ class BtrfsStorage(DirectoryStorage):
                 yield source
             return
         await self._must_exist(volume)
-        top = self._top(volume)
+        top = self._subvolume_path(volume)
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
             top = _snapshot(top, snapshot)
@@ -155,12 +159,12 @@ class BtrfsStorage(DirectoryStorage):
         if not _is_subvolume(volume):
             super()._claim(volume, size_bytes)
             return
-        top = self._top(volume)
+        top = self._subvolume_path(volume)
         make_folder(top.parent)
         subvolumes.create(top)
         top.chmod(0o711)
         if flag(self.entry.options.get("nocow")):
-            subvolumes.write_in_place(top)
+            subvolumes.set_nocow(top)
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
         return (path / _FILE if path.is_dir() else path for path in super()._image_files(vmid))
@@ -170,7 +174,7 @@ class BtrfsStorage(DirectoryStorage):
 
     # Helpers
 
-    def _top(self, volume: VolumeId) -> Path:
+    def _subvolume_path(self, volume: VolumeId) -> Path:
         """Returns the path of a raw disk's subvolume."""
         return super().path(volume).with_suffix("")
 
@@ -198,7 +202,7 @@ def _snapshots(top: Path) -> list[Path]:
     return sorted(top.parent.glob(f"{top.name}@*"))
 
 
-def _coming(top: Path) -> Path:
+def _rollback_path(top: Path) -> Path:
     """Returns the path of the temporary subvolume that a rollback uses.
 
     A rollback restores the snapshot into this subvolume, and then swaps it with the disk's subvolume. After
@@ -209,7 +213,7 @@ def _coming(top: Path) -> Path:
 
 def _roll_back(top: Path, snapshot: Path) -> None:
     """Replace a disk with its snapshot atomically. An interruption leaves the old or the new content."""
-    coming = _coming(top)
+    coming = _rollback_path(top)
     with contextlib.suppress(FileNotFoundError):
         subvolumes.delete(coming)
     subvolumes.snapshot(snapshot, coming)
@@ -222,7 +226,7 @@ def _remove(top: Path) -> bool:
     """Remove a disk's snapshots and then the disk, so that an interrupted removal can be repeated."""
     there = False
     try:
-        for each in (_coming(top), *_snapshots(top), top):
+        for each in (_rollback_path(top), *_snapshots(top), top):
             with contextlib.suppress(FileNotFoundError):
                 subvolumes.delete(each)
                 there = each == top

@@ -33,13 +33,13 @@ OTHER_BOOLEANS = (
 )  # fmt: skip
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
 NUMBERS = ("max-protected-backups", "maxfiles", "port", "saferemove-stepsize")
-_WITHOUT_EFFECT = {
+_IGNORED_SETTINGS = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",
     "snapshot-as-volume-chain": "snapshots are stored inside the image",
 }
 """Settings from other products that are ignored, each with a hint for the administrator."""
-_FORMS: Mapping[str, tuple[Callable[[str], object], str]] = {
+_VALUE_PARSERS: Mapping[str, tuple[Callable[[str], object], str]] = {
     **dict.fromkeys(BOOLEANS, (flag, "1, 0, or only the key, which means 1")),
     "bwlimit": (
         bandwidth.check,
@@ -152,7 +152,7 @@ def _parse(text: str) -> StorageConfig:
         if not section.id:
             beside.append((section.line, str(section.problems[0])))
         elif section.id in entries:
-            beside.append((section.line, str(sections.twice(section, entries[section.id].line))))
+            beside.append((section.line, str(sections.duplicate_problem(section, entries[section.id].line))))
         else:
             entries[section.id] = _entry(section)
     if beside and not entries:
@@ -181,7 +181,7 @@ def _entry(section: Section) -> StorageEntry:
         return replace(entry, wrong=str(error))
     idle = [
         f"{FILE} line {section.line_of(key)}: '{key}' is ignored; {instead}"
-        for key, instead in _WITHOUT_EFFECT.items()
+        for key, instead in _IGNORED_SETTINGS.items()
         if section.options.get(key, "0").lower() not in ("0", "no", "off", "false")
     ]
     return replace(entry, notice="; ".join(idle))
@@ -207,7 +207,7 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
             near = difflib.get_close_matches(key, known, 1)
             cause = f"the name is unknown; '{near[0]}' is similar" if near else "the name is unknown"
             raise wrong(key, cause, ", ".join(known))
-    if kind is not None and (found := kind.wrong(entry)) is not None:
+    if kind is not None and (found := kind.find_invalid_setting(entry)) is not None:
         raise wrong(found.key, found.cause, found.allowed)
     if any(ord(c) < 32 for value in entry.options.values() for c in value):
         raise wrong("value", "contains a control character", "printable characters")
@@ -221,8 +221,8 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
             ids.node_name(word)
         except ValueError as error:
             raise wrong("nodes", str(error), "node names, separated by commas") from None
-    for key in _FORMS.keys() & entry.options.keys():
-        read, allowed = _FORMS[key]
+    for key in _VALUE_PARSERS.keys() & entry.options.keys():
+        read, allowed = _VALUE_PARSERS[key]
         try:
             read(entry.options[key])
         except ValueError as error:

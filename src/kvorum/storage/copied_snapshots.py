@@ -13,15 +13,15 @@ from pathlib import Path
 from kvorum.core import durable
 from kvorum.storage.errors import StorageError
 
-MOST_BYTES = 64 << 20
+MAX_BYTES = 64 << 20
 
 
 def names(path: Path) -> frozenset[str]:
     """Returns the names of a volume's snapshots. Raises ``StorageError`` if the volume is too large."""
-    if (size := path.stat().st_size) > MOST_BYTES:
+    if (size := path.stat().st_size) > MAX_BYTES:
         raise StorageError(
             f"'{path.name}' can't have snapshots, because it is raw and has {size >> 20} MiB, more than "
-            f"{MOST_BYTES >> 20} MiB; convert it to qcow2"
+            f"{MAX_BYTES >> 20} MiB; convert it to qcow2"
         )
     return frozenset(name for name in map(_name, copies(path)) if not name.endswith("~"))
 

@@ -18,10 +18,10 @@ from kvorum.storage.errors import StorageError
 
 BASE = "__base__"
 """The name of the snapshot from which linked clones are made. Each disk of a template has one."""
-READING = "reading-"
+READ_CLONE_PREFIX = "reading-"
 """The name prefix of the temporary clones through which a snapshot's data is read."""
 
-_MOUNTING = threading.Lock()
+_MOUNT_LOCK = threading.Lock()
 """The lock that is held while a dataset is unmounted for a rename or a rollback.
 
 It keeps ``mount_all`` from mounting the dataset in the middle of the operation.
@@ -49,7 +49,7 @@ class Datasets:
         found = zfs.properties(("mounted",), self.pool, below=True)
         for name, told in found.items():
             if told["mounted"] == "no" and is_disk(name.rpartition("/")[2]):
-                with _MOUNTING, contextlib.suppress(zfs.NoDataset):
+                with _MOUNT_LOCK, contextlib.suppress(zfs.NoDataset):
                     self._mount(name)
 
     def has(self, dataset: str) -> bool:
@@ -68,7 +68,7 @@ class Datasets:
             raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
         if not here and not there:
             raise StorageError(f"'{old}' no longer exists")
-        with _MOUNTING:
+        with _MOUNT_LOCK:
             if here:
                 self._unmount(old)
                 zfs.run("rename", old, new, patient=True)
@@ -76,7 +76,7 @@ class Datasets:
 
     def roll_back(self, dataset: str, snapshot: str) -> None:
         """Roll back a disk that is not in use to its latest snapshot."""
-        with _MOUNTING:
+        with _MOUNT_LOCK:
             self._unmount(dataset)  # removes old content from the kernel's cache
             try:
                 zfs.run("rollback", f"{dataset}@{snapshot}", patient=True)
@@ -97,7 +97,11 @@ class Datasets:
         """
         for name, told in zfs.properties(("origin",), self.pool, below=True).items():
             last = name.rpartition("/")[2]
-            if last.startswith(READING) and last not in _BEING_READ and _is_of(told["origin"], dataset):
+            if (
+                last.startswith(READ_CLONE_PREFIX)
+                and last not in _BEING_READ
+                and _depends_on(told["origin"], dataset)
+            ):
                 zfs.run("destroy", name, patient=True)
         try:
             zfs.run("destroy", "-r", dataset, patient=True)
@@ -115,15 +119,15 @@ class Datasets:
             zfs.run("mount", dataset)
 
 
-def reading_name() -> str:
+def reserve_read_clone() -> str:
     """Returns a new name for a temporary clone of a snapshot, and marks that name as in use."""
-    name = f"{READING}{secrets.token_hex(8)}"
+    name = f"{READ_CLONE_PREFIX}{secrets.token_hex(8)}"
     _BEING_READ.add(name)
     return name
 
 
-def end_reading(pool: str, name: str) -> None:
-    """Destroy a temporary clone that was named by ``reading_name``."""
+def destroy_read_clone(pool: str, name: str) -> None:
+    """Destroy a temporary clone that was named by ``reserve_read_clone``."""
     try:
         with contextlib.suppress(zfs.NoDataset):
             zfs.run("destroy", f"{pool}/{name}", patient=True)
@@ -131,6 +135,6 @@ def end_reading(pool: str, name: str) -> None:
         _BEING_READ.discard(name)
 
 
-def _is_of(origin: str, dataset: str) -> bool:
+def _depends_on(origin: str, dataset: str) -> bool:
     """Returns whether a clone with this ``origin`` depends on ``dataset``, which is a disk or a snapshot."""
     return dataset in (origin, origin.partition("@")[0])

@@ -14,7 +14,7 @@ from kvorum.storage import subvolumes
 _BLOCK_BYTES = 4096
 
 
-def takes_direct_io(path: Path, format: str) -> bool:
+def supports_direct_io(path: Path, format: str) -> bool:
     """Returns whether QEMU can use a file with O_DIRECT; ``False`` if the file does not exist. Blocks.
 
     The result is also ``False`` for a raw file whose size is not a multiple of 4096 bytes. Some file systems
@@ -29,11 +29,11 @@ def takes_direct_io(path: Path, format: str) -> bool:
     return True
 
 
-def guests_take_direct_io(path: Path, format: str) -> bool:
+def supports_guest_direct_io(path: Path, format: str) -> bool:
     """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
 
     The result is ``False`` for a file that btrfs keeps checksums for. With O_DIRECT, a guest can change a
     buffer while the host is writing it to disk. The stored checksum then does not match the data, and btrfs
     refuses to read that data.
     """
-    return takes_direct_io(path, format) and not subvolumes.keeps_checksums(path)
+    return supports_direct_io(path, format) and not subvolumes.keeps_checksums(path)

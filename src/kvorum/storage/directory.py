@@ -25,18 +25,25 @@ from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
 from kvorum.storage import attributes, copied_snapshots, disk_files, images, in_use, inspection, prune, qcow2
 from kvorum.storage.disk_names import DiskName
-from kvorum.storage.disks import DiskStorage, keeps_its_name, no_base, numbers, only_on_bases, still_needed
+from kvorum.storage.disks import (
+    DiskStorage,
+    base_reassign_error,
+    clone_as_base_error,
+    has_clones_error,
+    not_a_base_error,
+    numbers,
+)
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import (
     Capabilities,
-    Reserving,
+    InvalidSetting,
+    OnReserve,
     Source,
     StorageStatus,
     Verification,
     Volume,
-    Wrong,
-    reserve_silently,
+    ignore_reservation,
     snapshot_name,
 )
 
@@ -68,23 +75,25 @@ class DirectoryStorage(DiskStorage):
     holds = ("images", "rootdir", *_FOLDERS)
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         if not entry.path.startswith("/"):
-            return Wrong("path", f"'{entry.path}' is not an absolute path", "a path that starts with '/'")
+            return InvalidSetting(
+                "path", f"'{entry.path}' is not an absolute path", "a path that starts with '/'"
+            )
         try:
             _mount_point(entry)
         except ValueError as error:
-            return Wrong("is_mountpoint", str(error), "yes, no, or the path of the mount point")
+            return InvalidSetting("is_mountpoint", str(error), "yes, no, or the path of the mount point")
         try:
-            _chosen_folders(entry)
+            _parse_content_dirs(entry)
         except ValueError as error:
             allowed = f"for example iso=isos,backup=copies, for {', '.join(cls.holds)}"
-            return Wrong("content-dirs", str(error), allowed)
+            return InvalidSetting("content-dirs", str(error), allowed)
         return None
 
     def __init__(self, entry: StorageEntry) -> None:
         super().__init__(entry)
-        self._chosen = _chosen_folders(entry)
+        self._custom_folders = _parse_content_dirs(entry)
 
     @property
     def root(self) -> Path:
@@ -114,7 +123,7 @@ class DirectoryStorage(DiskStorage):
         make = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
         try:
             if make:
-                disk_files.make_passable(self.root)
+                disk_files.make_traversable_dir(self.root)
                 self._make_folders()
             if not self.root.is_dir():
                 raise StorageError(
@@ -134,7 +143,7 @@ class DirectoryStorage(DiskStorage):
         if flag(self.entry.options.get("create-subdirs", "1")):
             for content in self.entry.content:
                 if content in _FOLDERS:
-                    disk_files.make_passable(self._folder(content))
+                    disk_files.make_traversable_dir(self._folder(content))
 
     def path(self, volume: VolumeId) -> Path:
         if disk := DiskName.parse(volume.name):
@@ -156,23 +165,23 @@ class DirectoryStorage(DiskStorage):
     async def free(self, volume: VolumeId) -> bool:
         path, disk = self.path(volume), DiskName.parse(volume.name)
         if volume.name.startswith("backup/"):
-            await asyncio.to_thread(attributes.forget, path, volume)
+            await asyncio.to_thread(attributes.remove_sidecars, path, volume)
         if resting := await self.clones(volume):
-            raise still_needed(volume, resting)
+            raise has_clones_error(volume, resting)
         if disk is not None:
-            await asyncio.to_thread(in_use.check_free, str(volume), path)
+            await asyncio.to_thread(in_use.check_not_in_use, str(volume), path)
             for copy in await asyncio.to_thread(copied_snapshots.copies, path):
                 await asyncio.to_thread(disk_files.remove, copy, False)
         return await asyncio.shield(asyncio.to_thread(disk_files.remove, path, disk is not None))
 
-    def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
+    def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         disk = self._disk(volume)
         if disk.is_base:
-            raise keeps_its_name(volume)
-        return VolumeId(volume.storage, str(disk.handed_to(vmid, rest)))
+            raise base_reassign_error(volume)
+        return VolumeId(volume.storage, str(disk.reassigned_name(vmid, rest)))
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        new = self.handed_to(volume, vmid, rest)
+        new = self.reassigned_name(volume, vmid, rest)
         for copy in await asyncio.to_thread(copied_snapshots.copies, self.path(volume)):
             renamed = copied_snapshots.copy_of(self.path(new), copy.name.partition("@")[2])
             await asyncio.shield(asyncio.to_thread(disk_files.rename, copy, renamed))
@@ -182,20 +191,20 @@ class DirectoryStorage(DiskStorage):
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         if snapshot_name(name) in await self.snapshots(volume):
             raise StorageError(f"'{volume}' already has a snapshot '{name}'")
-        if self._copies(volume):
+        if self._snapshots_by_copy(volume):
             await asyncio.shield(asyncio.to_thread(copied_snapshots.take, self.path(volume), name))
         else:
             await images.make_snapshot(self.path(volume), name)
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
-        if self._copies(volume):
+        if self._snapshots_by_copy(volume):
             await asyncio.shield(asyncio.to_thread(copied_snapshots.roll_back, self.path(volume), name))
         else:
             await images.apply_snapshot(self.path(volume), name)
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
-        if self._copies(volume):
+        if self._snapshots_by_copy(volume):
             await self._must_exist(volume)
             return await asyncio.shield(asyncio.to_thread(copied_snapshots.delete, self.path(volume), name))
         if name not in await self.snapshots(volume):
@@ -208,12 +217,12 @@ class DirectoryStorage(DiskStorage):
         if self.capabilities.snapshots_of(self.format(volume), small=True) is None:
             raise self._no_snapshots(volume)
         await self._must_exist(volume)
-        if self._copies(volume):
+        if self._snapshots_by_copy(volume):
             return await asyncio.to_thread(copied_snapshots.names, path)
         info = await inspection.inspect(path, self.format(volume))
         return frozenset(snapshot.name for snapshot in info.snapshots)
 
-    def _copies(self, volume: VolumeId) -> bool:
+    def _snapshots_by_copy(self, volume: VolumeId) -> bool:
         """Returns whether snapshots of a volume are made by copying its file."""
         return self.format(volume) in self.capabilities.copied_snapshots
 
@@ -221,33 +230,33 @@ class DirectoryStorage(DiskStorage):
         disk = DiskName.parse(volume.name)
         return VolumeId(volume.storage, disk.parent) if disk and disk.parent else None
 
-    def based(self, volume: VolumeId) -> VolumeId:
+    def name_as_base(self, volume: VolumeId) -> VolumeId:
         disk = self._disk(volume)
         if disk.parent:
-            raise no_base(volume)
-        return VolumeId(volume.storage, str(disk.based()))
+            raise clone_as_base_error(volume)
+        return VolumeId(volume.storage, str(disk.name_as_base()))
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
-        base = self.based(volume)
+        base = self.name_as_base(volume)
         if base != volume:
             await asyncio.shield(asyncio.to_thread(disk_files.rename, self.path(volume), self.path(base)))
         # Each linked clone runs with its own uid and must be able to read the base. Nobody writes to it.
         await asyncio.to_thread(self.path(base).chmod, 0o444)
-        await asyncio.to_thread(images.make_last, self.path(base))
+        await asyncio.to_thread(images.make_durable, self.path(base))
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
         base = self._disk(volume)
         if snapshot is not None or not base.is_base:
-            raise only_on_bases(self.id, volume)
+            raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
-        self._must_hold("images")
+        self._check_content_allowed("images")
         made = await self._reserve(vmid, "qcow2", 0, None, reserving, base=str(base))
         try:
             await images.overlay(self.path(made), self._disk(made).backing_file, base.format)
-            await asyncio.to_thread(images.make_last, self.path(made))
+            await asyncio.to_thread(images.make_durable, self.path(made))
         except BaseException:
             await self.free(made)
             raise
@@ -257,16 +266,16 @@ class DirectoryStorage(DiskStorage):
         disk = DiskName.parse(volume.name)
         if disk is None or not disk.is_base:
             return ()
-        return tuple(await asyncio.to_thread(self._resting_on, disk))
+        return tuple(await asyncio.to_thread(self._find_linked_clones, disk))
 
     @contextlib.asynccontextmanager
     async def reading(self, volume: VolumeId, snapshot: str | None = None) -> AsyncIterator[Source]:
         path, disk = self.path(volume), self._disk(volume)
         await self._must_exist(volume)
-        await inspection.check_own(path, disk.format, disk.backing_file)
+        await inspection.check_file_references(path, disk.format, disk.backing_file)
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
-            if self._copies(volume):
+            if self._snapshots_by_copy(volume):
                 yield Source(copied_snapshots.copy_of(path, snapshot), disk.format)
                 return
         yield Source(path, disk.format, snapshot or "")
@@ -277,8 +286,8 @@ class DirectoryStorage(DiskStorage):
             raise StorageError(f"'{volume}' is not a backup; only backups have notes and protection")
         await asyncio.to_thread(attributes.write, path, volume, notes, protected)
 
-    async def verified(self, volume: VolumeId, verification: Verification) -> None:
-        await asyncio.to_thread(attributes.verify, self.path(volume), volume, verification)
+    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
+        await asyncio.to_thread(attributes.write_verification, self.path(volume), volume, verification)
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         return self._list(vmid, frozenset(content))
@@ -293,7 +302,7 @@ class DirectoryStorage(DiskStorage):
 
     def _folder(self, content: str) -> Path:
         """Returns the folder for a type of content."""
-        return self.root / self._chosen.get(content, _FOLDERS.get(content, content))
+        return self.root / self._custom_folders.get(content, _FOLDERS.get(content, content))
 
     def _disk(self, volume: VolumeId) -> DiskName:
         disk = DiskName.parse(volume.name)
@@ -301,13 +310,13 @@ class DirectoryStorage(DiskStorage):
             raise StorageError(f"'{volume}' is not a disk of a guest")
         return disk
 
-    def _resting_on(self, base: DiskName) -> list[VolumeId]:
+    def _find_linked_clones(self, base: DiskName) -> list[VolumeId]:
         """Returns the linked clones of a base, by checking which backing file each qcow2 header names."""
         found = []
         for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
             with contextlib.suppress(OSError):  # the file was just removed
-                if disk and disk.on(qcow2.backing_file(path)).parent == base.file:
+                if disk and disk.with_backing_file(qcow2.backing_file(path)).parent == base.file:
                     found.append(VolumeId(self.id, str(replace(disk, parent=base.file))))
         return found
 
@@ -317,7 +326,7 @@ class DirectoryStorage(DiskStorage):
         suffix = "" if base.endswith(tuple(f".{known}" for known in _FORMATS)) else f".{format}"
         return f"{vmid}/{base}{suffix}"
 
-    def _taken(self, vmid: int) -> frozenset[int]:
+    def _used_numbers(self, vmid: int) -> frozenset[int]:
         folder = self._images / str(vmid)
         return numbers(entry.name for entry in folder.iterdir()) if folder.is_dir() else frozenset()
 
@@ -332,7 +341,7 @@ class DirectoryStorage(DiskStorage):
             for path in self._image_files(vmid):
                 if disk := DiskName.parse(self._image_name(path)):
                     with contextlib.suppress(OSError):  # the file was just removed
-                        disk = disk.on(disk_files.backing(path, disk.format))
+                        disk = disk.with_backing_file(disk_files.backing(path, disk.format))
                     volumes += self._volume(path, str(disk), "images", disk.format, disk.folder, disk.parent)
         for kind in _FOLDERS:
             if kind not in self.entry.content or (content and kind not in content):
@@ -354,7 +363,7 @@ class DirectoryStorage(DiskStorage):
         if path.suffix in attributes.SUFFIXES:
             return []
         name = f"backup/{path.name}"
-        told = prune.named(f"{self.id}:{name}")
+        told = prune.parse_backup_name(f"{self.id}:{name}")
         owner = told[1] if told else None
         if vmid is not None and owner != vmid:
             return []
@@ -411,7 +420,7 @@ def _mount_point(entry: StorageEntry) -> Path | None:
     return Path(entry.path) if flag(text) else None
 
 
-def _chosen_folders(entry: StorageEntry) -> Mapping[str, str]:
+def _parse_content_dirs(entry: StorageEntry) -> Mapping[str, str]:
     """Parses the setting ``content-dirs`` into a mapping from content type to folder.
 
     Raises ``ValueError`` for an unknown content type, and for a folder outside the storage.

@@ -54,7 +54,7 @@ def rename(old: Path, new: Path) -> None:
         durable.sync_folder(new.parent)
         with contextlib.suppress(OSError):
             old.parent.rmdir()
-        _make_removal_last(old)
+        _make_removal_durable(old)
     except OSError as error:
         raise StorageError(f"could not rename '{old}' to '{new}': {error.strerror}") from error
 
@@ -72,18 +72,18 @@ def remove(path: Path, is_disk: bool) -> bool:
             # empty folder.
             with contextlib.suppress(OSError):
                 path.parent.rmdir()
-        _make_removal_last(path)
+        _make_removal_durable(path)
     except OSError as error:
         raise StorageError(f"could not remove '{path}': {error.strerror}") from error
     return there
 
 
-def _make_removal_last(path: Path) -> None:
+def _make_removal_durable(path: Path) -> None:
     folder = path.parent
     durable.sync_folder(folder if folder.exists() else folder.parent)
 
 
-def make_passable(path: Path) -> None:
+def make_traversable_dir(path: Path) -> None:
     """Create a directory and its missing parents with mode 0755, so that guests' uids can traverse them.
 
     The umask has no effect.

@@ -58,11 +58,11 @@ class DiskName:
     def __str__(self) -> str:
         return f"{self.parent}/{self.file}" if self.parent else self.file
 
-    def based(self) -> DiskName:
+    def name_as_base(self) -> DiskName:
         """Returns the name that the disk has as a base: ``base-…`` instead of ``vm-…``."""
         return replace(self, is_base=True)
 
-    def handed_to(self, vmid: int, rest: str = "") -> DiskName:
+    def reassigned_name(self, vmid: int, rest: str = "") -> DiskName:
         """Returns the name that the disk has after it is reassigned to guest ``vmid``.
 
         For guest 101, ``100/vm-100-disk-0.raw`` becomes ``101/vm-101-disk-0.raw``. A file name whose guest id
@@ -72,7 +72,7 @@ class DiskName:
         named = vmid if rest or self.vmid == self.folder else self.vmid
         return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)
 
-    def on(self, backing_file: str) -> DiskName:
+    def with_backing_file(self, backing_file: str) -> DiskName:
         """Returns a copy of this name whose ``parent`` is the base that ``backing_file`` refers to.
 
         ``backing_file`` comes from the image's qcow2 header. If it is not a base on the same storage,

@@ -21,7 +21,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage import images, inspection
 from kvorum.storage.errors import NoSpace, NoVolume, StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import Reserving, StorageKind, reserve_silently
+from kvorum.storage.kind import OnReserve, StorageKind, ignore_reservation
 from kvorum.storage.ova import Part
 
 MAX_DISKS = 10_000
@@ -41,7 +41,7 @@ class DiskStorage(StorageKind):
         """
 
     @abstractmethod
-    def _taken(self, vmid: int) -> frozenset[int]:
+    def _used_numbers(self, vmid: int) -> frozenset[int]:
         """Returns the numbers N of a guest's ``disk-N`` volumes on this storage. Blocks."""
 
     @abstractmethod
@@ -51,12 +51,12 @@ class DiskStorage(StorageKind):
         Raises ``FileExistsError`` if the disk already exists, and another ``OSError`` for other failures.
         """
 
-    async def _lay_out(self, volume: VolumeId, size_bytes: int) -> None:
+    async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
         """Initialize the disk that ``_claim`` has created as an empty image of ``size_bytes``."""
         format = self.format(volume)
         await images.create(self.path(volume), format, size_bytes, self._preallocation(format))
 
-    def _filling(self) -> tuple[str, ...]:
+    def _convert_options(self) -> tuple[str, ...]:
         """Returns the extra arguments that ``qemu-img convert`` needs to write into a newly created disk."""
         return ()
 
@@ -68,7 +68,7 @@ class DiskStorage(StorageKind):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
         chosen = self.check_new(format)
         if size_bytes <= 0:
@@ -76,8 +76,8 @@ class DiskStorage(StorageKind):
         await self.activate()
         volume = await self._reserve(vmid, chosen, size_bytes, name, reserving)
         try:
-            await self._lay_out(volume, size_bytes)
-            await asyncio.to_thread(images.make_last, self.path(volume))
+            await self._init_image(volume, size_bytes)
+            await asyncio.to_thread(images.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
@@ -89,7 +89,7 @@ class DiskStorage(StorageKind):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         chosen = self.check_new(format)
@@ -102,9 +102,9 @@ class DiskStorage(StorageKind):
             )
         volume = await self._reserve(vmid, chosen, info.virtual_size, None, reserving)
         try:
-            target = (*self._filling(), "-O", chosen, str(self.path(volume)))
+            target = (*self._convert_options(), "-O", chosen, str(self.path(volume)))
             await images.convert(source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress)
-            await asyncio.to_thread(images.make_last, self.path(volume))
+            await asyncio.to_thread(images.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
@@ -123,7 +123,7 @@ class DiskStorage(StorageKind):
             raise NoVolume(f"volume '{volume}' does not exist ('{path}')")
 
     def check_new(self, format: str | None = None) -> str:
-        self._must_hold("images")
+        self._check_content_allowed("images")
         formats = self.capabilities.formats
         chosen = format or self.entry.options.get("format") or formats[0]
         if chosen not in formats:
@@ -136,7 +136,7 @@ class DiskStorage(StorageKind):
         wanted = self.entry.options.get("preallocation", "off")
         return "off" if format == "raw" and wanted == "metadata" else wanted
 
-    def _must_hold(self, content: str) -> None:
+    def _check_content_allowed(self, content: str) -> None:
         if content not in self.entry.content:
             raise StorageError(
                 f"storage '{self.id}' does not allow content '{content}'; it allows: "
@@ -150,7 +150,7 @@ class DiskStorage(StorageKind):
         format: str,
         size_bytes: int,
         name: str | None,
-        reserving: Reserving,
+        reserving: OnReserve,
         *,
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
@@ -187,10 +187,10 @@ class DiskStorage(StorageKind):
         called: Callable[[int], VolumeId],
         any_number: bool,
         claim: Callable[[VolumeId], None],
-        reserving: Reserving,
+        reserving: OnReserve,
     ) -> VolumeId:
         try:
-            taken = self._taken(vmid) if any_number else frozenset()
+            taken = self._used_numbers(vmid) if any_number else frozenset()
             for number in range(MAX_DISKS):
                 if number in taken:
                     continue
@@ -217,7 +217,7 @@ def numbers(names: Iterable[str]) -> frozenset[int]:
     return frozenset(int(match[1]) for match in matches if match)
 
 
-def still_needed(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -> StorageError:
+def has_clones_error(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -> StorageError:
     """Returns the error for an attempt to remove a base that still has linked clones.
 
     ``resting`` contains the clones. The message lists the first ``most`` of them.
@@ -230,21 +230,21 @@ def still_needed(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -
     )
 
 
-def keeps_its_name(volume: VolumeId) -> StorageError:
+def base_reassign_error(volume: VolumeId) -> StorageError:
     """Returns the error for an attempt to reassign a template's disk to another guest."""
     return StorageError(
         f"'{volume}' is the disk of a template and can't be renamed, because linked clones may need it"
     )
 
 
-def no_base(volume: VolumeId) -> StorageError:
+def clone_as_base_error(volume: VolumeId) -> StorageError:
     """Returns the error for an attempt to turn a linked clone into a template's disk."""
     return StorageError(
         f"'{volume}' is a linked clone and can't be the base of other clones; make a full clone first"
     )
 
 
-def only_on_bases(storage: str, volume: VolumeId) -> StorageError:
+def not_a_base_error(storage: str, volume: VolumeId) -> StorageError:
     """Returns the error for an attempt to make a linked clone of anything but a template's disk."""
     return StorageError(
         f"storage '{storage}' can only make linked clones of templates, and '{volume}' is not the disk "

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     import aiohttp
 
 CONNECT_TIMEOUT_S = 10.0
-SILENCE_TIMEOUT_S = 60.0
+READ_TIMEOUT_S = 60.0
 MAX_REDIRECTS = 5
 CHUNK_BYTES = 64 << 10
 
-May = Callable[[str], bool]
+AddressFilter = Callable[[str], bool]
 """A function that returns whether a download may connect to an IP address.
 
 It is called for each connection, including those after a redirect. If a proxy is used, it is called for the
@@ -28,19 +28,19 @@ addresses to which this node resolves the URL's host, and not for the proxy's ad
 """
 
 
-def anywhere(address: str) -> bool:
-    """Returns ``True`` for every address. This is the ``May`` function for root's downloads."""
+def allow_any_address(address: str) -> bool:
+    """Returns ``True`` for every address. This is the ``AddressFilter`` function for root's downloads."""
     return True
 
 
-def shown(url: str) -> str:
+def redact_url(url: str) -> str:
     """Returns a URL without its user name and password, for logs and API responses."""
     parts = urlsplit(url)
     host = parts.netloc.rpartition("@")[2]
     return urlunsplit(parts._replace(netloc=host))
 
 
-class Offer(NamedTuple):
+class RemoteFileInfo(NamedTuple):
     """The server's information about a file. ``size`` is in bytes, or -1 if unknown."""
 
     name: str
@@ -48,10 +48,12 @@ class Offer(NamedTuple):
     size: int
 
 
-async def look(url: str, verify: bool, proxy: str = "", may: May = anywhere) -> Offer:
+async def query_file_info(
+    url: str, verify: bool, proxy: str = "", may: AddressFilter = allow_any_address
+) -> RemoteFileInfo:
     """Returns a file's name, MIME type and size from a HEAD request. Raises ``StorageError``."""
-    async with _asked("HEAD", url, verify, proxy, may) as answer:
-        return _offer(answer)
+    async with _request("HEAD", url, verify, proxy, may) as answer:
+        return _parse_file_info(answer)
 
 
 @asynccontextmanager
@@ -60,15 +62,15 @@ async def fetching(
     verify: bool,
     proxy: str = "",
     progress: Callable[[float], None] = lambda fraction: None,
-    may: May = anywhere,
-) -> AsyncIterator[tuple[Offer, AsyncIterator[bytes]]]:
-    """Starts a download, and yields the file's ``Offer`` and an iterator over its content.
+    may: AddressFilter = allow_any_address,
+) -> AsyncIterator[tuple[RemoteFileInfo, AsyncIterator[bytes]]]:
+    """Starts a download, and yields the file's ``RemoteFileInfo`` and an iterator over its content.
 
     If the server sends the size, ``progress`` is called with the completed fraction, from 0 to 1. Raises
     ``StorageError``.
     """
-    async with _asked("GET", url, verify, proxy, may) as answer:
-        offer = _offer(answer)
+    async with _request("GET", url, verify, proxy, may) as answer:
+        offer = _parse_file_info(answer)
 
         async def chunks() -> AsyncIterator[bytes]:
             length = 0
@@ -82,8 +84,8 @@ async def fetching(
 
 
 @asynccontextmanager
-async def _asked(
-    verb: str, url: str, verify: bool, proxy: str, may: May
+async def _request(
+    verb: str, url: str, verify: bool, proxy: str, may: AddressFilter
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     import aiohttp
 
@@ -103,12 +105,12 @@ async def _asked(
     async def checked(
         request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        if proxy and may is not anywhere:
+        if proxy and may is not allow_any_address:
             for address in await _addresses(request.url.raw_host or ""):
                 check(address)
         return await send(request)
 
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=SILENCE_TIMEOUT_S)
+    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S)
     try:
         async with (
             aiohttp.ClientSession(
@@ -127,24 +129,26 @@ async def _asked(
             ) as answer,
         ):
             if answer.status != 200:
-                raise StorageError(f"'{shown(url)}' answered {answer.status} {answer.reason}")
+                raise StorageError(f"'{redact_url(url)}' answered {answer.status} {answer.reason}")
             yield answer
     except aiohttp.ServerTimeoutError as error:
-        waited = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else SILENCE_TIMEOUT_S
-        raise StorageError(f"'{shown(url)}' did not answer within {waited:g} s") from None
+        waited = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else READ_TIMEOUT_S
+        raise StorageError(f"'{redact_url(url)}' did not answer within {waited:g} s") from None
     except aiohttp.InvalidURL:
-        raise StorageError(f"'{shown(url)}' is not a URL; write for example https://SERVER/FILE") from None
+        raise StorageError(
+            f"'{redact_url(url)}' is not a URL; write for example https://SERVER/FILE"
+        ) from None
     except aiohttp.TooManyRedirects:
         raise StorageError(
-            f"'{shown(url)}' redirects more than {MAX_REDIRECTS} times; use the direct URL of the file"
+            f"'{redact_url(url)}' redirects more than {MAX_REDIRECTS} times; use the direct URL of the file"
         ) from None
     except (aiohttp.ClientError, ValueError) as error:
         if refused:
             raise StorageError(
-                f"'{shown(url)}' leads to {refused[0]}, which is an address of this node, the cluster or "
-                "a local network; only root may download from there"
+                f"'{redact_url(url)}' leads to {refused[0]}, which is an address of this node, the cluster "
+                "or a local network; only root may download from there"
             ) from None
-        raise StorageError(f"'{shown(url)}' can't be downloaded: {error}") from None
+        raise StorageError(f"'{redact_url(url)}' can't be downloaded: {error}") from None
 
 
 async def _addresses(host: str) -> list[str]:
@@ -160,11 +164,11 @@ async def _addresses(host: str) -> list[str]:
     return [str(address[0]) for *_, address in found]
 
 
-def _offer(answer: aiohttp.ClientResponse) -> Offer:
+def _parse_file_info(answer: aiohttp.ClientResponse) -> RemoteFileInfo:
     disposition = answer.content_disposition
     name = disposition.filename if disposition and disposition.filename else ""
     size = answer.headers.get("Content-Length", "")
-    return Offer(
+    return RemoteFileInfo(
         name or unquote(urlsplit(str(answer.url)).path.rpartition("/")[2]),
         answer.content_type,
         int(size) if size.isdigit() else -1,

@@ -20,9 +20,9 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.core.intents import Intent, IntentLog, Tell
+from kvorum.core.intents import Intent, IntentLog, ReportError
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import Reserving
+from kvorum.storage.kind import OnReserve
 from kvorum.storage.storages import Storages
 
 log = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     file: str = ""
 
 
-class HalfMade:
+class IncompleteVolumes:
     """Tracks the volumes and files that this node is creating, with one record each in ``directory``."""
 
     def __init__(self, storages: Storages, directory: Path) -> None:
@@ -49,15 +49,15 @@ class HalfMade:
         self.left = self._intents.left
 
     @contextlib.asynccontextmanager
-    async def making(self) -> AsyncIterator[Reserving]:
+    async def tracking(self) -> AsyncIterator[OnReserve]:
         """Yield a callback that records new volumes. If the block raises, those volumes are removed."""
         made: list[Intent[Note]] = []
 
         def reserving(volume: VolumeId | None) -> None:
             if volume is None:
-                self.whole(made.pop())
+                self.delete_record(made.pop())
             else:
-                made.append(self.note(volume=str(volume)))
+                made.append(self.begin_record(volume=str(volume)))
 
         try:
             yield reserving
@@ -66,9 +66,9 @@ class HalfMade:
                 await asyncio.shield(self._undo(intent))
             raise
         for intent in made:
-            await asyncio.shield(asyncio.to_thread(self.whole, intent))
+            await asyncio.shield(asyncio.to_thread(self.delete_record, intent))
 
-    def note(self, *, volume: str = "", file: Path | None = None) -> Intent[Note]:
+    def begin_record(self, *, volume: str = "", file: Path | None = None) -> Intent[Note]:
         """Record a volume or a file before it is created. Blocks. Raises ``OSError``."""
         intent = self._intents.begin()
         try:
@@ -78,17 +78,17 @@ class HalfMade:
             raise
         return intent
 
-    def whole(self, intent: Intent[Note]) -> None:
+    def delete_record(self, intent: Intent[Note]) -> None:
         """Delete the record of a volume or file that is now complete or has been removed. Blocks.
 
-        The deletion must be durable. If the record reappeared after a power failure, ``settle`` would remove
-        a complete volume.
+        The deletion must be durable. If the record reappeared after a power failure, ``remove_leftovers``
+        would remove a complete volume.
         """
         intent.remove()
         self._intents.end(intent)
 
-    def leave(self, intent: Intent[Note]) -> None:
-        """Hand an incomplete volume or file over to ``settle``, which removes it later.
+    def defer_removal(self, intent: Intent[Note]) -> None:
+        """Hand an incomplete volume or file over to ``remove_leftovers``, which removes it later.
 
         Call this if the volume or file can't be removed now. Its record is kept.
         """
@@ -99,14 +99,14 @@ class HalfMade:
         """The volumes and files that this daemon is creating now."""
         return self._intents.under_way
 
-    async def noted(self) -> list[Note | str]:
+    async def list_leftovers(self) -> list[Note | str]:
         """Returns the records of the volumes and files that were left incomplete.
 
         For a record that can't be read, the list contains an error message instead.
         """
         return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
 
-    async def settle(self, tell: Tell | None = None) -> None:
+    async def remove_leftovers(self, tell: ReportError | None = None) -> None:
         """Remove the volumes and files that were left incomplete by a failure or a restart of the daemon.
 
         Each removal and each failure is reported to ``tell``, or logged if ``tell`` is not given. If a volume
@@ -123,7 +123,7 @@ class HalfMade:
         finally:
             self._intents.end(intent)
 
-    async def _remove(self, found: Note, tell: Tell) -> None:
+    async def _remove(self, found: Note, tell: ReportError) -> None:
         what = f"'{found.volume or found.file}'"
         try:
             async with asyncio.timeout(REMOVE_DEADLINE_S):
@@ -140,7 +140,7 @@ class HalfMade:
             volume = VolumeId.parse(found.volume)
             return await self._storages.of(volume).free(volume)
         file = Path(found.file)
-        kind = self._storages.holding(file)
+        kind = self._storages.find_by_path(file)
         return await (kind.access(_remove, file) if kind else asyncio.to_thread(_remove, file))
 
 

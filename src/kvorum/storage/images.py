@@ -14,7 +14,7 @@ from pathlib import Path
 
 from kvorum.core import durable
 from kvorum.storage import qemu_img, reflink, silence
-from kvorum.storage.direct_io import takes_direct_io
+from kvorum.storage.direct_io import supports_direct_io
 from kvorum.storage.errors import StorageError
 from kvorum.storage.ova import Part
 from kvorum.storage.protocol import protocol_of
@@ -113,7 +113,7 @@ async def convert(
         isinstance(source, Path)
         and not size_bytes
         and (source_format, *target[-3:-1]) == ("raw", "-O", "raw")
-        and await asyncio.to_thread(_shared, source, Path(target[-1]))
+        and await asyncio.to_thread(_try_reflink, source, Path(target[-1]))
     ):
         progress(1.0)
         return
@@ -135,14 +135,14 @@ async def convert(
     if rate_bytes_s:
         arguments += ["-r", str(rate_bytes_s)]
     if "-O" in target and await asyncio.to_thread(
-        takes_direct_io, Path(target[-1]), target[target.index("-O") + 1]
+        supports_direct_io, Path(target[-1]), target[target.index("-O") + 1]
     ):
         arguments += ["-t", "none"]
     arguments += [*target[:-1], named, target[-1]]
     files = [source.path if isinstance(source, Part) else source]
     files += [Path(target[-1])] if target[-1].startswith("/") else []
     try:
-        await silence.unless(silence.silent(files), _copy(arguments, progress))
+        await silence.run_with_watchdog(silence.wait_until_unresponsive(files), _copy(arguments, progress))
     except qemu_img.Failed as error:
         raise StorageError(f"could not copy '{source}': {error}") from None
 
@@ -160,16 +160,16 @@ async def _copy(arguments: Sequence[str], progress: Progress) -> None:
             errors.cancel()
 
 
-def _shared(source: Path, target: Path) -> bool:
+def _try_reflink(source: Path, target: Path) -> bool:
     try:
-        return reflink.share(source, target)
+        return reflink.try_clone(source, target)
     except FileNotFoundError:
         return False  # the copy reports the missing file
     except OSError as error:
         raise StorageError(f"could not copy '{source}': {error.strerror}") from error
 
 
-def make_last(path: Path) -> None:
+def make_durable(path: Path) -> None:
     """Flush an image and its directory entry to disk (fsync). Blocks. Raises ``StorageError``."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -15,7 +15,7 @@ from kvorum.storage.errors import StorageError
 _PROGRAM = "qemu-system"
 
 
-def check_free(name: str, path: Path, proc: Path = Path("/proc")) -> None:
+def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
     """Raise ``StorageError`` if a QEMU has ``path`` open. ``name`` is the volume's name for the message.
 
     Blocks. Only the processes that the current user may inspect are checked; for root, that is all of them.

@@ -133,7 +133,7 @@ async def _inspect_part(part: Part) -> ImageInfo:
         raise NotADiskImage(f"'{part}' can't be read as a disk image: {error}") from None
 
 
-async def check_own(path: Path, format: str, backing_file: str) -> None:
+async def check_file_references(path: Path, format: str, backing_file: str) -> None:
     """Check that an image on a storage refers to no unexpected file.
 
     ``backing_file`` is the expected backing file, or "" for none. Raises ``NotADiskImage`` if the image has a
@@ -180,31 +180,31 @@ def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
 def _is_itself(source: Path | Part, named: str) -> bool:
     """Returns whether ``named``, the file name of a VMDK extent, refers to the image itself.
 
-    For an image inside an OVA, QEMU reports this file name as JSON (see ``_PartTold``).
+    For an image inside an OVA, QEMU reports this file name as JSON (see ``_JsonFileRange``).
     """
     if not isinstance(source, Part):
         return Path(named) == source
     try:
-        told = msgspec.json.decode(named.removeprefix("json:"), type=_PartTold, strict=False)
+        told = msgspec.json.decode(named.removeprefix("json:"), type=_JsonFileRange, strict=False)
     except msgspec.MsgspecError:
         return False
     return (told.offset, told.size, told.file.filename) == (
         source.offset,
-        qemu_img.sectors(source),
+        qemu_img.padded_size_bytes(source),
         str(source.path),
     )
 
 
-class _FileTold(msgspec.Struct):
+class _JsonFile(msgspec.Struct):
     filename: str
 
 
-class _PartTold(msgspec.Struct):
+class _JsonFileRange(msgspec.Struct):
     """A byte range of a file, as QEMU describes it in a ``json:`` file name."""
 
     offset: int
     size: int
-    file: _FileTold
+    file: _JsonFile
 
 
 _LUKS = b"LUKS\xba\xbe"

@@ -27,7 +27,7 @@ from kvorum.storage.images import Progress
 from kvorum.storage.ova import Part
 
 T = TypeVar("T")
-Reserving: TypeAlias = Callable[[VolumeId | None], None]
+OnReserve: TypeAlias = Callable[[VolumeId | None], None]
 """A callback that receives a volume's id just before the volume is created, so that the caller can record it.
 
 If another operation takes that name first, the callback is called again with ``None``. The caller must then
@@ -36,8 +36,8 @@ block.
 """
 
 
-def reserve_silently(volume: VolumeId | None) -> None:
-    """Does nothing. This is the default ``Reserving`` callback, for callers that keep no record."""
+def ignore_reservation(volume: VolumeId | None) -> None:
+    """Does nothing. This is the default ``OnReserve`` callback, for callers that keep no record."""
 
 
 class SnapshotBy(Enum):
@@ -158,7 +158,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     verification: Verification | None = None
 
 
-class Wrong(NamedTuple):
+class InvalidSetting(NamedTuple):
     """An error in the settings of a storage."""
 
     key: str
@@ -177,7 +177,7 @@ class StorageKind(ABC):
     """The types of content that the kind supports."""
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         """Checks the settings specific to this kind; returns the first error or ``None``. Does no I/O."""
         return None
 
@@ -190,7 +190,7 @@ class StorageKind(ABC):
         return self.entry.id
 
     @property
-    def silence(self) -> str:
+    def timeout_message(self) -> str:
         """The error message to show if this storage does not answer, or "" to use a generic message."""
         return ""
 
@@ -203,13 +203,13 @@ class StorageKind(ABC):
     async def activate(self) -> None:
         """Make the storage usable on this node. Raises ``StorageError`` if it is not available."""
 
-    async def ready(self, volume: VolumeId) -> None:  # noqa: B027  # most kinds need not wait
+    async def wait_until_ready(self, volume: VolumeId) -> None:  # noqa: B027  # most kinds need not wait
         """Wait until an existing volume can be opened, for instance until its device has appeared.
 
         Raises ``StorageError``.
         """
 
-    async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work`` while watching the storage, and return the result of ``work``.
 
         If the storage's server stops answering, this cancels the work and raises ``StorageError``. Use it for
@@ -254,7 +254,7 @@ class StorageKind(ABC):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
         """Create an empty volume for a guest, with the first free disk number or with ``name``.
 
@@ -275,7 +275,7 @@ class StorageKind(ABC):
         This may take a long time, so remove several backups first and then call it once.
         """
 
-    def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
+    def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         """Returns the id that a volume gets when it is reassigned to guest ``vmid``.
 
         If ``rest`` is given, such as ``disk-3``, it replaces the part of the name after the guest id. Raises
@@ -284,7 +284,7 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Reassign a volume to another guest, and return its new id (see ``handed_to``).
+        """Reassign a volume to another guest, and return its new id (see ``reassigned_name``).
 
         An interrupted call can be repeated. Raises ``StorageError`` if the new name is in use, or if the
         volume exists under neither its old nor its new name.
@@ -334,7 +334,7 @@ class StorageKind(ABC):
         """Returns the base named in a linked clone's id, or ``None`` for other volumes. Does no I/O."""
         return None
 
-    def based(self, volume: VolumeId) -> VolumeId:
+    def name_as_base(self, volume: VolumeId) -> VolumeId:
         """Returns the id that ``make_base`` gives to a volume. Raises ``StorageError``."""
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
@@ -347,7 +347,7 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
         """Create a linked clone of a base, or of a snapshot if the storage supports that.
 
@@ -379,7 +379,7 @@ class StorageKind(ABC):
         """
         raise StorageError(f"storage '{self.id}' does not support notes or protection for '{volume}'")
 
-    async def verified(self, volume: VolumeId, verification: Verification) -> None:
+    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
         """Store the result of a backup's restore test. Raises ``StorageError``."""
         raise StorageError(f"storage '{self.id}' does not support results of restore tests for '{volume}'")
 
@@ -419,7 +419,7 @@ class StorageKind(ABC):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         """Copy a disk image to a new volume of a guest, and return the volume's id.

@@ -65,7 +65,7 @@ def part(path: Path, name: str) -> Part:
     If there is no such file, raises ``NotAnAppliance`` with a list of the files in the OVA.
     """
     found = parts(path)
-    name = spelled(name, found)
+    name = match_file_name(name, found)
     if name not in found:
         raise NotAnAppliance(f"'{path}' has no '{name[:80]}'; it has: {', '.join(found) or 'nothing'}")
     return found[name]
@@ -101,13 +101,15 @@ def read(path: Path) -> Appliance:
 def _with_files(machine: Appliance, there: Collection[str]) -> Appliance:
     """Returns a copy of ``machine`` whose disks use the actual spelling of their file names.
 
-    ``there`` contains the names of the files that exist. See ``spelled`` for how names are matched.
+    ``there`` contains the names of the files that exist. See ``match_file_name`` for how names are matched.
     """
-    disks = tuple(replace(disk, file=disk.file and spelled(disk.file, there)) for disk in machine.disks)
+    disks = tuple(
+        replace(disk, file=disk.file and match_file_name(disk.file, there)) for disk in machine.disks
+    )
     return replace(machine, disks=disks)
 
 
-def spelled(name: str, there: Collection[str]) -> str:
+def match_file_name(name: str, there: Collection[str]) -> str:
     """Returns the actual name of the file that an OVF descriptor calls ``name``.
 
     ``there`` contains the names of the files that exist. The descriptor's spelling may differ from these by

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Answer(Generic[T]):
+class ProbeResult(Generic[T]):
     """The result of a probe: the last known value, its age in seconds, and the error if this probe failed."""
 
     value: T | None
@@ -36,8 +36,8 @@ class Probe(Generic[T]):
         ``name`` did not answer within the deadline.
         """
         self._name = name
-        self._silence = silence
-        self._question = question
+        self._timeout_message = silence
+        self._function = question
         self._value: T | None = None
         self._time = 0.0
         self._running: asyncio.Future[T] | None = None
@@ -47,7 +47,7 @@ class Probe(Generic[T]):
         """Whether the function has been started and has not ended yet."""
         return self._running is not None and not self._running.done()
 
-    async def ask(self, deadline_s: float) -> Answer[T]:
+    async def ask(self, deadline_s: float) -> ProbeResult[T]:
         """Run the function and return its result. If it is already running, wait for that run instead.
 
         If the function raises or misses the deadline, the answer contains the error and the last known value.
@@ -56,14 +56,16 @@ class Probe(Generic[T]):
             self._running = self._begin()
         running = self._running
         await asyncio.wait({running}, timeout=deadline_s)
-        error = self._silence or f"{self._name} did not answer within {deadline_s:g} s"
+        error = self._timeout_message or f"{self._name} did not answer within {deadline_s:g} s"
         if running.done():
             self._running = None
             if (failure := running.exception()) is None:
                 self._value, self._time = running.result(), time.monotonic()
-                return Answer(self._value, 0.0)
+                return ProbeResult(self._value, 0.0)
             error = str(failure) or error
-        return Answer(self._value, time.monotonic() - self._time if self._value is not None else 0.0, error)
+        return ProbeResult(
+            self._value, time.monotonic() - self._time if self._value is not None else 0.0, error
+        )
 
     def _begin(self) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
@@ -80,7 +82,7 @@ class Probe(Generic[T]):
         def run() -> None:
             value, error = None, None
             try:
-                value = self._question()
+                value = self._function()
             except Exception as failure:
                 error = failure
             try:

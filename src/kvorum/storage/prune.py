@@ -32,7 +32,7 @@ _NAME = re.compile(
     r"backup/vzdump-(?P<type>qemu|lxc)-(?P<vmid>\d+)-(?P<at>\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)\."
     r"(?:(?:vma|tar|tgz)(?:\.(?:gz|lzo|zst|bz2))?|restic)"
 )
-_MOST = 10_000
+_MAX_KEEP = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,21 +58,21 @@ def parse(text: str) -> dict[str, int]:
             raise ValueError(f"'{name}' is not a rule; known: {', '.join(RULES)}")
         if name == "keep-all":
             rules[name] = int(property_string.boolean(value))
-        elif value.isascii() and value.isdigit() and int(value) <= _MOST:
+        elif value.isascii() and value.isdigit() and int(value) <= _MAX_KEEP:
             rules[name] = int(value)
         else:
-            raise ValueError(f"{name}={value}: write a whole number from 0 to {_MOST}")
+            raise ValueError(f"{name}={value}: write a whole number from 0 to {_MAX_KEEP}")
     if rules.get("keep-all") and len(rules) > 1:
         raise ValueError("keep-all=1 keeps all backups; remove the other rules, or remove keep-all")
     return rules
 
 
-def judge(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
+def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
     """Applies the rules, and returns every backup with its ``mark``, grouped by guest and newest first."""
     groups: dict[tuple[str, int], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
     for volume in volumes:
-        told = named(volume.volid)
+        told = parse_backup_name(volume.volid)
         if told is None:
             result.append(Backup(volume.volid, "unknown", volume.vmid, volume.ctime, "renamed"))
             continue
@@ -110,7 +110,7 @@ def _kept(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[i
     return kept
 
 
-def named(volid: str) -> tuple[str, int, datetime.datetime] | None:
+def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
     """Returns the guest type, guest id and time from a backup's name; ``None`` for a non-standard name."""
     match = _NAME.fullmatch(volid.partition(":")[2])
     if match is None:

@@ -80,12 +80,12 @@ def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:
     """Yields the QEMU options that open a file inside an OVA. Commas in the path are escaped by doubling."""
     yield f"{prefix}driver=raw"
     yield f"{prefix}offset={part.offset}"
-    yield f"{prefix}size={sectors(part)}"
+    yield f"{prefix}size={padded_size_bytes(part)}"
     yield f"{prefix}file.driver=file"
     yield f"{prefix}file.filename={str(part.path).replace(',', ',,')}"
 
 
-def sectors(part: Part) -> int:
+def padded_size_bytes(part: Part) -> int:
     """Returns the size in bytes of a file inside an OVA, rounded up to a multiple of 512 as QEMU requires.
 
     Reading the extra bytes is safe, because tar pads each file to a multiple of 512 bytes.

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 _FICLONE = 0x40049409
-_CANT = frozenset(
+_UNSUPPORTED_ERRNOS = frozenset(
     {errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ETXTBSY, errno.EPERM, errno.EAGAIN}
 )
 """The ``errno`` values with which the kernel refuses a reflink.
@@ -33,7 +33,7 @@ qemu-img allocates the first block of every new raw image, so that QEMU can dete
 """
 
 
-def share(source: Path, target: Path) -> bool:
+def try_clone(source: Path, target: Path) -> bool:
     """Make ``target`` a reflink copy of ``source``. Returns whether that was possible.
 
     ``target`` must be missing or contain no data. If it is a sparse file larger than ``source``, it keeps its
@@ -47,7 +47,7 @@ def share(source: Path, target: Path) -> bool:
         try:
             fcntl.ioctl(written, _FICLONE, read)
         except OSError as error:
-            if error.errno in _CANT:
+            if error.errno in _UNSUPPORTED_ERRNOS:
                 return False
             raise
         if os.fstat(written).st_size < found.st_size:

@@ -14,7 +14,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.storage import statistics
 from kvorum.storage.config import FILE
-from kvorum.storage.half_made import HalfMade
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.storages import Storages
 from kvorum.store import Store
 
@@ -23,14 +23,15 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the services ``Storages`` and ``HalfMade``, and keep publishing the state of the storages.
+    """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the state of the
+    storages.
 
     A restart of the daemon may leave incomplete volumes and files behind. They are not removed here. The
     package ``guests`` removes them, after it has ended the previous daemon's leftover processes.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)
-    services.add(HalfMade, HalfMade(storages, paths.state / "half-made"))
+    services.add(IncompleteVolumes, IncompleteVolumes(storages, paths.state / "half-made"))
     async with cancelled_on_exit(keep_running("publish storages", lambda: _publish(storages, store))):
         yield
 

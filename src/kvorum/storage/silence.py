@@ -14,14 +14,14 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 CHECK_EVERY_S = 10.0
 ANSWER_DEADLINE_S = 5.0
-PATIENCE_S = 60.0
+UNRESPONSIVE_TIMEOUT_S = 60.0
 """How long a file system may be unresponsive before the work on it is cancelled."""
-END_S = 15.0
+CLEANUP_TIMEOUT_S = 15.0
 """How long cancelled work may take to clean up."""
 T = TypeVar("T")
 
 
-async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
+async def run_with_watchdog(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
     """Await ``work`` and return its result, unless the storage stops answering first.
 
     ``silent`` is a coroutine that watches the storage. If the storage stops answering, ``silent`` returns an
@@ -36,13 +36,13 @@ async def unless(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T])
     finally:
         for task in (working, watching):
             task.cancel()
-        await asyncio.wait({working, watching}, timeout=END_S)
+        await asyncio.wait({working, watching}, timeout=CLEANUP_TIMEOUT_S)
 
 
-async def silent(paths: Sequence[Path]) -> str:
+async def wait_until_unresponsive(paths: Sequence[Path]) -> str:
     """Watch the file systems that contain ``paths``, and return an error message if one stops answering.
 
-    The function returns only when a file system has not answered for ``PATIENCE_S``.
+    The function returns only when a file system has not answered for ``UNRESPONSIVE_TIMEOUT_S``.
     """
     answered = dict.fromkeys(paths, time.monotonic())
     while True:
@@ -50,7 +50,7 @@ async def silent(paths: Sequence[Path]) -> str:
         for path in paths:
             if await asyncio.to_thread(_answers, path):
                 answered[path] = time.monotonic()
-            elif time.monotonic() - answered[path] > PATIENCE_S:
+            elif time.monotonic() - answered[path] > UNRESPONSIVE_TIMEOUT_S:
                 return f"the file system of '{path}' does not answer; check whether its server is on"
 
 

@@ -21,7 +21,7 @@ from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mounts
 from kvorum.storage.ova import Part
 from kvorum.storage.passwords import SECRETS, password_of
-from kvorum.storage.probe import Answer, Probe
+from kvorum.storage.probe import Probe, ProbeResult
 from kvorum.storage.restic.reader import CatalogReader
 from kvorum.storage.restic.repository import Repository
 from kvorum.storage.restic.storage import ResticStorage
@@ -136,7 +136,7 @@ class Storages:
         """Returns the storage of a volume."""
         return self.get(volume.storage)
 
-    def holding(self, path: Path) -> StorageKind | None:
+    def find_by_path(self, path: Path) -> StorageKind | None:
         """Returns the storage whose directory contains a path, or ``None``. Does not access any storage."""
         for entry in self.config().entries:
             if entry.path and path.is_relative_to(entry.path):
@@ -144,7 +144,7 @@ class Storages:
                     return self.open(entry)
         return None
 
-    def importable(self, volume: VolumeId) -> Path | Part:
+    def import_source(self, volume: VolumeId) -> Path | Part:
         """Returns the file to read when ``volume`` is imported.
 
         This is normally the volume's path. For an id such as ``STORAGE:import/x.ova/NAME``, it is the file
@@ -169,9 +169,9 @@ class Storages:
         except StorageError as error:
             return StorageState(entry, None, str(error))
         probe = self._probes.setdefault(
-            _key(entry), Probe(f"storage '{entry.id}'", kind.status_blocking, kind.silence)
+            _key(entry), Probe(f"storage '{entry.id}'", kind.status_blocking, kind.timeout_message)
         )
-        answer: Answer[StorageStatus] = await probe.ask(deadline_s)
+        answer: ProbeResult[StorageStatus] = await probe.ask(deadline_s)
         return StorageState(entry, answer.value, answer.error, answer.age_s)
 
     async def content(
@@ -189,7 +189,7 @@ class Storages:
             if hung.is_running:
                 raise StorageError(waited.error)
         self._hung_listings.pop(key, None)
-        probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.silence)
+        probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.timeout_message)
         try:
             answer = await probe.ask(CONTENT_DEADLINE_S)
         finally:

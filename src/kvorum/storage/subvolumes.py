@@ -80,7 +80,7 @@ def exchange(one: Path, other: Path) -> None:
         raise OSError(code, os.strerror(code), str(one))
 
 
-def write_in_place(folder: Path) -> None:
+def set_nocow(folder: Path) -> None:
     """Disable copy-on-write and checksums for new files in a directory (``chattr +C``)."""
     with _opened(folder) as descriptor:
         flags = bytearray(8)

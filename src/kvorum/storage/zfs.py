@@ -17,8 +17,8 @@ from collections.abc import Iterator, Sequence
 from kvorum.storage.errors import NoSpace, StorageError
 
 DEADLINE_S = 120.0
-POOLS_S = 5.0
-BUSY_S = 5.0
+POOL_LIST_TIMEOUT_S = 5.0
+BUSY_TIMEOUT_S = 5.0
 _BUSY_PAUSE_S = 0.02
 _ROLLED_BACK = "drop_caches failed"
 """The message that zfs-fuse prints if it can't drop the kernel's caches after a successful rollback."""
@@ -38,7 +38,7 @@ def run(*arguments: str, patient: bool = False) -> str:
     Raises ``NoDataset``, ``DatasetExists``, ``NoSpace``, or ``StorageError`` with ZFS's message. With
     ``patient``, the command is repeated while the dataset is busy.
     """
-    end = time.monotonic() + BUSY_S
+    end = time.monotonic() + BUSY_TIMEOUT_S
     while True:
         try:
             return _run(arguments)
@@ -76,14 +76,15 @@ def snapshots(dataset: str) -> list[str]:
 
 
 def pools() -> list[dict[str, object]]:
-    """Returns the name, space and health of each ZFS pool of this host. May take ``POOLS_S`` seconds.
+    """Returns the name, space and health of each ZFS pool of this host. May take ``POOL_LIST_TIMEOUT_S``
+    seconds.
 
     The list is empty if ZFS is not installed or hangs.
     """
     columns = ("name", "size", "alloc", "free", "frag", "dedup", "health")
     argv = ["zpool", "list", "-Hp", "-o", ",".join(columns)]
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=POOLS_S, check=False)
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=POOL_LIST_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired):
         return []
     found = []

@@ -18,23 +18,30 @@ from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import in_use, zfs, zvols
-from kvorum.storage.datasets import BASE, READING, Datasets, end_reading, reading_name
-from kvorum.storage.disks import DiskStorage, keeps_its_name, no_base, numbers, only_on_bases, still_needed
+from kvorum.storage.datasets import BASE, READ_CLONE_PREFIX, Datasets, destroy_read_clone, reserve_read_clone
+from kvorum.storage.disks import (
+    DiskStorage,
+    base_reassign_error,
+    clone_as_base_error,
+    has_clones_error,
+    not_a_base_error,
+    numbers,
+)
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.kind import (
     Capabilities,
-    Reserving,
+    InvalidSetting,
+    OnReserve,
     SnapshotBy,
     Source,
     StorageStatus,
     Volume,
-    Wrong,
-    reserve_silently,
+    ignore_reservation,
     snapshot_name,
 )
 
-KERNEL = Path("/dev/zfs")
+CONTROL_DEVICE = Path("/dev/zfs")
 """The control device of the ZFS kernel module. It does not exist with zfs-fuse."""
 
 _FILE = "disk.raw"
@@ -46,7 +53,7 @@ _DISK = re.compile(
 _BLOCK_SIZE = re.compile(r"(?P<number>\d+)(?P<unit>[kKmM]?)")
 _UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20}
 _LARGEST_BLOCK = 1 << 20
-_WHOLE = 1 << 20
+_SIZE_STEP_BYTES = 1 << 20
 """The granularity of zvol sizes, which are rounded up to whole MiB.
 
 ZFS requires the size to be a multiple of the block size, and every allowed block size divides 1 MiB.
@@ -61,18 +68,18 @@ class ZfsPoolStorage(DiskStorage):
     holds = ("images", "rootdir")
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         options = entry.options
         if not _POOL.fullmatch(pool := options.get("pool", "")):
-            return Wrong(
+            return InvalidSetting(
                 "pool", f"'{pool}' is not a pool", "the name of a pool or dataset, such as tank or tank/vms"
             )
         if _block_size(options.get("blocksize", "8k")) is None:
             cause = f"'{options['blocksize']}' is not a block size"
-            return Wrong("blocksize", cause, "a power of two from 512 to 1M, such as 16k")
+            return InvalidSetting("blocksize", cause, "a power of two from 512 to 1M, such as 16k")
         if not options.get("mountpoint", "/").startswith("/"):
             cause = f"'{options['mountpoint']}' is not an absolute path"
-            return Wrong("mountpoint", cause, "a path that starts with '/'")
+            return InvalidSetting("mountpoint", cause, "a path that starts with '/'")
         return None
 
     @property
@@ -88,7 +95,7 @@ class ZfsPoolStorage(DiskStorage):
     @property
     def zvols(self) -> bool:
         """Whether this node's ZFS supports zvols. The kernel module does, and zfs-fuse does not."""
-        return KERNEL.exists()
+        return CONTROL_DEVICE.exists()
 
     @property
     def capabilities(self) -> Capabilities:
@@ -129,33 +136,33 @@ class ZfsPoolStorage(DiskStorage):
             )
 
     def path(self, volume: VolumeId) -> Path:
-        name = self._checked(volume)["base"]
-        return self._place(name)
+        name = self._parse_name(volume)["base"]
+        return self._disk_path(name)
 
     def format(self, volume: VolumeId) -> str:
         return "raw"
 
     async def free(self, volume: VolumeId) -> bool:
         if resting := await self.clones(volume):
-            raise still_needed(volume, resting)
-        await asyncio.to_thread(in_use.check_free, str(volume), self.path(volume))
+            raise has_clones_error(volume, resting)
+        await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
         removed = await asyncio.shield(asyncio.to_thread(self._datasets.destroy, self._dataset(volume)))
-        await self._disappears(volume)
+        await self._wait_for_device_removal(volume)
         return removed
 
-    def handed_to(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        match = self._checked(volume)
+    def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
+        match = self._parse_name(volume)
         if match["kind"] == "base":
-            raise keeps_its_name(volume)
-        return VolumeId(volume.storage, f"{_above(match)}vm-{vmid}-{rest or match['rest']}")
+            raise base_reassign_error(volume)
+        return VolumeId(volume.storage, f"{_parent_prefix(match)}vm-{vmid}-{rest or match['rest']}")
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        new = self.handed_to(volume, vmid, rest)
+        new = self.reassigned_name(volume, vmid, rest)
         await asyncio.shield(
             asyncio.to_thread(self._datasets.rename, self._dataset(volume), self._dataset(new))
         )
-        await self._disappears(volume)
-        await self._appears(new)
+        await self._wait_for_device_removal(volume)
+        await self._wait_for_device(new)
         return new
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
@@ -191,32 +198,32 @@ class ZfsPoolStorage(DiskStorage):
         return frozenset(await asyncio.to_thread(self._snapshots, volume))
 
     def parent(self, volume: VolumeId) -> VolumeId | None:
-        parent = self._checked(volume)["parent"]
+        parent = self._parse_name(volume)["parent"]
         return VolumeId(volume.storage, parent) if parent else None
 
-    def based(self, volume: VolumeId) -> VolumeId:
-        match = self._checked(volume)
+    def name_as_base(self, volume: VolumeId) -> VolumeId:
+        match = self._parse_name(volume)
         if match["parent"]:
-            raise no_base(volume)
+            raise clone_as_base_error(volume)
         return VolumeId(volume.storage, f"base-{match['vmid']}-{match['rest']}")
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
-        base = self.based(volume)
+        base = self.name_as_base(volume)
         await asyncio.shield(
             asyncio.to_thread(self._datasets.make_base, self._dataset(volume), self._dataset(base))
         )
-        await self._disappears(volume)
-        await self._appears(base)
+        await self._wait_for_device_removal(volume)
+        await self._wait_for_device(base)
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
-        match = self._checked(volume)
+        match = self._parse_name(volume)
         if snapshot is not None or match["kind"] != "base":
-            raise only_on_bases(self.id, volume)
+            raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
-        self._must_hold("images")
+        self._check_content_allowed("images")
         origin = f"{self._dataset(volume)}@{BASE}"
 
         def claim(made: VolumeId) -> None:
@@ -240,15 +247,15 @@ class ZfsPoolStorage(DiskStorage):
             return
         if snapshot not in await self.snapshots(volume):
             raise StorageError(f"'{volume}' has no snapshot '{snapshot}'")
-        name = reading_name()
+        name = reserve_read_clone()
         try:
             origin = f"{self._dataset(volume)}@{snapshot}"
             await asyncio.shield(asyncio.to_thread(zfs.run, "clone", origin, f"{self.pool}/{name}"))
             if self.zvols:
-                await asyncio.to_thread(zvols.await_device, self._place(name))
-            yield Source(self._place(name), "raw")
+                await asyncio.to_thread(zvols.await_device, self._disk_path(name))
+            yield Source(self._disk_path(name), "raw")
         finally:
-            await asyncio.shield(asyncio.to_thread(end_reading, self.pool, name))
+            await asyncio.shield(asyncio.to_thread(destroy_read_clone, self.pool, name))
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
         await self.before_growing(volume, size_bytes)
@@ -261,7 +268,7 @@ class ZfsPoolStorage(DiskStorage):
             raise StorageError(f"'{volume}' has {present} bytes and can't be shrunk")
         dataset = self._dataset(volume)
         if self.zvols:
-            await asyncio.to_thread(zfs.run, "set", f"volsize={_whole(size_bytes)}", dataset)
+            await asyncio.to_thread(zfs.run, "set", f"volsize={_round_up_to_mib(size_bytes)}", dataset)
         elif not self.sparse:
             await asyncio.to_thread(zfs.run, "set", f"refreservation={size_bytes}", dataset)
 
@@ -271,7 +278,7 @@ class ZfsPoolStorage(DiskStorage):
         found = zfs.properties(("type", "used", "volsize", "creation", "origin"), self.pool, below=True)
         volumes = []
         for dataset, told in found.items():
-            match = _DISK.fullmatch(self._called(dataset, told["origin"]))
+            match = _DISK.fullmatch(self._volume_name(dataset, told["origin"]))
             if match is None or vmid not in (None, int(match["vmid"])):
                 continue
             size = self._size_of(match["base"], told)
@@ -296,22 +303,22 @@ class ZfsPoolStorage(DiskStorage):
         used, avail = int(found["used"]), int(found["available"])
         return StorageStatus(total=used + avail, used=used, avail=avail)
 
-    async def _appears(self, volume: VolumeId) -> None:
+    async def _wait_for_device(self, volume: VolumeId) -> None:
         """Wait until the device of a zvol can be opened, for example after a rename."""
         if self.zvols:
             await asyncio.to_thread(zvols.await_device, self.path(volume))
 
-    async def _disappears(self, volume: VolumeId) -> None:
+    async def _wait_for_device_removal(self, volume: VolumeId) -> None:
         """Wait until the device link of a removed or renamed volume is gone."""
         if self.zvols:
             await asyncio.to_thread(zvols.await_removal, self.path(volume))
 
-    async def ready(self, volume: VolumeId) -> None:
+    async def wait_until_ready(self, volume: VolumeId) -> None:
         if self.zvols and await asyncio.to_thread(self._datasets.has, self._dataset(volume)):
-            await self._appears(volume)
+            await self._wait_for_device(volume)
 
     async def _must_exist(self, volume: VolumeId) -> None:
-        await self.ready(volume)
+        await self.wait_until_ready(volume)
         await super()._must_exist(volume)
 
     # Creating disks
@@ -319,7 +326,7 @@ class ZfsPoolStorage(DiskStorage):
     def _disk_name(self, vmid: int, base: str, format: str) -> str:
         return base.removesuffix(".raw")
 
-    def _taken(self, vmid: int) -> frozenset[int]:
+    def _used_numbers(self, vmid: int) -> frozenset[int]:
         own = (f"vm-{vmid}-", f"base-{vmid}-")
         return numbers(name for name in zfs.children(self.pool) if name.startswith(own))
 
@@ -329,7 +336,7 @@ class ZfsPoolStorage(DiskStorage):
         try:
             if self.zvols:
                 options = [*(["-s"] if self.sparse else []), *(["-b", block] if block else [])]
-                zfs.run("create", *options, "-V", str(_whole(size_bytes)), dataset)
+                zfs.run("create", *options, "-V", str(_round_up_to_mib(size_bytes)), dataset)
                 zvols.await_device(self.path(volume))
                 return
             options = ["-o", f"recordsize={block}"] if block else []
@@ -339,11 +346,11 @@ class ZfsPoolStorage(DiskStorage):
             raise FileExistsError(str(error)) from error
         self.path(volume).parent.chmod(0o711)
 
-    async def _lay_out(self, volume: VolumeId, size_bytes: int) -> None:
+    async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
         if not self.zvols:
-            await super()._lay_out(volume, size_bytes)
+            await super()._init_image(volume, size_bytes)
 
-    def _filling(self) -> tuple[str, ...]:
+    def _convert_options(self) -> tuple[str, ...]:
         return ("-n",) if self.zvols else ()
 
     # Helpers
@@ -356,16 +363,16 @@ class ZfsPoolStorage(DiskStorage):
     def _mountpoint(self) -> Path:
         return Path(self.entry.options.get("mountpoint", f"/{self.pool}"))
 
-    def _checked(self, volume: VolumeId) -> re.Match[str]:
+    def _parse_name(self, volume: VolumeId) -> re.Match[str]:
         match = _DISK.fullmatch(volume.name)
         if match is None:
             raise StorageError(f"'{volume}' is not a volume of a ZFS pool; write STORAGE:vm-VMID-disk-N")
         return match
 
     def _dataset(self, volume: VolumeId) -> str:
-        return f"{self.pool}/{self._checked(volume)['base']}"
+        return f"{self.pool}/{self._parse_name(volume)['base']}"
 
-    def _place(self, name: str) -> Path:
+    def _disk_path(self, name: str) -> Path:
         """Returns the path at which a disk is opened: the zvol's device, or ``disk.raw`` in the dataset."""
         return zvols.DEVICES / self.pool / name if self.zvols else self._mountpoint / name / _FILE
 
@@ -379,17 +386,17 @@ class ZfsPoolStorage(DiskStorage):
 
     def _clones(self, volume: VolumeId) -> list[VolumeId]:
         """Returns the linked clones of a base."""
-        if self._checked(volume)["kind"] != "base":
+        if self._parse_name(volume)["kind"] != "base":
             return []
         origins = zfs.properties(("origin",), self.pool, below=True)
         mine = f"{self._dataset(volume)}@"
         return [
-            VolumeId(self.id, self._called(name, told["origin"]))
+            VolumeId(self.id, self._volume_name(name, told["origin"]))
             for name, told in sorted(origins.items())
-            if told["origin"].startswith(mine) and READING not in name
+            if told["origin"].startswith(mine) and READ_CLONE_PREFIX not in name
         ]
 
-    def _called(self, dataset: str, origin: str) -> str:
+    def _volume_name(self, dataset: str, origin: str) -> str:
         """Returns the volume name for a dataset. For a linked clone, this is ``BASE_DISK/CLONE``.
 
         If the dataset is not a guest's disk, the result does not match ``_DISK``.
@@ -403,7 +410,7 @@ class ZfsPoolStorage(DiskStorage):
         if told["type"] == "volume":
             return int(told["volsize"])
         try:
-            return self._place(name).stat().st_size
+            return self._disk_path(name).stat().st_size
         except OSError:
             return None
 
@@ -413,7 +420,7 @@ def _is_disk(name: str) -> bool:
     return _DISK.fullmatch(name) is not None
 
 
-def _above(match: re.Match[str]) -> str:
+def _parent_prefix(match: re.Match[str]) -> str:
     return f"{match['parent']}/" if match["parent"] else ""
 
 
@@ -423,5 +430,5 @@ def _block_size(text: str) -> int | None:
     return size if 512 <= size <= _LARGEST_BLOCK and not size & (size - 1) else None
 
 
-def _whole(size_bytes: int) -> int:
-    return -(-size_bytes // _WHOLE) * _WHOLE
+def _round_up_to_mib(size_bytes: int) -> int:
+    return -(-size_bytes // _SIZE_STEP_BYTES) * _SIZE_STEP_BYTES

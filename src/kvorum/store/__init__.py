@@ -17,12 +17,12 @@ from kvorum.store.api import (
     expect_digest,
 )
 from kvorum.store.cluster_log import ClusterLog, Severity, log_entries
-from kvorum.store.conditional_change import revise
+from kvorum.store.conditional_change import transact_with_retry
 from kvorum.store.group.membership import REMOVED
 from kvorum.store.ipc.client import StoreClient
 from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import is_private
-from kvorum.store.rename_marker import RENAMING, naming_text
+from kvorum.store.rename_marker import RENAMING, marker_text
 
 __all__ = [
     "REMOVED",
@@ -47,6 +47,6 @@ __all__ = [
     "expect_digest",
     "is_private",
     "log_entries",
-    "naming_text",
-    "revise",
+    "marker_text",
+    "transact_with_retry",
 ]

@@ -307,7 +307,7 @@ class Store(ABC):
         """
 
     @abstractmethod
-    async def let_go(self, name: str, owner: str) -> None:
+    async def release_lease(self, name: str, owner: str) -> None:
         """Release a lease early if ``owner`` has it. Raises like ``hold``."""
 
     @abstractmethod

@@ -3,7 +3,7 @@
 Each node publishes its newest entries to the other nodes, which keep them in memory. The entries have the
 format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``.
 
-When a daemon stops, it saves its entries to a file of the same format (``keep``), and reads them back at its
+When a daemon stops, it saves its entries to a file of the same format (``save``), and reads them back at its
 next start. The file is needed because an upgrade also restarts pve-cluster, which loses all published values.
 """
 
@@ -26,7 +26,7 @@ from kvorum.store.api import Store
 log = logging.getLogger(__name__)
 
 KEY = "clusterlog"
-MOST = 50
+MAX_LOG_ENTRIES = 50
 """The number of entries that a node publishes, and that ``/etc/pve/.clusterlog`` shows."""
 REPEAT_S = 20.0
 TTL_S = 60.0
@@ -68,16 +68,16 @@ class ClusterLog:
     ) -> None:
         """Load this node's earlier entries from the store and from a file.
 
-        ``kept`` is the path of that file. ``keep`` writes it when the daemon stops.
+        ``kept`` is the path of that file. ``save`` writes it when the daemon stops.
         """
         self._store = store
         self._tag = tag
         self._clock = clock
         self._changed = asyncio.Event()
-        self._kept = kept
+        self._save_path = kept
         told = _decoded(store.node, store.published(KEY).get(store.node, b"[]"))
-        known = {entry.uid: entry for entry in [*self._left(), *told]}
-        self._entries = sorted(known.values(), key=lambda entry: entry.uid, reverse=True)[:MOST]
+        known = {entry.uid: entry for entry in [*self._load_saved(), *told]}
+        self._entries = sorted(known.values(), key=lambda entry: entry.uid, reverse=True)[:MAX_LOG_ENTRIES]
 
     def note(self, user: str, message: str, severity: Severity = Severity.INFO) -> None:
         """Add an entry. Line breaks become blanks, and a long message is truncated."""
@@ -85,22 +85,22 @@ class ClusterLog:
         text = " ".join(message.split())[:_MESSAGE_CHARACTERS]
         now = int(self._clock())
         entry = Entry(newest + 1, now, severity, self._tag, os.getpid(), self._store.node, user[:64], text)
-        self._entries = [entry, *self._entries][:MOST]
+        self._entries = [entry, *self._entries][:MAX_LOG_ENTRIES]
         self._changed.set()
 
-    def keep(self) -> None:
+    def save(self) -> None:
         """Save the entries to a file, so that they survive a restart of the daemon. Blocks on the disk."""
-        if self._kept is None:
+        if self._save_path is None:
             return
         try:
-            durable.write(self._kept, msgspec.json.encode({"data": self._entries}))
+            durable.write(self._save_path, msgspec.json.encode({"data": self._entries}))
         except OSError as error:
             log.warning("can't save the cluster log of this node: %s", error)
 
-    def _left(self) -> list[Entry]:
+    def _load_saved(self) -> list[Entry]:
         """Returns this node's entries from the saved file, and ignores those of other nodes."""
         try:
-            data = self._kept.read_bytes() if self._kept is not None else b""
+            data = self._save_path.read_bytes() if self._save_path is not None else b""
             found = msgspec.json.decode(data, type=dict[str, list[Entry]]) if data else {}
         except (OSError, msgspec.MsgspecError):
             return []
@@ -135,7 +135,7 @@ def log_entries(store: Store, most: int) -> list[Entry]:
     return merged(store.published(KEY), most)
 
 
-def merged(published: Mapping[str, bytes], most: int = MOST) -> list[Entry]:
+def merged(published: Mapping[str, bytes], most: int = MAX_LOG_ENTRIES) -> list[Entry]:
     """Returns the newest entries of all logs, newest first.
 
     ``published`` maps each node's name to the log that it has published.

@@ -15,7 +15,7 @@ write. If the last attempt fails, ``Conflict`` is raised."""
 T = TypeVar("T")
 
 
-async def revise(
+async def transact_with_retry(
     store: Store,
     plan: Callable[[], tuple[Sequence[Operation], Sequence[Expect], T]],
     *,

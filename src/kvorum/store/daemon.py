@@ -24,7 +24,7 @@ from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths
 from kvorum.store.api import MakeDirectory, Member
-from kvorum.store.disk.folder import PASSING
+from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.group.group import Group, LocalGroup
 from kvorum.store.group.membership import REMOVED, MembershipSource, read_nodes
 from kvorum.store.ipc.server import Server
@@ -32,7 +32,7 @@ from kvorum.store.protocol import Ballot
 from kvorum.store.rename_marker import RENAMING, listed_name
 from kvorum.store.replica_driver import ReplicaDriver
 from kvorum.store.tuning.without_trio import without_trio
-from kvorum.systemd import notify, stay_alive
+from kvorum.systemd import feed_systemd_watchdog, notify
 
 log = logging.getLogger(__name__)
 
@@ -84,10 +84,10 @@ async def running_store(
 
         await stack.enter_async_context(server.running())
         task = asyncio.get_running_loop().create_task(driver.run())
-        stack.push_async_callback(_end, task)
+        stack.push_async_callback(_cancel_and_wait, task)
         stack.enter_context(_interrupted_by_end_of(task))
-        preparing = asyncio.get_running_loop().create_task(_prepare(driver))
-        stack.push_async_callback(_end, preparing)
+        preparing = asyncio.get_running_loop().create_task(_create_node_directories(driver))
+        stack.push_async_callback(_cancel_and_wait, preparing)
         if fuse:
             with without_trio():
                 from kvorum.store.fuse.mount import mounted
@@ -103,11 +103,11 @@ async def run_store(paths: Paths, *, node: str, fuse: bool, corosync: bool) -> N
         await asyncio.get_running_loop().create_future()
 
 
-async def _prepare(driver: ReplicaDriver) -> None:
+async def _create_node_directories(driver: ReplicaDriver) -> None:
     """Create this node's directories as soon as the store is writable."""
     needed = ("priv/lock", *(f"nodes/{driver.node}/{part}" for part in ("qemu-server", "lxc", "priv")))
     while True:
-        await _writable(driver)
+        await _wait_writable(driver)
         missing = [MakeDirectory(path) for path in needed if not driver.tree.is_directory(path)]
         if not missing:
             return
@@ -122,7 +122,7 @@ def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
     """Cancel the current task if ``task`` ends while the context is open.
 
     ``task`` runs the replica. If it dies, the whole store must stop, or it would keep reporting an outdated
-    status to its clients. ``_end`` raises the error of ``task`` during the clean-up.
+    status to its clients. ``_cancel_and_wait`` raises the error of ``task`` during the clean-up.
     """
     owner = asyncio.current_task()
     assert owner is not None
@@ -137,7 +137,7 @@ def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
         task.remove_done_callback(interrupt)
 
 
-async def _end(task: asyncio.Task[None]) -> None:
+async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
@@ -153,7 +153,7 @@ def _lock(database: Path) -> int:
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
-        if error.errno not in PASSING:
+        if error.errno not in TEMPORARY_ERRORS:
             raise KvorumError(f"can't open '{path}': {error.strerror}") from error
         # The disk is full or read-only. If the lock file does not exist yet, lock its folder instead.
         descriptor = os.open(path if path.exists() else path.parent, os.O_RDONLY | os.O_CLOEXEC)
@@ -186,19 +186,19 @@ async def _main(paths: Paths, node: str, fuse: bool) -> None:
         loop.add_signal_handler(number, stop.set)
     corosync = (paths.corosync / "corosync.conf").exists()
     if corosync:
-        node = _listed(paths, node)
+        node = _corosync_name(paths, node)
     async with running_store(paths, node=node, fuse=fuse, corosync=corosync) as driver:
         if not corosync:
-            await _begun(driver)
+            await _wait_status_known(driver)
         notify("READY=1")
-        watched = loop.create_task(stay_alive())
+        watched = loop.create_task(feed_systemd_watchdog())
         log.info("the store is running: node %s, %s", node, "in a cluster" if corosync else "standalone")
         await stop.wait()
         notify("STOPPING=1")
         watched.cancel()
 
 
-def _listed(paths: Paths, node: str) -> str:
+def _corosync_name(paths: Paths, node: str) -> str:
     """Returns this node's name in corosync.conf, even while the node is being renamed."""
     try:
         _, _, members = read_nodes((paths.corosync / "corosync.conf").read_text())
@@ -207,11 +207,11 @@ def _listed(paths: Paths, node: str) -> str:
     return listed_name(node, [member.name for member in members], paths.database.with_name(RENAMING))
 
 
-async def _writable(driver: ReplicaDriver) -> None:
+async def _wait_writable(driver: ReplicaDriver) -> None:
     await _until(driver, lambda: driver.status.writable)
 
 
-async def _begun(driver: ReplicaDriver) -> None:
+async def _wait_status_known(driver: ReplicaDriver) -> None:
     """Wait until the store is either writable or known to be read-only."""
     await _until(driver, lambda: driver.status.writable or not driver.status.changing)
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from kvorum.core.errors import Conflict
 from kvorum.store.api import Change
 from kvorum.store.protocol import Changed, Published, Status, StatusChanged
-from kvorum.store.replica_driver import Heard, ReplicaDriver
+from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 
 LOCK_SECONDS = 120.0
 _PARENT = "priv/lock"
@@ -50,14 +50,14 @@ class Locks:
             for name in driver.tree.names(_PARENT)
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
-        self._away = not driver.status.writable
+        self._may_miss_changes = not driver.status.writable
         """Whether this node is read-only or out of the group, and may therefore miss changes to locks."""
-        self.close = driver.listen(self._heard)
+        self.close = driver.listen(self._on_event)
 
     def expired(self, path: str) -> bool:
         """Returns whether the lock at ``path`` has expired."""
         held = self._held.get(path)
-        return held is None or (not self._away and held.until <= self._loop.time())
+        return held is None or (not self._may_miss_changes and held.until <= self._loop.time())
 
     def renew(self, path: str) -> None:
         """Renew the lock for 120 s. Raises ``Conflict`` if another node holds it."""
@@ -69,7 +69,7 @@ class Locks:
     def _new_hold(self, holder: str = "") -> _Held:
         return _Held(self._loop.time() + LOCK_SECONDS, holder)
 
-    def _heard(self, heard: Heard) -> None:
+    def _on_event(self, heard: ListenerEvent) -> None:
         match heard:
             case Changed(_, changes, _, node):
                 self._changed([change for change in changes if is_lock(change.path)], node)
@@ -90,9 +90,9 @@ class Locks:
         lock's directory would look the same, so the node can't tell how old the lock is.
         """
         if not status.writable:
-            self._away = self._away or not status.changing or not status.members
-        elif self._away:
-            self._away = False
+            self._may_miss_changes = self._may_miss_changes or not status.changing or not status.members
+        elif self._may_miss_changes:
+            self._may_miss_changes = False
             self._held = {path: self._new_hold(held.holder) for path, held in self._held.items()}
 
     def _changed(self, changes: Sequence[Change], node: str) -> None:

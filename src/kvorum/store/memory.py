@@ -127,7 +127,7 @@ class MemoryStore(Store):
         self._leases[name] = owner, now + seconds
         return now + seconds
 
-    async def let_go(self, name: str, owner: str) -> None:
+    async def release_lease(self, name: str, owner: str) -> None:
         if self.holder(name) == owner:
             del self._leases[name]
 

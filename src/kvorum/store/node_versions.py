@@ -11,16 +11,16 @@ import msgspec
 import kvorum
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.features import (
-    RECORD,
+    NODE_RECORD_KEY,
     Advertised,
     Feature,
     NodeVersion,
     NodeVersions,
-    keeper,
-    note,
-    note_path,
-    noted,
-    own,
+    own_advertised,
+    parse_version_file,
+    render_version_file,
+    version_file_path,
+    version_file_writer,
 )
 from kvorum.store.api import Expect, Operation, Store, Write
 from kvorum.store.fuse.corosync_conf import PATH as CONFIGURATION
@@ -38,7 +38,11 @@ def node_versions(store: Store) -> NodeVersions:
     published = _published(store)
     return NodeVersions(
         tuple(
-            NodeVersion(member.name, member.online, published.get(member.name) or _noted(store, member.name))
+            NodeVersion(
+                member.name,
+                member.online,
+                published.get(member.name) or _read_version_file(store, member.name),
+            )
             for member in sorted(store.membership.members, key=lambda member: member.name)
         )
     )
@@ -51,20 +55,20 @@ async def need_feature(store: Store, feature: Feature) -> None:
     """
     loop = asyncio.get_running_loop()
     until = loop.time() + REPORT_S
-    while older := (versions := node_versions(store)).wanting(feature):
+    while older := (versions := node_versions(store)).missing_feature_message(feature):
         if loop.time() >= until or all(each.told.version for each in versions.nodes if each.online):
             raise KvorumError(older)
         await asyncio.sleep(0.1)  # the store has no event for published values
 
 
-async def keep_notes(store: Store) -> None:
+async def update_version_files(store: Store) -> None:
     """Update the version.json of each online node.
 
-    Only one node in the cluster does this, chosen by ``keeper``. On the other nodes, the call does nothing.
-    Raises like ``Store.transact``, except that a conflict is ignored.
+    Only one node in the cluster does this, chosen by ``version_file_writer``. On the other nodes, the call
+    does nothing. Raises like ``Store.transact``, except that a conflict is ignored.
     """
     membership, published = store.membership, _published(store)
-    if membership.cluster is None or not membership.quorate or keeper(published) != store.node:
+    if membership.cluster is None or not membership.quorate or version_file_writer(published) != store.node:
         return
     configuration = store.read(CONFIGURATION)
     if configuration is None:
@@ -73,10 +77,14 @@ async def keep_notes(store: Store) -> None:
     # If a node is removed from the cluster in the meantime, the write must not create its folder again.
     expect = [Expect.of(configuration)]
     for node, told in published.items():
-        path = note_path(node)
+        path = version_file_path(node)
         file = store.read(path)
-        if told.version and (file is None or noted(file.text) != told) and store.names(f"nodes/{node}"):
-            operations.append(Write(path, note(told).encode()))
+        if (
+            told.version
+            and (file is None or parse_version_file(file.text) != told)
+            and store.names(f"nodes/{node}")
+        ):
+            operations.append(Write(path, render_version_file(told).encode()))
             expect.append(Expect.as_read(path, file))
     if operations:
         try:
@@ -90,22 +98,22 @@ def _published(store: Store) -> dict[str, Advertised]:
 
     For this node, the values are taken from the running program, whatever the node has published.
     """
-    records = store.published(RECORD)
+    records = store.published(NODE_RECORD_KEY)
     told = {
         member.name: one
         for member in store.membership.members
-        if member.online and (one := _told_in(records.get(member.name, b""))) is not None
+        if member.online and (one := _parse_record(records.get(member.name, b""))) is not None
     }
-    return told | {store.node: own(kvorum.__version__)}
+    return told | {store.node: own_advertised(kvorum.__version__)}
 
 
-def _told_in(record: bytes) -> Advertised | None:
+def _parse_record(record: bytes) -> Advertised | None:
     try:
         return msgspec.msgpack.decode(record, type=Advertised)
     except msgspec.MsgspecError:
         return None
 
 
-def _noted(store: Store, node: str) -> Advertised:
-    file = store.read(note_path(node))
-    return noted(file.text) if file else Advertised()
+def _read_version_file(store: Store, node: str) -> Advertised:
+    file = store.read(version_file_path(node))
+    return parse_version_file(file.text) if file else Advertised()

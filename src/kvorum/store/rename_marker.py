@@ -13,7 +13,7 @@ from pathlib import Path
 RENAMING = "renaming-node"
 
 
-def naming_text(old: str, new: str) -> str:
+def marker_text(old: str, new: str) -> str:
     """Returns the content of the marker file for a rename from ``old`` to ``new``."""
     return f"{old} {new}\n"
 

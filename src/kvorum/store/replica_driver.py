@@ -73,7 +73,7 @@ OVERDUE_SECONDS = 0.05
 because a datagram may have been lost.
 """
 
-Heard = Changed | StatusChanged | Published | LeaseTaken | DiskSynced
+ListenerEvent = Changed | StatusChanged | Published | LeaseTaken | DiskSynced
 """The events that listeners receive. ``DiskSynced`` means that the changes reported before it are on this
 node's disk.
 """
@@ -94,8 +94,8 @@ class ReplicaDriver:
         self.database = database
         self.nodeid = nodeid
         self.started = time.time()
-        life = f"{node}/{secrets.token_hex(8)}"
-        self._replica = Replica(nodeid, node, life, stored, ballot, wire=Wire(kvorum.__version__))
+        origin = f"{node}/{secrets.token_hex(8)}"
+        self._replica = Replica(nodeid, node, origin, stored, ballot, wire=Wire(kvorum.__version__))
         self._ballot = ballot
         self._group = group
         self._disk = Disk(database, self._synced, self._disk_failed, self._disk_refused)
@@ -103,7 +103,7 @@ class ReplicaDriver:
         self._waiting: dict[int, asyncio.Future[int]] = {}
         self._requests = 0
         self._watching = False
-        self._listeners: list[Callable[[Heard], None]] = []
+        self._listeners: list[Callable[[ListenerEvent], None]] = []
         self._silent = False
         self.values = PublishedValues()
         self._own_values = PublishedValues()
@@ -111,8 +111,8 @@ class ReplicaDriver:
         delivered them.
         """
         self._broken = ""
-        self._told_at = 0.0
-        self._show: Callable[[Callable[[], None]], None] | None = None
+        self._clock_sent_at = 0.0
+        self._sync_barrier: Callable[[Callable[[], None]], None] | None = None
 
     @property
     def tree(self) -> Tree:
@@ -134,22 +134,22 @@ class ReplicaDriver:
         """Whether this node may write, and the reason if not."""
         return self._replica.status
 
-    def listen(self, listener: Callable[[Heard], None]) -> Callable[[], None]:
-        """Call ``listener`` for each event in ``Heard``, such as a change or a new status.
+    def listen(self, listener: Callable[[ListenerEvent], None]) -> Callable[[], None]:
+        """Call ``listener`` for each event in ``ListenerEvent``, such as a change or a new status.
 
         Returns a function that removes the listener.
         """
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
-    def show_before_synced(self, show: Callable[[Callable[[], None]], None] | None) -> None:
+    def set_sync_barrier(self, show: Callable[[Callable[[], None]], None] | None) -> None:
         """Set a callback that delays acknowledgements until the changes are visible in this node's /etc/pve.
 
         After each disk sync, the driver calls ``show`` with a function as its argument. ``show`` must call
         that function once the changes are visible, or after a short timeout. ``fuse.kernel_cache`` sets the
         callback.
         """
-        self._show = show
+        self._sync_barrier = show
 
     def set_ballot(self, ballot: Ballot) -> None:
         """Set the votes that this node knows of."""
@@ -243,7 +243,7 @@ class ReplicaDriver:
     async def claim(self, name: str, owner: str, seconds: float) -> float:
         """Acquire or renew a lease like ``Store.hold``.
 
-        If ``seconds`` is 0, release it (``Store.let_go``).
+        If ``seconds`` is 0, release it (``Store.release_lease``).
         """
         asked_at = time.clock_gettime(time.CLOCK_BOOTTIME)
         self._requests += 1
@@ -271,15 +271,15 @@ class ReplicaDriver:
     def feed(self, event: Event) -> None:
         """Pass an event to the replica, preceded by a ``Clock`` event if the last one is too old."""
         now = time.clock_gettime(time.CLOCK_BOOTTIME)
-        if now - self._told_at >= CLOCK_SECONDS:
-            self._told_at = now
+        if now - self._clock_sent_at >= CLOCK_SECONDS:
+            self._clock_sent_at = now
             self._step(Clock(now, time.time()))
         self._step(event)
 
     async def _tick(self) -> None:
         while True:
             now = time.clock_gettime(time.CLOCK_BOOTTIME)
-            self._told_at = now
+            self._clock_sent_at = now
             self._step(Clock(now, time.time()))
             await asyncio.sleep(CLOCK_SECONDS)
 
@@ -305,7 +305,7 @@ class ReplicaDriver:
                 case Persist() | SendDatagram():
                     pass
                 case Changed():
-                    self._tell(effect)
+                    self._notify_listeners(effect)
                 case Answer():
                     self._answer(effect)
                 case Multicast():
@@ -313,12 +313,12 @@ class ReplicaDriver:
                 case StartTimer(number, seconds):
                     self._loop.call_later(seconds, self.feed, TimerExpired(number))
                 case SetPeers() | Leave() | Withdraw() | Rejoin():
-                    self._turn_to_group(effect)
+                    self._apply_group_effect(effect)
                 case Note(text):
                     log.warning("%s", text)
                 case Published(node, key, value, ttl):
                     self.values.add(node, key, value, ttl)
-                    self._tell(effect)
+                    self._notify_listeners(effect)
                 case StatusChanged(status):
                     refusing = not (status.writable or status.changing)
                     log.log(
@@ -328,14 +328,14 @@ class ReplicaDriver:
                     )
                     if status.members - before:
                         self._loop.call_soon(self._publish_again)
-                    self._tell(effect)
+                    self._notify_listeners(effect)
                 case LeaseTaken():
-                    self._tell(effect)
+                    self._notify_listeners(effect)
 
-    def _turn_to_group(self, effect: SetPeers | Leave | Withdraw | Rejoin) -> None:
+    def _apply_group_effect(self, effect: SetPeers | Leave | Withdraw | Rejoin) -> None:
         match effect:
             case SetPeers(reach):
-                self._group.meet(reach)
+                self._group.set_peers(reach)
             case Leave(reason):
                 log.error("%s", reason)
                 self._loop.call_soon(self._group.leave, reason)
@@ -345,7 +345,7 @@ class ReplicaDriver:
                 log.info("the store is joining its group again")
                 self._group.rejoin()
 
-    def _tell(self, heard: Heard) -> None:
+    def _notify_listeners(self, heard: ListenerEvent) -> None:
         if self._silent:
             return
         for listener in list(self._listeners):
@@ -371,15 +371,15 @@ class ReplicaDriver:
             self.feed(PublishLocal(key, value, ttl))
 
     def _synced(self, serial: int) -> None:
-        if self._show is None:
-            self._promise(serial)
+        if self._sync_barrier is None:
+            self._report_synced(serial)
         else:
-            self._show(lambda: self._promise(serial))
+            self._sync_barrier(lambda: self._report_synced(serial))
 
-    def _promise(self, serial: int) -> None:
+    def _report_synced(self, serial: int) -> None:
         synced = DiskSynced(serial)
         self.feed(synced)
-        self._tell(synced)
+        self._notify_listeners(synced)
 
     def _disk_refused(self, sentence: str) -> None:
         self.feed(DiskRefused(sentence))

@@ -6,12 +6,12 @@ notifications.
 
 from typing import TYPE_CHECKING
 
-from kvorum.systemd.notify import notify, stay_alive
+from kvorum.systemd.notify import feed_systemd_watchdog, notify
 
 if TYPE_CHECKING:
     from kvorum.systemd.manager import Systemd, SystemdError, Unit
 
-__all__ = ["Systemd", "SystemdError", "Unit", "notify", "stay_alive"]
+__all__ = ["Systemd", "SystemdError", "Unit", "feed_systemd_watchdog", "notify"]
 
 
 def __getattr__(name: str) -> object:

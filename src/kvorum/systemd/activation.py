@@ -6,7 +6,7 @@ import os
 import socket
 from collections.abc import Mapping
 
-FIRST = 3
+LISTEN_FDS_START = 3
 
 
 def inherited(environment: Mapping[str, str] = os.environ, pid: int | None = None) -> list[socket.socket]:
@@ -15,7 +15,7 @@ def inherited(environment: Mapping[str, str] = os.environ, pid: int | None = Non
         return []
     count = environment.get("LISTEN_FDS", "")
     sockets = []
-    for number in range(FIRST, FIRST + (int(count) if count.isdigit() else 0)):
+    for number in range(LISTEN_FDS_START, LISTEN_FDS_START + (int(count) if count.isdigit() else 0)):
         os.set_inheritable(number, False)
         sockets.append(socket.socket(fileno=number))
     return sockets

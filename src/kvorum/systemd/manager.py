@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # loaded by ``connect``, because pveproxy imports this module
 _SERVICE = "org.freedesktop.systemd1"
 _PATH = "/org/freedesktop/systemd1"
 _MANAGER = "org.freedesktop.systemd1.Manager"
-_ANSWER_S = 30.0
+_REPLY_TIMEOUT_S = 30.0
 
 
 class SystemdError(KvorumError):
@@ -235,11 +235,11 @@ class Systemd:
             body=list(body),
         )
         try:
-            async with asyncio.timeout(_ANSWER_S):
+            async with asyncio.timeout(_REPLY_TIMEOUT_S):
                 reply = await self._bus.call(message)
         except TimeoutError:
             raise SystemdError(
-                f"systemd did not answer {member} within {_ANSWER_S:g} s; see 'journalctl _PID=1'"
+                f"systemd did not answer {member} within {_REPLY_TIMEOUT_S:g} s; see 'journalctl _PID=1'"
             ) from None
         if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
             text = reply.body[0] if reply is not None and reply.body else "no answer"

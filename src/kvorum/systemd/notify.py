@@ -21,7 +21,7 @@ def notify(state: str) -> None:
             return  # systemd may be restarting, and the daemon must keep running
 
 
-async def stay_alive() -> None:
+async def feed_systemd_watchdog() -> None:
     """Send keep-alives to systemd's watchdog while this event loop runs (sd_watchdog_enabled(3)).
 
     Runs until it is cancelled. Returns at once if this process has no watchdog.

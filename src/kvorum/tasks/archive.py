@@ -56,7 +56,7 @@ class Archive:
         If a power failure has left an incomplete last line in ``index``, the record is written on a new line.
         """
         index = self.directory / "index"
-        torn = "" if ends_whole(index) else "\n"
+        torn = "" if ends_with_newline(index) else "\n"
         descriptor = open_log(index)
         try:
             size = append(descriptor, f"{torn}{record.line()}\n".encode("utf-8", "replace"))
@@ -78,7 +78,7 @@ class Archive:
         """Returns the record of an ended task, or ``None``."""
         return next((record for record in self.ended() if record.upid == upid), None)
 
-    def told_end(self, upid: Upid) -> str | None:
+    def status_from_log(self, upid: Upid) -> str | None:
         """Returns the final status from the last line of a task's log, or ``None`` if there is none."""
         last = (self.log_lines(upid) or [""])[-1]
         if last.startswith("TASK ERROR: "):
@@ -100,7 +100,7 @@ class Archive:
         return text.split("\n")[:-1]
 
 
-def ends_whole(file: Path) -> bool:
+def ends_with_newline(file: Path) -> bool:
     """Returns whether a file is empty or ends with a newline."""
     try:
         with file.open("rb") as stream:

@@ -25,7 +25,7 @@ SETTLE_S = 0.05
 """Seconds to wait after a change, so that several changes are published together."""
 
 
-class TaskNews:
+class TaskPublisher:
     """Publishes this node's latest tasks whenever they change, and at least every ``REPEAT_S`` seconds."""
 
     def __init__(self, store: Store, runner: TaskRunner, changed: asyncio.Event) -> None:

@@ -16,21 +16,21 @@ from pydantic import Field
 from kvorum.access import Authentication
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.core.terminal_frames import BadFrame, Frame, Frames
-from kvorum.interface import Context, Conversation, Parameters, TaskLog, WebSocket, Work
+from kvorum.interface import Context, Parameters, TaskLog, WebSocket, WebSocketHandler, Work
 from kvorum.tasks.runner import TaskRunner
 
 PORTS = range(5900, 6000)
-COME_TIMEOUT_S = 40.0
+CONNECT_TIMEOUT_S = 40.0
 """Seconds for which a console waits for its websocket."""
 
-Talk: TypeAlias = Callable[[WebSocket], Awaitable[str]]
+ConsoleHandler: TypeAlias = Callable[[WebSocket], Awaitable[str]]
 """A function that runs a console over its websocket.
 
 It returns the reason why the console ended, or "" if the client has disconnected.
 """
 
 
-class SocketQuestion(Parameters):
+class ConsoleSocketParameters(Parameters):
     """The parameters that identify the console to which a websocket connects."""
 
     port: int = Field(ge=5900, le=5999, description="The port that 'vncproxy' or 'termproxy' returned.")
@@ -47,7 +47,7 @@ class ConsoleOffer(TypedDict):
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ConsoleSettings:
     """The settings of a console."""
 
     path: str
@@ -55,7 +55,7 @@ class Wanted:
 
     The console's ticket is valid only for this path.
     """
-    talk: Talk
+    talk: ConsoleHandler
     task: str = "vncproxy"
     id: str = ""
     """The ``id`` field of the task's UPID: the guest's VMID, or "" for a node's console."""
@@ -72,7 +72,7 @@ class Console:
 
     port: int
     user: str
-    wanted: Wanted
+    wanted: ConsoleSettings
     came: asyncio.Future[WebSocket] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
@@ -86,7 +86,7 @@ class Consoles:
     def __init__(self) -> None:
         self._open: dict[int, Console] = {}
 
-    def reserve(self, user: str, wanted: Wanted) -> Console:
+    def reserve(self, user: str, wanted: ConsoleSettings) -> Console:
         """Reserve a port number and return a new console. Raises ``KvorumError`` if too many are open."""
         for port in PORTS:
             if port not in self._open:
@@ -118,10 +118,10 @@ class Consoles:
         try:
             log.line(f"waiting for a client on port {console.port}")
             try:
-                async with asyncio.timeout(COME_TIMEOUT_S):
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     socket = await console.came
             except TimeoutError:
-                raise KvorumError(f"no client connected within {COME_TIMEOUT_S:g} s") from None
+                raise KvorumError(f"no client connected within {CONNECT_TIMEOUT_S:g} s") from None
             log.line("a client is connected")
             reason = await console.wanted.talk(socket)
             log.line(reason or "the console is closed")
@@ -134,7 +134,7 @@ class Consoles:
             self.release(console, reason)
 
 
-def offer(ctx: Context, wanted: Wanted) -> ConsoleOffer:
+def offer(ctx: Context, wanted: ConsoleSettings) -> ConsoleOffer:
     """Start a console's task for the caller, and return the port number and ticket for the websocket."""
     user, consoles = ctx.identity.name, ctx.service(Consoles)
     ticket = ctx.service(Authentication).console_ticket(user, wanted.path)
@@ -153,7 +153,7 @@ def offer(ctx: Context, wanted: Wanted) -> ConsoleOffer:
     return ConsoleOffer(port=console.port, ticket=ticket, upid=upid, user=user)
 
 
-def taken(ctx: Context, question: SocketQuestion, path: str) -> Conversation:
+def attach_handler(ctx: Context, question: ConsoleSocketParameters, path: str) -> WebSocketHandler:
     """Returns the function that connects the caller's websocket to a console.
 
     Raises ``AuthenticationError`` if the ticket has expired or was issued for another user or path. Raises
@@ -181,7 +181,7 @@ def taken(ctx: Context, question: SocketQuestion, path: str) -> Conversation:
     return talk
 
 
-async def said(socket: WebSocket) -> AsyncIterator[Frame]:
+async def read_frames(socket: WebSocket) -> AsyncIterator[Frame]:
     """Yields the messages of a terminal client until it disconnects.
 
     Raises ``KvorumError`` if a message is invalid.

@@ -39,7 +39,7 @@ class LogEnd:
     endtime: int
 
 
-News: TypeAlias = LogLine | LogProgress | LogEnd
+LogEvent: TypeAlias = LogLine | LogProgress | LogEnd
 
 
 class Follower:
@@ -65,16 +65,16 @@ class Follower:
         self._offset = 0
         self._number = 0
         """The number of lines read from the file."""
-        self._told = 0
+        self._last_sent_line = 0
         """The line number up to which the client has the log."""
         self._progress: LogProgress | None = None
-        self._torn = b""
+        self._partial_line = b""
 
     def skip(self, lines: int) -> None:
         """Skip the first lines, which the client already has."""
-        self._told = lines
+        self._last_sent_line = lines
 
-    async def next(self, timeout: float) -> list[News]:
+    async def next(self, timeout: float) -> list[LogEvent]:
         """Returns the next events, or an empty list if there are none within ``timeout`` seconds."""
         record, grown = self._state()
         found = self._read()
@@ -102,7 +102,7 @@ class Follower:
         except OSError:
             return False
 
-    def _read(self) -> list[News]:
+    def _read(self) -> list[LogEvent]:
         """Returns the complete lines that are new since the last call. Reads at most ``READ_BYTES``."""
         try:
             with self._file.open("rb") as stream:
@@ -111,12 +111,14 @@ class Follower:
         except OSError:
             data = b""
         self._offset += len(data)
-        *lines, self._torn = (self._torn + data).split(b"\n")
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         texts = [line.decode("utf-8", "replace") for line in lines]
         first = self._number + 1
         self._number += len(texts)
         if len(data) < READ_BYTES:
             texts += self._unsaved()
-        found: list[News] = [LogLine(n, text) for n, text in enumerate(texts, first) if n > self._told]
-        self._told = max(self._told, first + len(texts) - 1)
+        found: list[LogEvent] = [
+            LogLine(n, text) for n, text in enumerate(texts, first) if n > self._last_sent_line
+        ]
+        self._last_sent_line = max(self._last_sent_line, first + len(texts) - 1)
         return found

@@ -23,7 +23,7 @@ MAX_BYTES = 32 << 20
 
 At this size, a note is written and further lines are dropped. The final status line is still written.
 """
-MOST_UNSAVED = 2000
+MAX_UNSAVED = 2000
 """The maximum number of lines that wait in memory while the log file can't be written.
 
 If more lines arrive, the oldest are dropped from memory and remain only in the system journal.
@@ -44,8 +44,8 @@ class TaskLogFile:
         self._descriptor = -1
         self._on_progress = on_progress
         self._on_line = on_line
-        self._on_refused = on_refused
-        self._unsaved: deque[str] = deque(maxlen=MOST_UNSAVED)
+        self._on_write_error = on_refused
+        self._unsaved: deque[str] = deque(maxlen=MAX_UNSAVED)
         self._bytes = 0
         self.warnings = 0
 
@@ -102,6 +102,6 @@ class TaskLogFile:
             self._unsaved.extend(lines)
             for line in lines:
                 log.info("task %s: %s", self._file.name, line)
-            self._on_refused(error)
+            self._on_write_error(error)
         else:
             self._unsaved.clear()

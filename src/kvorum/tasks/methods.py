@@ -16,12 +16,12 @@ from kvorum.interface import (
     Command,
     Context,
     Download,
-    Form,
     LoggedIn,
     NodeName,
     NoParameters,
     Page,
     Parameters,
+    SchemaPattern,
     TextList,
     Vmid,
     Where,
@@ -39,7 +39,7 @@ def _upid(text: str) -> str:
     return text
 
 
-UpidText = Annotated[str, AfterValidator(_upid), Form(ids.UPID)]
+UpidText = Annotated[str, AfterValidator(_upid), SchemaPattern(ids.UPID)]
 
 
 class TaskPath(Parameters):
@@ -169,7 +169,7 @@ async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
     found = [
         record
         for record in records
-        if wanted.fits(record) and (sees_all or ctx.identity.owns(record.upid.user))
+        if wanted.matches(record) and (sees_all or ctx.identity.owns(record.upid.user))
     ]
     end = p.start + p.limit if p.limit else None
     return Page([row(record) for record in found[p.start : end]], len(found))

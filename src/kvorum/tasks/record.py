@@ -36,7 +36,7 @@ class TaskRecord:
     def ended(self, endtime: int, status: str) -> TaskRecord:
         """Returns a copy of this record that is marked as ended."""
         return replace(
-            self, endtime=endtime, status=one_line(status) or "unknown error", progress=None, doing=""
+            self, endtime=endtime, status=first_line(status) or "unknown error", progress=None, doing=""
         )
 
     def line(self) -> str:
@@ -118,7 +118,7 @@ class Filter:
     statuses: Sequence[str] = ()
     """The results to match: ``ok``, ``error``, ``warning`` or ``unknown``. If empty, all tasks match."""
 
-    def fits(self, record: TaskRecord) -> bool:
+    def matches(self, record: TaskRecord) -> bool:
         """Returns whether a task matches."""
         upid = record.upid
         return (
@@ -156,7 +156,7 @@ def newest_first(records: Iterable[TaskRecord]) -> list[TaskRecord]:
     return sorted(found.values(), key=lambda r: (r.upid.starttime, r.upid.pstart), reverse=True)
 
 
-def one_line(text: str) -> str:
+def first_line(text: str) -> str:
     """Returns the first line of a text, so that it can be stored in the task index.
 
     The line is stripped and cut to 1,000 characters. Unprintable characters become "?".

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field, replace
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import Identity, Work
-from kvorum.tasks.archive import Archive, ends_whole
+from kvorum.tasks.archive import Archive, ends_with_newline
 from kvorum.tasks.follow import Follower
 from kvorum.tasks.log_file import TaskLogFile
 from kvorum.tasks.process import start_ticks
-from kvorum.tasks.record import OK, TaskRecord, newest_first, one_line
+from kvorum.tasks.record import OK, TaskRecord, first_line, newest_first
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class TaskRunner:
         self._node = node
         self._archive = archive
         self._changed = changed
-        self._note = note
+        self._cluster_log = note
         self._pid = os.getpid()
         self._ticks = start_ticks(self._pid) or 0
         self._count = 0
@@ -76,7 +76,7 @@ class TaskRunner:
         self._recent: list[TaskRecord] = []
         self._unsaved: dict[Upid, tuple[str, ...]] = {}
         """The log lines that could not be written to disk, by UPID. Only recently ended tasks are kept."""
-        self._refused = ""
+        self._last_disk_error = ""
         """The disk error that was reported last. It is kept to avoid reporting the same error again."""
 
     def recover(self) -> None:
@@ -84,13 +84,13 @@ class TaskRunner:
 
         Tasks that were still running when the previous daemon exited are first recorded as ended.
         """
-        with self._disk_may_refuse():
+        with self._catch_disk_errors():
             self._archive.prepare()
         for record in self._archive.active():
             if self._archive.find(record.upid) is None:
-                with self._disk_may_refuse():
-                    self._note_interrupted(record)
-        with self._disk_may_refuse():
+                with self._catch_disk_errors():
+                    self._record_interrupted(record)
+        with self._catch_disk_errors():
             self._archive.write_active(())
         for ended in self._archive.ended():
             self._recent.append(ended)
@@ -119,16 +119,16 @@ class TaskRunner:
         file = TaskLogFile(
             self._archive.log_file(upid),
             lambda f, text: self._progress(upid, f, text),
-            lambda: self._grew(upid),
-            self._complain,
+            lambda: self._wake_followers(upid),
+            self._report_disk_error,
         )
         task = asyncio.create_task(self._run(upid, work, file), name=str(upid))
         self._running[upid] = _Running(TaskRecord(upid), task, file, work.asked)
-        task.add_done_callback(lambda _: self._never_began(upid, work, file))
-        with self._disk_may_refuse():
+        task.add_done_callback(lambda _: self._end_unstarted(upid, work, file))
+        with self._catch_disk_errors():
             self._write_active()
         self._changed()
-        self._note(user, f"starting task {upid}", True)
+        self._cluster_log(user, f"starting task {upid}", True)
         return str(upid)
 
     async def wait(self, upid: str, timeout: float | None = None) -> TaskRecord:
@@ -251,7 +251,7 @@ class TaskRunner:
         by = running.stopped_by if running else ""
         return f"interrupted: stopped by {by}" if by else "interrupted"
 
-    def _never_began(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
+    def _end_unstarted(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
         """Record the end of a task that was cancelled before it began to run.
 
         Does nothing for a task that did run, because ``_run`` has already recorded its end.
@@ -275,26 +275,26 @@ class TaskRunner:
             self._unsaved[record.upid] = running.file.unsaved
         for old in self._unsaved.keys() - {recent.upid for recent in self._recent}:
             del self._unsaved[old]
-        with self._disk_may_refuse():
+        with self._catch_disk_errors():
             self._archive.append(record)
             self._write_active()
-            self._refused = ""
+            self._last_disk_error = ""
         running.done.set()
         running.grown.set()
         self._changed()
         well = record.succeeded
-        self._note(record.upid.user, f"end task {record.upid} {record.status}", well)
+        self._cluster_log(record.upid.user, f"end task {record.upid} {record.status}", well)
 
-    def _note_interrupted(self, record: TaskRecord) -> None:
+    def _record_interrupted(self, record: TaskRecord) -> None:
         """Record the end of a task that was still running when the previous daemon exited.
 
         The status comes from the last line of the task's log, or is ``INTERRUPTED`` if the log has no status.
         """
-        told = self._archive.told_end(record.upid)
+        told = self._archive.status_from_log(record.upid)
         ended = record.ended(int(time.time()), told or INTERRUPTED)
         if told is None:
             log_file = self._archive.log_file(record.upid)
-            torn = "" if ends_whole(log_file) else "\n"
+            torn = "" if ends_with_newline(log_file) else "\n"
             with TaskLogFile(log_file, lambda *_: None) as file:
                 file.end(f"{torn}TASK ERROR: {ended.status}")
         self._archive.append(ended)
@@ -302,10 +302,10 @@ class TaskRunner:
     def _progress(self, upid: Upid, fraction: float, text: str) -> None:
         running = self._running.get(upid)
         if running is not None:
-            running.record = replace(running.record, progress=fraction, doing=one_line(text))
-            self._grew(upid)
+            running.record = replace(running.record, progress=fraction, doing=first_line(text))
+            self._wake_followers(upid)
 
-    def _grew(self, upid: Upid) -> None:
+    def _wake_followers(self, upid: Upid) -> None:
         running = self._running.get(upid)
         if running is not None:
             running.grown.set()
@@ -316,28 +316,28 @@ class TaskRunner:
         return running.file.unsaved if running else self._unsaved.get(upid, ())
 
     @contextmanager
-    def _disk_may_refuse(self) -> Iterator[None]:
+    def _catch_disk_errors(self) -> Iterator[None]:
         """Catch and report an ``OSError`` from writing the task lists, so that tasks continue."""
         try:
             yield
         except OSError as error:
-            self._complain(error)
+            self._report_disk_error(error)
 
-    def _complain(self, error: OSError) -> None:
+    def _report_disk_error(self, error: OSError) -> None:
         """Report that logs can't be written, with advice for the administrator.
 
         If the same error occurs several times in a row, it is reported only once.
         """
         cause = os.strerror(error.errno or 0)
-        if cause == self._refused:
+        if cause == self._last_disk_error:
             return
-        self._refused = cause
+        self._last_disk_error = cause
         text = (
             f"Can't write task logs to {self._archive.directory} on node '{self._node()}': {cause}. "
             "Tasks continue and write to the journal of pvedaemon. Free some space there."
         )
         log.error("%s", text)
-        self._note("root@pam", text, False)
+        self._cluster_log("root@pam", text, False)
 
     def _write_active(self) -> None:
         self._archive.write_active(running.record for running in self._running.values())

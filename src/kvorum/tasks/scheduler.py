@@ -1,13 +1,13 @@
 """Starts the jobs of jobs.cfg that are due.
 
-The scheduler's ``Memory`` decides where a job runs. With ``LocalMemory``, every node runs the job. For
-example, each node backs up its own guests:
+The scheduler's ``JobStateStore`` decides where a job runs. With ``LocalJobStateStore``, every node runs the
+job. For example, each node backs up its own guests:
 
-    Scheduler(store, "vzdump", LocalMemory(path), start)
+    Scheduler(store, "vzdump", LocalJobStateStore(path), start)
 
-With ``SharedMemory``, only one node of the cluster runs the job:
+With ``SharedJobStateStore``, only one node of the cluster runs the job:
 
-    Scheduler(store, "realm-sync", SharedMemory(store), start)
+    Scheduler(store, "realm-sync", SharedJobStateStore(store), start)
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ async def change_jobs(
     await store.transact([Write.of(FILE, text)], [expect], who=who)
 
 
-class Memory(ABC):
+class JobStateStore(ABC):
     """Stores the ``JobState`` of each job for a scheduler."""
 
     @abstractmethod
@@ -79,7 +79,7 @@ class Memory(ABC):
         """
 
 
-class LocalMemory(Memory):
+class LocalJobStateStore(JobStateStore):
     """Keeps one node's job states in a local file, or in memory while that file can't be written."""
 
     def __init__(self, path: Path) -> None:
@@ -110,7 +110,7 @@ class LocalMemory(Memory):
             return {}
 
 
-class SharedMemory(Memory):
+class SharedJobStateStore(JobStateStore):
     """Keeps the job states in /etc/pve, where all nodes share them.
 
     When a job is due, every node tries to record the run. Only one node succeeds, and that node starts the
@@ -155,11 +155,11 @@ class Scheduler:
     """
 
     def __init__(
-        self, store: Store, type: str, memory: Memory, start: Start, *, repeat_missed: bool = False
+        self, store: Store, type: str, memory: JobStateStore, start: Start, *, repeat_missed: bool = False
     ) -> None:
         self._store = store
         self._type = type
-        self._memory = memory
+        self._state_store = memory
         self._start = start
         self._repeat_missed = repeat_missed
 
@@ -170,22 +170,22 @@ class Scheduler:
             group.create_task(self._watch(changed), name="changes of jobs.cfg")
             while True:
                 changed.clear()
-                following = await self.look(time.time())
+                following = await self.start_due(time.time())
                 wait = LONGEST_WAIT_S if following is None else following - time.time()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(max(wait, 0.0) + 0.1, LONGEST_WAIT_S)):
                         await changed.wait()
 
-    async def look(self, now: float) -> float | None:
+    async def start_due(self, now: float) -> float | None:
         """Start the jobs that are due. Returns when the next one is due, or ``None``."""
         for _ in range(ATTEMPTS):
-            jobs, looked = jobs_of_type(self._store, self._type), await self._memory.read()
+            jobs, looked = jobs_of_type(self._store, self._type), await self._state_store.read()
             run, remembered, following = due(
                 jobs, looked, self._store.node, now, repeat_missed=self._repeat_missed
             )
             try:
                 # Record the runs first, so that neither a restarted daemon nor another node repeats them.
-                if remembered != looked and not await self._memory.write(remembered):
+                if remembered != looked and not await self._state_store.write(remembered):
                     continue
             except KvorumError as error:  # without quorum, the jobs wait
                 log.debug("can't start jobs of type %s now: %s", self._type, error)

@@ -11,7 +11,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.tasks.archive import Archive
-from kvorum.tasks.cluster_tasks import TaskNews
+from kvorum.tasks.cluster_tasks import TaskPublisher
 from kvorum.tasks.consoles import Consoles
 from kvorum.tasks.runner import TaskRunner
 
@@ -33,7 +33,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Archive, archive)
     services.add(ClusterLog, told)
     telling = [
-        keep_running("publish tasks", TaskNews(store, runner, changed).run),
+        keep_running("publish tasks", TaskPublisher(store, runner, changed).run),
         keep_running("publish the cluster's log", told.run),
     ]
     try:
@@ -43,4 +43,4 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             finally:
                 await runner.shut_down()
     finally:
-        await asyncio.to_thread(told.keep)
+        await asyncio.to_thread(told.save)

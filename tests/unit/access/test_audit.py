@@ -43,12 +43,12 @@ def test_a_line_end_in_a_value_makes_no_second_line(tmp_path: Path) -> None:
 def test_it_is_moved_away_when_large_and_a_bounded_number_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "LARGEST_BYTES", 1000)
+    monkeypatch.setattr(module, "ROTATE_AT_BYTES", 1000)
     log = AuditLog(tmp_path / "audit.log")
     for number in range(50):
         note(log, vmid=str(100 + number))
     names = sorted(path.name for path in tmp_path.iterdir())
-    assert set(names) - {"audit.log"} == {f"audit.log.{n}" for n in range(1, module.KEPT + 1)}
+    assert set(names) - {"audit.log"} == {f"audit.log.{n}" for n in range(1, module.ROTATED_FILES + 1)}
     assert "149" in "".join((tmp_path / n).read_text() for n in ("audit.log.1", *names[:1]))
 
 
@@ -87,19 +87,19 @@ def test_strangers_can_not_push_the_log_out(tmp_path: Path) -> None:
     assert [entry["address"] for entry in entries()] == ["192.0.2.1", "2001:db8::0"]
     fail("192.0.2.1", 200)
     assert entries()[-1]["status"] == 200, "who comes in is always told"
-    clock.now += module.STRANGERS_S
+    clock.now += module.ANONYMOUS_LOG_INTERVAL_S
     fail("192.0.2.1")
     assert entries()[-1]["more"] == 499
     before = len(entries())
-    for number in range(3 * module.MAX_STRANGERS):
+    for number in range(3 * module.MAX_ANONYMOUS_NETWORKS):
         fail(f"198.51.{number >> 8}.{number & 255}")
-    assert len(entries()) <= before + module.MAX_STRANGERS + 1
+    assert len(entries()) <= before + module.MAX_ANONYMOUS_NETWORKS + 1
 
 
 def test_a_line_has_a_bounded_length(tmp_path: Path) -> None:
     log = AuditLog(tmp_path / "audit.log")
     note(log, **{f"name{number}" if number else "name": "x" * 1000 for number in range(200)})
-    note(log, **dict.fromkeys(sorted(module.SHOWN), "\0" * 1000))
+    note(log, **dict.fromkeys(sorted(module.LOGGED_PARAMETERS), "\0" * 1000))
     for line in (tmp_path / "audit.log").read_text().splitlines():
         assert len(line) < module.LONGEST_LINE
         assert len(json.loads(line)["parameters"]) <= module.MAX_PARAMETERS

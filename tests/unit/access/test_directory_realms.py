@@ -163,7 +163,7 @@ async def test_names_may_ignore_upper_and_lower_case(world: World, server: slapd
 async def test_a_silent_server_blocks_neither_the_daemon_nor_another_realm(
     monkeypatch: pytest.MonkeyPatch, world: World
 ) -> None:
-    monkeypatch.setattr(link, "CONNECT_S", 1.0)
+    monkeypatch.setattr(link, "CONNECT_TIMEOUT_S", 1.0)
     monkeypatch.setattr(client, "TIMEOUT_S", 1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
@@ -181,7 +181,7 @@ async def test_a_silent_server_blocks_neither_the_daemon_nor_another_realm(
 async def test_a_server_that_falls_silent_ends_with_the_login(
     monkeypatch: pytest.MonkeyPatch, world: World
 ) -> None:
-    monkeypatch.setattr(realm, "LOGIN_S", 0.2)
+    monkeypatch.setattr(realm, "LOGIN_TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         await world.call(

@@ -152,10 +152,10 @@ def test_a_tokens_secret_is_kept_as_a_hash_and_a_bare_one_is_understood() -> Non
     secret = "0f1c3c86-6a73-4f4c-a2b6-1c5c9d0b2f11"
     kept = TokenSecrets().put("joe@pve!ci", hashed(secret))
     assert secret not in kept.render() and secret not in repr(kept)
-    assert kept.fits("joe@pve!ci", secret)
-    assert not kept.fits("joe@pve!ci", hashed(secret))
-    assert not kept.fits("joe@pve!ci", "") and not kept.fits("joe@pve!other", secret)
-    assert TokenSecrets.parse(f"joe@pve!ci {secret}\n").fits("joe@pve!ci", secret)
+    assert kept.verify_secret("joe@pve!ci", secret)
+    assert not kept.verify_secret("joe@pve!ci", hashed(secret))
+    assert not kept.verify_secret("joe@pve!ci", "") and not kept.verify_secret("joe@pve!other", secret)
+    assert TokenSecrets.parse(f"joe@pve!ci {secret}\n").verify_secret("joe@pve!ci", secret)
 
 
 @given(
@@ -187,8 +187,8 @@ def test_a_damaged_tfa_cfg_is_refused_instead_of_letting_everybody_in(text: str)
 
 def test_a_factor_of_a_kind_we_cannot_check_is_asked_for_all_the_same() -> None:
     config = TfaConfig.parse('{"users": {"a@pve": {"webauthn": [{"id": "x", "entry": {"cred": "AA"}}]}}}')
-    assert config.of("a@pve").asked_for
-    assert not config.of("b@pve").asked_for
+    assert config.of("a@pve").is_required
+    assert not config.of("b@pve").is_required
     assert '{"entry":{"cred":"AA"},"id":"x"' in config.render()
 
 

@@ -7,7 +7,7 @@ from kvorum.access.files.domains_cfg import RealmConfig, RealmEntry
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
-from kvorum.access.openid.users import welcome
+from kvorum.access.openid.users import provision_user
 
 
 def draft_of(users: str, realms: str = "ldap: corp\n") -> Draft:
@@ -29,7 +29,7 @@ def test_a_synced_name_with_a_separator_puts_nobody_else_into_a_group() -> None:
 def test_a_providers_name_with_a_separator_puts_nobody_else_into_a_group() -> None:
     draft = draft_of("group:admins-sso:::\n")
     entry = RealmEntry("openid", {"autocreate": "1", "groups-claim": "groups"})
-    welcome(draft, "sso", entry, "doe,anna@sso", {"groups": ["admins"]})
+    provision_user(draft, "sso", entry, "doe,anna@sso", {"groups": ["admins"]})
     assert not UserConfig.parse(draft.users.render()).groups["admins-sso"].users
 
 

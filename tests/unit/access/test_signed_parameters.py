@@ -9,7 +9,7 @@ import pytest
 from access_world import THREE_NODES
 
 from kvorum.access import AccessAuthority, Authentication, Credentials, Keys, NodeCall
-from kvorum.access.tickets import NODE_WORD_COUNTS_S
+from kvorum.access.tickets import NODE_TICKET_MAX_VALIDITY_S
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import read_form
 from kvorum.store.memory import MemoryStore
@@ -71,9 +71,9 @@ def test_a_signed_change_cannot_be_replayed(authentication: Authentication, cloc
     authentication.check_parameters(sent, PAIRS, needed=True, once=True)
     with pytest.raises(AuthenticationError, match="sent twice"):
         authentication.check_parameters(sent, PAIRS, needed=True, once=True)
-    clock.now += NODE_WORD_COUNTS_S + 1  # its ticket has expired by then
+    clock.now += NODE_TICKET_MAX_VALIDITY_S + 1  # its ticket has expired by then
     authentication.check_parameters(said(authentication), PAIRS, needed=True, once=True)
-    assert len(authentication._said) == 1
+    assert len(authentication._seen_nonces) == 1
 
 
 def test_a_node_of_an_older_version_signs_none_until_all_can(authentication: Authentication) -> None:

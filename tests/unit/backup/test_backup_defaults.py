@@ -9,7 +9,7 @@ from guests_world import MemoryStore
 from stand_ins import Everything
 from tenants import Rights
 
-from kvorum.backup.methods.vzdump import DefaultsQuestion, VzdumpParameters, defaults, vzdump
+from kvorum.backup.methods.vzdump import DefaultsParameters, VzdumpParameters, defaults, vzdump
 from kvorum.backup.vzdump.defaults import DefaultsFile, ignored_lines, read_defaults
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.paths import Paths
@@ -43,38 +43,38 @@ async def test_storage_rules_override_the_nodes_file_which_overrides_the_default
     tmp_path: Path,
 ) -> None:
     ctx = await world(tmp_path, CONF)
-    found = await defaults(ctx, DefaultsQuestion(node="n1"))
+    found = await defaults(ctx, DefaultsParameters(node="n1"))
     assert found["mode"] == "stop" and found["ionice"] == 5 and found["remove"] is False
     assert found["lockwait"] == 180 and found["exclude-path"] == ["/a", "/b*"]
     assert found["prune-backups"] == "keep-last=3", "of the storage that the file names"
     assert "something-else" not in found
-    other = await defaults(ctx, DefaultsQuestion(node="n1", storage="local"))
+    other = await defaults(ctx, DefaultsParameters(node="n1", storage="local"))
     assert other["prune-backups"] == "keep-all=1"
 
 
 async def test_without_a_file_the_built_in_defaults_apply(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
-    found = await defaults(ctx, DefaultsQuestion(node="n1"))
+    found = await defaults(ctx, DefaultsParameters(node="n1"))
     assert (found["mode"], found["compress"], found["prune-backups"]) == ("snapshot", "0", "keep-all=1")
 
 
 async def test_a_user_without_rights_on_the_node_sees_none_of_its_paths(tmp_path: Path) -> None:
     ctx = await world(tmp_path, CONF, ("/storage/nas", "Datastore.Audit"))
-    found = await defaults(ctx, DefaultsQuestion(node="n1"))
+    found = await defaults(ctx, DefaultsParameters(node="n1"))
     assert "tmpdir" not in found and "exclude-path" not in found and found["mode"] == "stop"
     with pytest.raises(PermissionDenied, match="/storage/local"):
-        await defaults(ctx, DefaultsQuestion(node="n1", storage="local"))
+        await defaults(ctx, DefaultsParameters(node="n1", storage="local"))
 
 
 async def test_an_unknown_storage_is_named(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="gone"):
-        await defaults(await world(tmp_path, ""), DefaultsQuestion(node="n1", storage="gone"))
+        await defaults(await world(tmp_path, ""), DefaultsParameters(node="n1", storage="gone"))
 
 
 async def test_the_default_storage_may_be_missing(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
     await ctx.store.write("storage.cfg", "dir: other\n\tpath /srv/other\n")
-    found = await defaults(ctx, DefaultsQuestion(node="n1"))
+    found = await defaults(ctx, DefaultsParameters(node="n1"))
     assert (found["storage"], found["prune-backups"]) == ("local", "keep-all=1")
 
 

@@ -171,11 +171,11 @@ async def test_the_next_daemon_ends_and_removes_a_vm_whose_restore_was_interrupt
     unfinished = restored.node.unfinished
     before_mirroring(monkeypatch, cancelled)
     with monkeypatch.context() as patch, pytest.raises(asyncio.CancelledError):
-        patch.setattr(unfinished, "_settle", dies)
+        patch.setattr(unfinished, "_clean_up", dies)
         await restored.restore()
     assert restored.node.manager.running(101) is not None
     assert restored.node.manager.registry.lock(101) == "create"
-    await unfinished.settle_earlier()
+    await unfinished.recover_interrupted()
     restored.assert_nothing_left()
 
 

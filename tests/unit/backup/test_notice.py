@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from kvorum.backup.jobs import overdue
-from kvorum.backup.jobs.watch import saves_here
+from kvorum.backup.jobs.watch import covers_local_guests
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.backup.vzdump.news import BackupNews
-from kvorum.backup.vzdump.notice import MOST_LINES, Recipients, Result, event
+from kvorum.backup.vzdump.news import BackupReporter
+from kvorum.backup.vzdump.notice import MAX_LINES, Recipients, Result, event
 from kvorum.core import sections
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
@@ -47,20 +47,20 @@ vzdump 104 105 --storage nas
 """
 
 
-def news(root: Path, store: MemoryStore) -> tuple[BackupNews, Deliveries]:
+def news(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliveries]:
     async def never(waiting: object) -> None:
         raise AssertionError
 
     deliveries = Deliveries(root, never, print)
     senders = Senders(store, "n1.example.com", root / "no-sendmail")
-    return BackupNews(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
+    return BackupReporter(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
 
 
 async def test_the_mail_is_as_filters_know_it(tmp_path: Path) -> None:
     told, deliveries = news(tmp_path, MemoryStore("n1"))
-    await told.ended(Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "")
-    await told.ended(Recipients(), [GOOD], "vzdump 104", "")
-    await told.ended(Recipients(job_id="nightly"), [], "vzdump 104", "got no lock")
+    await told.notify_ended(Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "")
+    await told.notify_ended(Recipients(), [GOOD], "vzdump 104", "")
+    await told.notify_ended(Recipients(job_id="nightly"), [], "vzdump 104", "got no lock")
     first, second, third = (each.notification for each in deliveries.waiting)
     assert first.title == "vzdump backup status (n1.example.com): backup failed"
     assert first.message == BODY
@@ -76,12 +76,12 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
     [job] = sections.parse(
         "vzdump: nightly\n\tall 1\n\tstorage gone\n\tmailto a@x.org\n\tmailnotification failure\n"
     )
-    await told.not_started(job, "storage 'gone' does not exist")
-    assert not saves_here(store, job)
+    await told.notify_not_started(job, "storage 'gone' does not exist")
+    assert not covers_local_guests(store, job)
     await store.write("nodes/n2/qemu-server/101.conf", "")
-    assert not saves_here(store, job), "another node tells it"
+    assert not covers_local_guests(store, job), "another node tells it"
     await store.write("nodes/n1/qemu-server/100.conf", "")
-    assert saves_here(store, job)
+    assert covers_local_guests(store, job)
     [waiting] = deliveries.waiting
     assert waiting.mailto == ("a@x.org",)
     assert waiting.notification.title.endswith(": backup failed: storage 'gone' does not exist")
@@ -102,21 +102,21 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
 )
 def test_the_options_choose_the_recipients(options: dict[str, Any], well: str, failed: str) -> None:
     recipients = Recipients.of(options)
-    assert (recipients.way(False), recipients.way(True)) == (well, failed)
+    assert (recipients.delivery_method(False), recipients.delivery_method(True)) == (well, failed)
     assert recipients.mailto == tuple(options.get("mailto", "").replace(";", " ").split())
 
 
 def test_a_long_log_is_shortened() -> None:
     text = str(event([Result(104, "", 1.0, ["x"] * 9000), BAD], "", "n1", "").data["logs"])
-    assert text.count("104: x") == MOST_LINES // 2
+    assert text.count("104: x") == MAX_LINES // 2
     assert "lines omitted" in text
 
 
 async def test_a_good_backup_is_noted_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     told, _ = news(tmp_path, store)
-    await told.saved(104, 100.0)
-    await told.saved(105, 200.0)
+    await told.record_success(104, 100.0)
+    await told.record_success(105, 200.0)
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: each.good for vmid, each in overdue.decode(file.data).items()} == {104: 100.0, 105: 200.0}
@@ -137,5 +137,5 @@ async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
     (tmp_path / "vzdump.conf").write_text(defaults)
     told, deliveries = news(tmp_path, MemoryStore("n1"))
     [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{own}")
-    await told.not_started(job, "storage 'gone' does not exist")
+    await told.notify_not_started(job, "storage 'gone' does not exist")
     assert [each.mailto for each in deliveries.waiting] == mailto

@@ -6,7 +6,7 @@ import datetime
 
 import pytest
 
-from kvorum.backup.jobs.overdue import Saved, decode, encode, known, overdue
+from kvorum.backup.jobs.overdue import BackupState, decode, encode, overdue, updated_states
 from kvorum.core import sections
 
 OWNERS = {104: "n1", 105: "n2"}
@@ -16,7 +16,7 @@ def at(text: str) -> float:
     return datetime.datetime.strptime(text, "%d %H:%M").replace(year=2026, month=3).timestamp()
 
 
-def find(schedule: str, saved: Saved, now: str, more: str = "") -> set[int]:
+def find(schedule: str, saved: BackupState, now: str, more: str = "") -> set[int]:
     jobs = sections.parse(f"vzdump: nightly\n\tschedule {schedule}\n\tvmid 104\n{more}")
     return overdue(jobs, OWNERS, "", {104: saved}, at(now))
 
@@ -42,19 +42,24 @@ def find(schedule: str, saved: Saved, now: str, more: str = "") -> set[int]:
 def test_a_backup_is_overdue_when_a_run_has_missed_the_guest(
     schedule: str, good: str, now: str, late: bool
 ) -> None:
-    assert find(schedule, Saved(good=at(good)), now) == ({104} if late else set())
+    assert find(schedule, BackupState(good=at(good)), now) == ({104} if late else set())
 
 
 def test_a_new_guest_has_time_until_its_first_run_and_a_disabled_job_wants_none() -> None:
-    assert not find("21:00", Saved(since=at("02 10:00")), "03 08:00")
-    assert find("21:00", Saved(since=at("02 10:00")), "03 10:01")
-    assert not find("21:00", Saved(since=at("02 10:00")), "30 10:01", "\tenabled 0\n")
+    assert not find("21:00", BackupState(since=at("02 10:00")), "03 08:00")
+    assert find("21:00", BackupState(since=at("02 10:00")), "03 10:01")
+    assert not find("21:00", BackupState(since=at("02 10:00")), "30 10:01", "\tenabled 0\n")
 
 
 def test_the_record_follows_the_guests_and_jobs() -> None:
-    first = known({}, {104}, OWNERS, 100.0)
-    assert first == {104: Saved(since=100.0)}
-    saved = decode(encode({**first, 105: Saved(good=50.0), 106: Saved(good=1.0)}))
-    assert known(saved, {104}, OWNERS, 200.0) == {104: Saved(since=100.0), 105: Saved(good=50.0)}
-    assert known(saved, {105}, OWNERS, 200.0) == {105: Saved(since=200.0, good=50.0)}, "covered anew"
+    first = updated_states({}, {104}, OWNERS, 100.0)
+    assert first == {104: BackupState(since=100.0)}
+    saved = decode(encode({**first, 105: BackupState(good=50.0), 106: BackupState(good=1.0)}))
+    assert updated_states(saved, {104}, OWNERS, 200.0) == {
+        104: BackupState(since=100.0),
+        105: BackupState(good=50.0),
+    }
+    assert updated_states(saved, {105}, OWNERS, 200.0) == {105: BackupState(since=200.0, good=50.0)}, (
+        "covered anew"
+    )
     assert decode(b"{") == {}

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from kvorum.backup.errors import DamagedArchive
-from kvorum.backup.restic.manifest import PIECE_BYTES, SCRUB_CYCLE, DiskState, following, parse
+from kvorum.backup.restic.manifest import PIECE_BYTES, SCRUB_CYCLE, DiskState, next_manifest, parse
 from kvorum.guests.nbd import Extent
 
 BLOCK = PIECE_BYTES // 4
@@ -30,7 +30,7 @@ def test_each_backup_of_a_random_history_equals_the_disk(seed):
         for at in written:
             disk[at] = dice.choice([0, dice.random()])
         changed = extents(at in written for at in range(len(disk))) if dice.random() < 0.9 else None
-        manifest = following(manifest, {"d": DiskState(len(disk) * BLOCK, extents(disk), changed)}, {}, 0)
+        manifest = next_manifest(manifest, {"d": DiskState(len(disk) * BLOCK, extents(disk), changed)}, {}, 0)
         files = {each: files.get(each) or disk[each.number * 4 :][:4] for each in manifest.pieces()}
         restored = [0] * len(disk)
         for piece, blocks in files.items():
@@ -40,10 +40,10 @@ def test_each_backup_of_a_random_history_equals_the_disk(seed):
 
 def test_one_cycle_of_backups_reads_each_unchanged_piece_back_once():
     disks, read = {"d": DiskState(400 * BLOCK, extents([1] * 400), [])}, []
-    manifest = following(None, disks, {}, 0)
+    manifest = next_manifest(None, disks, {}, 0)
     assert len(list(manifest.to_read_back())) == 100
     for _ in range(SCRUB_CYCLE):
-        manifest = following(manifest, disks, {}, 0)
+        manifest = next_manifest(manifest, disks, {}, 0)
         read += [piece.number for piece in manifest.to_read_back()]
     assert sorted(read) == list(range(100))
 

@@ -22,7 +22,7 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import GuestManager
 from kvorum.guests.errors import GuestError
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.methods.configuration import create
 from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions, Restoring
@@ -375,16 +375,16 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
     await world.setup(guest=True)
 
     class Managing(HighAvailability):
-        def work(self, wanted: Wanted) -> Work | None:
+        def work(self, wanted: HaRequest) -> Work | None:
             async def ask(log: object) -> None:
                 started.append(wanted)
 
             return Work("hastart", "100", ask) if managed else None
 
     async def start(vmid: int, **_: object) -> None:
-        started.append(Wanted("start", vmid, "directly"))
+        started.append(HaRequest("start", vmid, "directly"))
 
     monkeypatch.setattr(world.node.manager, "start", start)
     work = await overwrite(world, {("/vms/100", "VM.Allocate")}, Managing(), start=True)
     await work.run(world.log)
-    assert started == [Wanted("start", 100, "owner@pve" if managed else "directly")]
+    assert started == [HaRequest("start", 100, "owner@pve" if managed else "directly")]

@@ -20,7 +20,7 @@ from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore.plan import NodeResources, Plan, plan_of
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test import boot, runner
-from kvorum.backup.restore_test.isolation import is_test_vm, isolated, lacking, next_backup
+from kvorum.backup.restore_test.isolation import is_test_vm, isolated, next_backup, resource_shortage
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.job import BackupJobs
@@ -80,7 +80,7 @@ def test_a_test_vm_reaches_nothing_outside_it() -> None:
     ],
 )
 def test_a_test_needs_room(free: int, memory: int, said: str) -> None:
-    why = lacking(plan(), {"scsi0": "local"}, {"local": free * GIB}, memory * GIB)
+    why = resource_shortage(plan(), {"scsi0": "local"}, {"local": free * GIB}, memory * GIB)
     assert said in why if said else why == ""
 
 
@@ -196,7 +196,7 @@ async def test_a_daemon_that_dies_during_a_test_leaves_no_vm(
         await asyncio.Event().wait()
         return ""
 
-    monkeypatch.setattr(runner.boot, "observe", observe)
+    monkeypatch.setattr(runner.boot, "wait_for_boot", observe)
     await checked.prepare()
     task = asyncio.create_task(checked.test())
     await begun.wait()
@@ -247,7 +247,7 @@ async def test_after_a_job_one_of_its_backups_is_tested(
     async def observe(*_: object) -> str:
         return "it booted"
 
-    monkeypatch.setattr(runner.boot, "observe", observe)
+    monkeypatch.setattr(runner.boot, "wait_for_boot", observe)
     await checked.prepare()
     services.add(Authority, Everything())
     services.add(TaskRunner, Tasks())  # type: ignore[arg-type]

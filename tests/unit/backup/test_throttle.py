@@ -11,8 +11,8 @@ import psutil
 import pytest
 
 from kvorum.backup.vzdump.throttle import (
-    MOST_PAUSED_S,
-    MOST_SCRATCH_BYTES,
+    MAX_PAUSED_S,
+    MAX_SCRATCH_BYTES,
     WORK_S,
     Throttle,
     Writes,
@@ -35,7 +35,7 @@ def backup(loss, busy=1.0, work_s=100, scratch=0):
     for _ in range(round(work_s / WORK_S)):
         beside = writes(WORK_S, 1 - loss)
         if pause_s := throttle.pause_s(beside, scratch):
-            throttle.paused(beside, writes(pause_s, 1))
+            throttle.record_pause(beside, writes(pause_s, 1))
     longer = 1 + throttle.paused_s / work_s
     return loss / longer, longer
 
@@ -52,8 +52,8 @@ def test_a_guest_that_gains_nothing_does_not_delay_the_backup():
 
 
 def test_the_pauses_have_limits():
-    assert backup(0.9, scratch=MOST_SCRATCH_BYTES)[1] == 1
-    assert backup(0.9, work_s=MOST_PAUSED_S)[1] == pytest.approx(2, abs=0.01)
+    assert backup(0.9, scratch=MAX_SCRATCH_BYTES)[1] == 1
+    assert backup(0.9, work_s=MAX_PAUSED_S)[1] == pytest.approx(2, abs=0.01)
 
 
 async def test_the_worker_runs_on_if_qemu_ends_during_a_pause():

@@ -208,7 +208,7 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
     async def hang(job: Any, *_: Any) -> Any:
         Path(job.unfinished).write_text("half")
         server.answers = False
-        patch.setattr(directory, "PATIENCE_S", 0.05)
+        patch.setattr(directory, "UNRESPONSIVE_TIMEOUT_S", 0.05)
         await asyncio.Event().wait()
 
     with monkeypatch.context() as patch:

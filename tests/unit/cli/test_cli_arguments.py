@@ -3,7 +3,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cli import arguments
-from kvorum.cli.arguments import parse, read_words
+from kvorum.cli.arguments import parse, parse_options
 from kvorum.cli.failures import UsageFailure
 from kvorum.cli.table import MethodEntry, Parameter, Table
 
@@ -123,7 +123,7 @@ def test_output_options_are_not_sent_as_parameters(table: Table) -> None:
 def test_any_words_are_read_or_refused(words: list[str]) -> None:
     method = MethodEntry("GET", "/x", parameters={"a": Parameter("a"), "b": Parameter("b", "boolean")})
     try:
-        found = read_words(method, list(words))
+        found = parse_options(method, list(words))
     except UsageFailure as failure:
         assert str(failure)
     else:
@@ -162,7 +162,7 @@ def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None
                     ),
                     option,
                 )
-                assert option in read_words(method, [f"--{short}", "1"]).parameters, (program, name, short)
+                assert option in parse_options(method, [f"--{short}", "1"]).parameters, (program, name, short)
 
 
 @pytest.mark.parametrize("command", ["add dir store", "set store"])

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from kvorum.cli.failures import UsageFailure
-from kvorum.cli.file_parameters import contents
+from kvorum.cli.file_parameters import resolve_files
 
 
 @pytest.fixture(autouse=True)
@@ -51,18 +51,18 @@ def test_a_file_is_named_absolutely_to_the_daemon(
     here: Path, program: str, name: str, value: str, expected: str
 ) -> None:
     wanted = expected.replace("HERE", str(here)).replace("ABOVE", str(here.parent))
-    assert contents(program, {name: value}) == {name: wanted}
+    assert resolve_files(program, {name: value}) == {name: wanted}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 def test_a_file_is_read_in_any_usual_encoding(here: Path, encoding: str) -> None:
     (here / "windows.pub").write_bytes("ssh-ed25519 AAAA müller@büro\r\n".encode(encoding))
     expected = "ssh-ed25519 AAAA müller@büro\r\n"
-    assert contents("qm", {"sshkeys": "windows.pub"}) == {"sshkeys": quote(expected, safe="")}
-    assert contents("pvenode", {"certificates": "windows.pub"}) == {"certificates": expected}
+    assert resolve_files("qm", {"sshkeys": "windows.pub"}) == {"sshkeys": quote(expected, safe="")}
+    assert resolve_files("pvenode", {"certificates": "windows.pub"}) == {"certificates": expected}
 
 
 def test_keys_are_read_from_their_file() -> None:
-    assert contents("qm", {"sshkeys": "key.pub"}) == {"sshkeys": "ssh-ed25519%20AAAA%20eva%0A"}
+    assert resolve_files("qm", {"sshkeys": "key.pub"}) == {"sshkeys": "ssh-ed25519%20AAAA%20eva%0A"}
     with pytest.raises(UsageFailure, match=r"can't read the file 'gone\.pub': No such file"):
-        contents("qm", {"sshkeys": "gone.pub"})
+        resolve_files("qm", {"sshkeys": "gone.pub"})

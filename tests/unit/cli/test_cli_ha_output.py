@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
-from kvorum.cli.output import ha, plain, remarks
+from kvorum.cli.output import ha, plain, result_warnings
 from kvorum.cli.table import Table
 
 SHOWN = Presentation()
@@ -53,25 +53,25 @@ def test_a_move_lists_dependent_guests_and_fails_for_blocking_ones() -> None:
 def test_warnings_of_an_added_resource_go_beside_the_output() -> None:
     entry = Table.load().entry("ha-manager", "add")
     assert plain.nothing({"warnings": ["Two nodes."]}, SHOWN) == ""
-    assert remarks(entry, {"warnings": ["Two nodes."]}) == ["WARN: Two nodes."]
-    assert remarks(entry, None) == []
+    assert result_warnings(entry, {"warnings": ["Two nodes."]}) == ["WARN: Two nodes."]
+    assert result_warnings(entry, None) == []
 
 
 def test_a_rule_without_effect_is_named_beside_the_output() -> None:
     entry = Table.load().entry("ha-manager", "rules config")
     rows = [{"rule": "apart", "type": "resource-affinity", "kvorum-trouble": "Two nodes are too few."}]
     assert ha.sections(rows, SHOWN) == "resource-affinity: apart\n\n"
-    assert remarks(entry, rows) == ["Rule 'apart' has no effect: Two nodes are too few."]
+    assert result_warnings(entry, rows) == ["Rule 'apart' has no effect: Two nodes are too few."]
 
 
 def test_ha_manager_status_names_troubles_beside_the_output() -> None:
     entry = Table.load().entry("ha-manager", "status")
     rows = [{"type": "lrm", "status": "n2 (unable to read lrm status)", "kvorum-trouble": "HA does not run."}]
-    assert remarks(entry, rows) == ["HA does not run."]
+    assert result_warnings(entry, rows) == ["HA does not run."]
     guest = {"type": "service", "sid": "vm:100", "kvorum-trouble": "No other node has enough memory left."}
-    assert remarks(entry, [guest]) == ["vm:100: No other node has enough memory left."]
+    assert result_warnings(entry, [guest]) == ["vm:100: No other node has enough memory left."]
     named = "If n1 fails, vm:100 can't start elsewhere."
-    assert remarks(entry, [{**guest, "kvorum-trouble": named}]) == [named]
+    assert result_warnings(entry, [{**guest, "kvorum-trouble": named}]) == [named]
 
 
 def test_ha_manager_outlook_shows_the_outcome_for_each_guest() -> None:

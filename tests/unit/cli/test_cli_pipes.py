@@ -26,7 +26,7 @@ class Bytes(io.TextIOWrapper):
 @pytest.fixture(autouse=True)
 def here(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVORUM_ROOT", str(tmp_path))
-    monkeypatch.setattr(backup_pipe, "_PLACE", str(tmp_path))
+    monkeypatch.setattr(backup_pipe, "_TEMP_DIR", str(tmp_path))
 
 
 def test_the_monitor_answers_each_line_until_quit(api, capsys, monkeypatch) -> None:

@@ -45,14 +45,14 @@ def test_a_documented_line_makes_the_expected_call(api, line: str, call: str) ->
 
 def test_an_unsupported_command_names_its_replacement() -> None:
     table = Table.load()
-    for name, sentence in missing_commands.SENTENCES.items():
+    for name, sentence in missing_commands.MESSAGES.items():
         program, *words = name.split()
         assert " ".join(words) not in table.names(program)
         with pytest.raises(CommandFailure, match=re.escape(sentence)):
             table.find(program, [*words, "more"])
     assert (
         f"types {', '.join(sorted(KINDS)[:-1])} and {sorted(KINDS)[-1]}."
-        in missing_commands.SENTENCES["pvesm lvmscan"]
+        in missing_commands.MESSAGES["pvesm lvmscan"]
     )
 
 

@@ -2,7 +2,14 @@
 
 import pytest
 
-from kvorum.cluster.admission import Admission, HostFacts, admit, check_failed, create_refusals, join_refusals
+from kvorum.cluster.admission import (
+    Admission,
+    HostFacts,
+    admit,
+    create_refusals,
+    format_refusals,
+    join_refusals,
+)
 from kvorum.cluster.link_options import Link, addresses, priorities
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
@@ -22,7 +29,7 @@ def test_a_clean_node_may_create_and_join() -> None:
 def test_a_join_lists_all_refusals_at_once() -> None:
     facts = HostFacts("n2", ("10.0.0.2",), True, True, True, ("VM 100", "CT 101"))
     refusals = join_refusals(facts, {0: Link("10.9.9.9")})
-    text = check_failed(refusals)
+    text = format_refusals(refusals)
     assert text.startswith("Check if node may join a cluster failed!\n")
     for part in (
         "* authentication key '/etc/corosync/authkey' already exists",

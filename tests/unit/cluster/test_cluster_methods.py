@@ -267,7 +267,7 @@ LOOPS = (
     "renew",
     "DeviceFollower.follow",
     "Watcher.watch",
-    "Relinker.tend",
+    "Relinker.run_recovery",
     "Recovery.run",
 )
 

@@ -8,7 +8,15 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.cluster.config_rollback import COME_BACK_S, SETTLE_S, Seen, Trial, Verdict, decide, taken_back
+from kvorum.cluster.config_rollback import (
+    ROLLBACK_AFTER_S,
+    SETTLE_S,
+    CorosyncState,
+    Trial,
+    Verdict,
+    decide,
+    prepare_rollback,
+)
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
 
@@ -28,29 +36,31 @@ ALONE, BOTH = frozenset({1}), frozenset({1, 2})
 @pytest.mark.parametrize(
     ("seen", "waited_s", "verdict"),
     [
-        (Seen(6, True, BOTH), SETTLE_S, Verdict.KEEP),
-        (Seen(6, True, BOTH), SETTLE_S - 1, Verdict.WAIT),
-        (Seen(6, False, ALONE), COME_BACK_S - 1, Verdict.WAIT),
-        (Seen(6, False, ALONE), COME_BACK_S, Verdict.TAKE_BACK),
-        (Seen(6, False, frozenset({2})), COME_BACK_S * 9, Verdict.WAIT),
-        (Seen(5, True, BOTH), COME_BACK_S, Verdict.WAIT),
-        (Seen(None), COME_BACK_S * 9, Verdict.WAIT),
-        (Seen(7, False, ALONE), COME_BACK_S, Verdict.KEEP),
+        (CorosyncState(6, True, BOTH), SETTLE_S, Verdict.KEEP),
+        (CorosyncState(6, True, BOTH), SETTLE_S - 1, Verdict.WAIT),
+        (CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S - 1, Verdict.WAIT),
+        (CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S, Verdict.TAKE_BACK),
+        (CorosyncState(6, False, frozenset({2})), ROLLBACK_AFTER_S * 9, Verdict.WAIT),
+        (CorosyncState(5, True, BOTH), ROLLBACK_AFTER_S, Verdict.WAIT),
+        (CorosyncState(None), ROLLBACK_AFTER_S * 9, Verdict.WAIT),
+        (CorosyncState(7, False, ALONE), ROLLBACK_AFTER_S, Verdict.KEEP),
     ],
 )
-def test_the_version_on_trial_is_kept_or_rolled_back(seen: Seen, waited_s: float, verdict: Verdict) -> None:
+def test_the_version_on_trial_is_kept_or_rolled_back(
+    seen: CorosyncState, waited_s: float, verdict: Verdict
+) -> None:
     assert decide(TRIAL, seen, waited_s) is verdict
 
 
 def test_a_rollback_has_a_newer_version_than_the_one_it_replaces() -> None:
-    text, after = taken_back(TRIAL)
+    text, after = prepare_rollback(TRIAL)
     now = Configuration.read(text)
     assert now.config_version == 7 and [node.votes for node in now.nodes] == [2, 1]
     assert after.taken_back and after.version == 7
-    assert decide(after, Seen(7, False, ALONE), COME_BACK_S * 9) is Verdict.WAIT
+    assert decide(after, CorosyncState(7, False, ALONE), ROLLBACK_AFTER_S * 9) is Verdict.WAIT
 
 
 def test_a_joining_node_gets_more_time() -> None:
     joining = Trial(6, cluster(1).text, patience_s=90)
-    assert decide(joining, Seen(6, False, ALONE), COME_BACK_S) is Verdict.WAIT
-    assert decide(joining, Seen(6, False, ALONE), 90) is Verdict.TAKE_BACK
+    assert decide(joining, CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S) is Verdict.WAIT
+    assert decide(joining, CorosyncState(6, False, ALONE), 90) is Verdict.TAKE_BACK

@@ -12,13 +12,13 @@ import pytest
 from stand_ins import Everything, Lines
 
 from kvorum.cluster import config_catch_up, config_sync, local_corosync
-from kvorum.cluster.config_adoption import MOST_IN_A_ROW
-from kvorum.cluster.config_rollback import COME_BACK_S, Seen
+from kvorum.cluster.config_adoption import MAX_IN_A_ROW
+from kvorum.cluster.config_rollback import ROLLBACK_AFTER_S, CorosyncState
 from kvorum.cluster.config_sync import RUNS_KEY, STAGED_KEY, VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
 from kvorum.cluster.leave import removed
-from kvorum.cluster.links.pending_change import FILE, UnderWay
+from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.methods import votes
@@ -52,7 +52,7 @@ class Corosync(LocalCorosync):
 
     def version(self) -> int | None:
         callers = {frame.f_code.co_name for frame, _ in traceback.walk_stack(None)}
-        assert "try_on" not in callers, "a frozen Corosync would block the event loop"
+        assert "check_trial" not in callers, "a frozen Corosync would block the event loop"
         return None if self.off else self.runs.version
 
     def running(self) -> Running | None:
@@ -71,8 +71,8 @@ class Corosync(LocalCorosync):
             raise KvorumError("corosync did not reload its configuration: no")
         self.runs = new
 
-    def see(self) -> Seen:
-        return Seen(self.version(), self.quorate, self.present)
+    def read_state(self) -> CorosyncState:
+        return CorosyncState(self.version(), self.quorate, self.present)
 
     def _on_disk(self) -> Running:
         return Running.of(Configuration.read(self.host.configuration.read_text()))
@@ -137,7 +137,7 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
 
     monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
     await store.write("corosync.conf", NEW.text)
-    await CorosyncConfiguration.of(cluster, None).apply_and_tell()
+    await CorosyncConfiguration.of(cluster, None).apply_and_publish()
     assert waited == [0, 0, 0] and corosync.reloads == 1
     assert store.published(VERSION_KEY)["n1"] == b"6"
 
@@ -148,26 +148,26 @@ async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
     notes: list[str] = []
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
     await store.write("corosync.conf", NEW.text)
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     corosync.quorate, corosync.present = False, frozenset({1})
     lost = Membership("home", (N1,), quorate=False, version=2, reason="no quorum")
     store.set_membership(lost)
-    await follower.try_on()
+    await follower.check_trial()
     assert corosync.runs.version == 6
 
     # The daemon restarts: the trial continues, and its timer starts again.
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
     begun = config_sync.time.monotonic()
-    monkeypatch.setattr(config_sync.time, "monotonic", lambda: begun + COME_BACK_S + 1)
-    await follower.try_on()
+    monkeypatch.setattr(config_sync.time, "monotonic", lambda: begun + ROLLBACK_AFTER_S + 1)
+    await follower.check_trial()
     assert corosync.runs.version == 7 and local(cluster).text == OLD.with_version(7).text
-    await follower.try_on()
+    await follower.check_trial()
     assert stored(store).config_version == 6, "the store can't be written yet"
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert local(cluster).config_version == 7, "what was taken back is not applied again"
 
     store.set_membership(Membership("home", (N1,), quorate=True, version=3))
-    await follower.try_on()
+    await follower.check_trial()
     assert stored(store).text == OLD.with_version(7).text
     assert "version 6 of corosync.conf was reverted" in store.published(REFUSED)["n1"].decode()
     await follower._own.note_refusals()
@@ -181,7 +181,7 @@ async def test_a_version_that_corosync_refuses_is_rolled_back_everywhere(
 ) -> None:
     corosync.refuses = True
     await store.write("corosync.conf", NEW.text)
-    await CorosyncConfiguration.of(cluster, None).apply_and_tell()
+    await CorosyncConfiguration.of(cluster, None).apply_and_publish()
     assert local(cluster).text == OLD.text, "a restart must find what runs"
     assert stored(store).text == OLD.with_version(7).text
     assert "corosync refused version 6" in store.published(REFUSED)["n1"].decode()
@@ -208,7 +208,7 @@ async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
     monkeypatch.setattr(local_corosync, "Cfg", Busy)
     await store.write("corosync.conf", NEW.text)
     follower = CorosyncConfiguration.of(cluster, None)
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert corosync.runs.version == NEW.config_version and stored(store).text == NEW.text
 
     def ended() -> None:
@@ -217,7 +217,7 @@ async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
     newer = NEW.bumped()
     monkeypatch.setattr(local_corosync, "Cfg", ended)
     await store.write("corosync.conf", newer.text)
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert local(cluster).text == stored(store).text == newer.text, "it is reloaded when corosync is back"
 
 
@@ -228,10 +228,10 @@ async def test_a_node_that_left_is_not_listed_again_whatever_corosync_runs(
     without = OLD.without_node("n2").bumped()
     await store.write("corosync.conf", without.text)
     follower = CorosyncConfiguration.of(cluster, None)
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert stored(store).text == local(cluster).text == without.text
     corosync.refuses = False
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert corosync.runs.version == without.config_version
 
 
@@ -285,11 +285,11 @@ async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_th
     corosync.off = True
     await store.write("corosync.conf", NEW.text)
     follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}))
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     assert not started and local(cluster).text == NEW.text
-    for _ in range(config_catch_up.STARTS_MOST + 1):
+    for _ in range(config_catch_up.MAX_STARTS + 1):
         await follower.catching_up.catch_up()
-    assert started == [NEW.config_version] * config_catch_up.STARTS_MOST, "it is tried, but not for ever"
+    assert started == [NEW.config_version] * config_catch_up.MAX_STARTS, "it is tried, but not for ever"
 
 
 async def test_corosync_stays_off_while_this_node_leaves(
@@ -313,7 +313,7 @@ async def test_corosync_stays_off_while_this_node_leaves(
     corosync.off = True
     await store.write("corosync.conf", NEW.text)
     follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}))
-    await follower.apply_and_tell()
+    await follower.apply_and_publish()
     async with cluster.changing:
         await follower.catching_up.catch_up()
     cluster.journal.save("leave", State(), {})
@@ -326,7 +326,7 @@ async def test_corosync_stays_off_while_this_node_leaves(
     assert started, "and it is started when nothing is under way"
 
 
-@pytest.mark.parametrize("step", ["stand_aside", "catch_up"])
+@pytest.mark.parametrize("step", ["pause_for_readdress", "catch_up"])
 async def test_following_goes_on_after_an_error_in_catching_up(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -349,7 +349,7 @@ async def test_votes_change_in_steps_of_one_and_their_effect_is_reported(
     async def followed(store: MemoryStore, version: int) -> list[str]:
         return []
 
-    monkeypatch.setattr(votes, "wait_until_followed", followed)
+    monkeypatch.setattr(votes, "wait_until_applied", followed)
     services = Services()
     services.add(Cluster, cluster)
     ctx = Context(store, services, Identity("root@pam"), Everything())
@@ -415,7 +415,7 @@ async def test_votes_stop_where_a_node_does_not_follow(
     async def late(store: MemoryStore, version: int) -> list[str]:
         return ["n2"]
 
-    monkeypatch.setattr(votes, "wait_until_followed", late)
+    monkeypatch.setattr(votes, "wait_until_applied", late)
     with pytest.raises(KvorumError, match="corosync on n2 does not run version 6"):
         await votes.change_votes(store, Votes(node="n1", votes=5), "root@pam", Lines())
     assert stored(store).nodes[0].votes == 3
@@ -458,21 +458,21 @@ async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
 ) -> None:
     others = Others({})
     follower = CorosyncConfiguration.of(cluster, others)
-    await follower.catching_up.stand_aside()
+    await follower.catching_up.pause_for_readdress()
     assert stopped == []
-    await store.write(FILE, UnderWay(moving(), "n2").text())
+    await store.write(FILE, PendingLinkChange(moving(), "n2").text())
     await store.write("corosync.conf", ASIDE.text)
-    await follower.apply_and_tell()
-    await follower.catching_up.stand_aside()
+    await follower.apply_and_publish()
+    await follower.catching_up.pause_for_readdress()
     await follower.catching_up.catch_up()
     assert stopped == ["pause"] and local(cluster).text == OLD.text
-    assert follower._pause() == config_sync.TRIAL_EVERY_S, "it asks often now"
+    assert follower._poll_interval_s() == config_sync.TRIAL_EVERY_S, "it asks often now"
     others.answers = {"n2": ASIDE.text}
     await follower.catching_up.catch_up()
     assert stopped == ["pause"]
     others.answers = {"n2": ANEW.text}
     await follower.catching_up.catch_up()
-    await follower.catching_up.stand_aside()
+    await follower.catching_up.pause_for_readdress()
     assert stopped == ["pause", "restart"] and local(cluster).text == ANEW.text
 
 
@@ -481,9 +481,9 @@ async def test_a_node_that_is_no_part_of_an_unended_change_stays(
 ) -> None:
     listed = OLD.node("n2")
     assert listed is not None
-    await store.write(FILE, UnderWay(Readdress.of(OLD, listed, "10.0.0.22"), "n1").text())
+    await store.write(FILE, PendingLinkChange(Readdress.of(OLD, listed, "10.0.0.22"), "n1").text())
     await store.write("corosync.conf", OLD.without_node("n2").bumped().text)
-    await CorosyncConfiguration.of(cluster, None).catching_up.stand_aside()
+    await CorosyncConfiguration.of(cluster, None).catching_up.pause_for_readdress()
     assert stopped == []
 
 
@@ -521,7 +521,7 @@ def by_hand(cluster: Cluster, corosync: Corosync, text: str) -> None:
     cluster.host.write_configuration(text)
     corosync.start()
     assert isinstance(cluster.store, MemoryStore)
-    cluster.store._published[RUNS_KEY] = {"n2": (corosync.runs.mark().encode(), 1e12)}
+    cluster.store._published[RUNS_KEY] = {"n2": (corosync.runs.digest().encode(), 1e12)}
 
 
 async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
@@ -530,17 +530,17 @@ async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
     notes: list[str] = []
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
     cluster.host.write_configuration(MOVED.text)
-    await follower.apply_and_tell()
-    await follower.take_in()
+    await follower.apply_and_publish()
+    await follower.adopt_running()
     assert (stored(store).text, corosync.reloads) == (OLD.text, 0), "it merely lies on disk"
     corosync.start()
-    store._published[RUNS_KEY] = {"n2": (Running.of(OLD).mark().encode(), 1e12)}
-    await follower.take_in()
+    store._published[RUNS_KEY] = {"n2": (Running.of(OLD).digest().encode(), 1e12)}
+    await follower.adopt_running()
     assert stored(store).text == OLD.text, "n2 has not been restarted yet"
     by_hand(cluster, corosync, MOVED.text)
     for _ in range(3):
-        await follower.apply_and_tell()
-        await follower.take_in()
+        await follower.apply_and_publish()
+        await follower.adopt_running()
     assert stored(store).text == MOVED.text and len(notes) == 1
 
 
@@ -550,9 +550,9 @@ async def test_an_edit_without_a_higher_version_is_stored_under_the_next_one(
     by_hand(cluster, corosync, MOVED.with_version(OLD.config_version).text)
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(3):
-        await follower.take_in()
-        await follower.apply_and_tell()
-        await follower.try_on()
+        await follower.adopt_running()
+        await follower.apply_and_publish()
+        await follower.check_trial()
     assert stored(store).text == local(cluster).text == MOVED.text
     assert corosync.runs == Running.of(MOVED)
 
@@ -572,9 +572,9 @@ async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     await store.write("corosync.conf", late.text)
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(5):
-        await follower.apply_and_tell()
-        await follower.try_on()
-        await follower.take_in()
+        await follower.apply_and_publish()
+        await follower.check_trial()
+        await follower.adopt_running()
     assert stored(store).nodes == MOVED.nodes
     assert stored(store).config_version == late.config_version + 1 == corosync.runs.version
     assert local(cluster).text == stored(store).text
@@ -589,9 +589,9 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
     store.set_membership(Membership("home", (N1,), quorate=True, version=2))
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(5):
-        await follower.apply_and_tell()
-        await follower.try_on()
-        await follower.take_in()
+        await follower.apply_and_publish()
+        await follower.check_trial()
+        await follower.adopt_running()
     assert stored(store).nodes == MOVED.without_node("n2").nodes == corosync.runs.nodes
 
 
@@ -602,20 +602,20 @@ async def test_automatic_versions_do_not_repeat_for_ever(
     corosync.refuses = True
     follower = CorosyncConfiguration.of(cluster, None)
     text = NEW
-    for turn in range(3 * MOST_IN_A_ROW):
+    for turn in range(3 * MAX_IN_A_ROW):
         await store.write("corosync.conf", text.text) if not turn else None
         by_hand(cluster, corosync, MOVED.with_version(stored(store).config_version).text)
         corosync.runs = Running.of(
             MOVED.with_votes("n2", turn + 5).with_version(stored(store).config_version)
         )
-        store._published[RUNS_KEY] = {"n2": (corosync.runs.mark().encode(), 1e12)}
-        await follower.take_in()
-    assert stored(store).config_version == NEW.config_version + MOST_IN_A_ROW
+        store._published[RUNS_KEY] = {"n2": (corosync.runs.digest().encode(), 1e12)}
+        await follower.adopt_running()
+    assert stored(store).config_version == NEW.config_version + MAX_IN_A_ROW
     assert "write the correct version to /etc/pve/corosync.conf" in store.published(REFUSED)["n1"].decode()
     admins = stored(store).with_votes("n1", 4).bumped()
     await store.write("corosync.conf", admins.text)
     by_hand(cluster, corosync, MOVED.with_version(admins.config_version).text)
-    await follower.take_in()
+    await follower.adopt_running()
     assert stored(store).config_version == admins.config_version + 1, (
         "an admin's change begins the count anew"
     )
@@ -643,16 +643,16 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
     """
     by_hand(cluster, corosync, OLD.with_votes("n1", 4).bumped().text)
     await store.write("corosync.conf", NEW.text)
-    store._published[RUNS_KEY] = {"n2": (Running.of(NEW).mark().encode(), 1e12)}
+    store._published[RUNS_KEY] = {"n2": (Running.of(NEW).digest().encode(), 1e12)}
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(2):
-        await follower.apply_and_tell()
-        await follower.take_in()
+        await follower.apply_and_publish()
+        await follower.adopt_running()
     assert corosync.runs == Running.of(NEW) and corosync.reloads == 1
     assert stored(store).text == local(cluster).text == NEW.text
 
 
-@pytest.mark.parametrize("failing", ["take_in", "note_refusals"])
+@pytest.mark.parametrize("failing", ["adopt_running", "note_refusals"])
 async def test_following_goes_on_after_a_step_has_failed(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, failing: str
 ) -> None:
@@ -664,7 +664,7 @@ async def test_following_goes_on_after_a_step_has_failed(
     async def last_step() -> None:
         raise NotImplementedError
 
-    monkeypatch.setattr(follower if failing == "take_in" else follower._own, failing, fail)
+    monkeypatch.setattr(follower if failing == "adopt_running" else follower._own, failing, fail)
     monkeypatch.setattr(follower.catching_up, "catch_up", last_step)
     with pytest.raises(NotImplementedError):
         await follower.follow()

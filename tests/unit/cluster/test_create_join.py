@@ -247,7 +247,7 @@ async def test_a_peer_that_misses_the_withdrawal_gets_it_later(
     async def say(withdrawal: Withdrawal) -> None:
         told.append(withdrawal)
 
-    monkeypatch.setattr(service, "_say_withdrawal", say)
+    monkeypatch.setattr(service, "_send_withdrawal", say)
     assert not await service.finish(cluster)
     (heard,) = told
     assert (heard.node, heard.secret, heard.cluster) == ("n1", "00" * 16, "" if silent else "home")
@@ -269,7 +269,7 @@ async def test_an_earlier_joins_withdrawal_does_not_remove_a_new_join(
         finally:
             stopped.set()
 
-    monkeypatch.setattr(service, "_say_withdrawal", say)
+    monkeypatch.setattr(service, "_send_withdrawal", say)
     finishing = asyncio.create_task(service.finish(cluster))
     await saying.wait()
     await join(cluster, FakePeer(), lambda _line: None, NOTES)

@@ -15,12 +15,12 @@ CONF = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "198.18.10.1", 1: "fd0
 
 
 def test_an_address_that_is_on_no_interface_is_named_with_those_that_are() -> None:
-    said = exclusion.not_here(CONF, "n1", ["198.18.20.1", "fd00::1"])
+    said = exclusion.missing_address_message(CONF, "n1", ["198.18.20.1", "fd00::1"])
     assert "This node's address 198.18.10.1 is on no interface (198.18.20.1 is)" in said
     assert "pvecm link set n1" in said and "systemctl restart corosync" in said
-    assert exclusion.not_here(CONF, "n1", ["198.18.10.1", "fd00::1"]) == ""
+    assert exclusion.missing_address_message(CONF, "n1", ["198.18.10.1", "fd00::1"]) == ""
     named = Configuration.read(CONF.text.replace("198.18.10.1", "n1.example.org"))
-    assert exclusion.not_here(named, "n1", ["198.18.20.1", "fd00::1"]) == "", (
+    assert exclusion.missing_address_message(named, "n1", ["198.18.20.1", "fd00::1"]) == "", (
         "a name is corosync's to look up"
     )
 
@@ -34,7 +34,7 @@ def test_an_address_that_is_on_no_interface_is_named_with_those_that_are() -> No
     ],
 )
 def test_the_advice_names_the_links_whose_addresses_are_lost(here: list[str], options: str) -> None:
-    assert f"'pvecm link set n1 {options}'" in exclusion.not_here(CONF, "n1", here)
+    assert f"'pvecm link set n1 {options}'" in exclusion.missing_address_message(CONF, "n1", here)
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
     def gone() -> None:
         raise CorosyncGone("cmap_initialize", "CS_ERR_LIBRARY")
 
-    monkeypatch.setattr(status, "look", gone)
+    monkeypatch.setattr(status, "read_cluster_view", gone)
     return made
 
 
@@ -66,5 +66,7 @@ def test_the_cause_comes_before_corosyncs_message(paths: Paths, command: object)
 def test_a_version_that_only_this_node_runs_is_reported_with_the_remedy(paths: Paths) -> None:
     paths.etc_pve.mkdir(parents=True, exist_ok=True)
     (paths.etc_pve / "corosync.conf").write_text(CONF.with_version(4).text)
-    assert exclusion.by_hand(paths, 4) == exclusion.by_hand(paths, 3) == ""
-    assert "runs version 5 of corosync.conf, but /etc/pve has version 4" in exclusion.by_hand(paths, 5)
+    assert exclusion.manual_edit_advice(paths, 4) == exclusion.manual_edit_advice(paths, 3) == ""
+    assert "runs version 5 of corosync.conf, but /etc/pve has version 4" in exclusion.manual_edit_advice(
+        paths, 5
+    )

@@ -5,9 +5,9 @@ import pytest
 from kvorum.cluster.guest_import import (
     GuestImport,
     clashes,
-    left_behind,
+    lost_settings_warnings,
+    lost_storage_warnings,
     read_import,
-    settings_left_behind,
     with_storages,
 )
 from kvorum.store.memory import MemoryStore
@@ -80,9 +80,9 @@ def test_a_disk_on_a_storage_not_for_this_node_or_unknown_is_refused() -> None:
 
 
 def test_items_that_stay_behind_are_listed_with_their_command() -> None:
-    (said,) = left_behind(LOCAL, OWN, "n2")
+    (said,) = lost_storage_warnings(LOCAL, OWN, "n2")
     assert said.endswith("pvesm add dir fast --path '/mnt/fast' --content 'images' --nodes n2")
-    assert left_behind(OWN, OWN, "n2") == []
+    assert lost_storage_warnings(OWN, OWN, "n2") == []
 
 
 @pytest.mark.parametrize(
@@ -105,11 +105,11 @@ def test_other_values_with_a_colon_name_no_storage() -> None:
 
 async def test_jobs_ha_resources_and_pools_that_stay_behind_are_named() -> None:
     store = MemoryStore("n2")
-    assert settings_left_behind(store) == []
+    assert lost_settings_warnings(store) == []
     await store.write("jobs.cfg", "vzdump: nightly\n\tvmid 100\n\nrealm-sync: ldap\n\trealm a\n")
     await store.write("ha/resources.cfg", "vm: 100\n\nvm: 101\n")
     await store.write("user.cfg", "pool:web::100::\n")
-    assert settings_left_behind(store) == [
+    assert lost_settings_warnings(store) == [
         f"the {what} of this node were not taken into the cluster: {names}; add them again if you need them"
         for what, names in (("backup jobs", "nightly"), ("HA resources", "vm:100, vm:101"), ("pools", "web"))
     ]

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import pytest
 
 from kvorum.cluster.links.changer import ADDRESSES, CHECK, Relinker
-from kvorum.cluster.methods.link_changes import Addition, Move, Subtraction, add_link, remove_link, set_link
+from kvorum.cluster.methods.link_changes import Addition, LinkRemoval, Move, add_link, remove_link, set_link
 from kvorum.cluster.methods.models import NoCluster
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError, Unreachable
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
@@ -99,7 +99,7 @@ async def test_a_link_is_added_by_its_network_moved_and_removed(here: tuple[Cont
     await (await set_link(ctx, Move(node="n2", link2="10.2.0.9"))).run(log)
     assert log.lines[-1] == "n2 already has 10.2.0.9 on link 2" and configured(store).text == now.text
     for link in (2, 1):
-        await (await remove_link(ctx, Subtraction(link=link))).run(log)
+        await (await remove_link(ctx, LinkRemoval(link=link))).run(log)
     assert configured(store).links == (0,)
     assert "one link is left" in log.lines[-1]
 
@@ -128,7 +128,7 @@ async def test_an_impossible_change_is_refused_before_anything_changes(here: tup
     with pytest.raises(ParameterError):
         await set_link(ctx, Move(node="n2"))
     with pytest.raises(Conflict, match="the cluster has no link 5"):
-        await remove_link(ctx, Subtraction(link=5))
+        await remove_link(ctx, LinkRemoval(link=5))
     nodes.away = {"n2"}
     with pytest.raises(Conflict, match="can't ask node 'n2'"):
         await add_link(ctx, Addition(link=2, addresses="n1=10.2.0.1,n2=10.2.0.2"))
@@ -136,7 +136,7 @@ async def test_an_impossible_change_is_refused_before_anything_changes(here: tup
     assert isinstance(store, MemoryStore) and configured(store).text == TWO.text
     store.set_membership(Membership("home", HERE, quorate=False, version=2, reason="n2 is missing"))
     with pytest.raises(NoQuorum, match="n2 is missing"):
-        await remove_link(ctx, Subtraction(link=1))
+        await remove_link(ctx, LinkRemoval(link=1))
 
 
 async def test_another_node_gives_a_node_its_address_on_link_0(here: tuple[Context, Nodes]) -> None:
@@ -160,4 +160,4 @@ async def test_another_node_gives_a_node_its_address_on_link_0(here: tuple[Conte
 async def test_a_node_alone_has_no_links() -> None:
     ctx = Context(MemoryStore("n1"), Services(), Identity("root@pam"), Anything())
     with pytest.raises(NoCluster):
-        await remove_link(ctx, Subtraction(link=1))
+        await remove_link(ctx, LinkRemoval(link=1))

@@ -11,7 +11,14 @@ from stand_ins import Everything
 
 from kvorum.access import Keys
 from kvorum.cluster import certificates, ensure_node_files, node_files, node_fingerprint
-from kvorum.cluster.certificates import CertificateError, Pair, fingerprint, make_authority, make_node, serves
+from kvorum.cluster.certificates import (
+    CertificateError,
+    Pair,
+    fingerprint,
+    is_still_valid,
+    make_authority,
+    make_node,
+)
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.service import renew
@@ -47,7 +54,7 @@ async def test_the_first_start_makes_all_and_the_second_nothing(tmp_path: Path) 
     assert store.version == version
     keys = Keys(store)
     assert keys.private.public_key() == keys.public[0]
-    assert len(keys.www) > 32
+    assert len(keys.csrf_secret) > 32
 
 
 async def test_only_missing_files_are_created(tmp_path: Path) -> None:
@@ -89,7 +96,9 @@ async def test_two_nodes_at_once_end_with_one_authority(tmp_path: Path) -> None:
     pem, key = store.read("nodes/n1/pve-ssl.pem"), store.read("nodes/n1/pve-ssl.key")
     authority = store.read("pve-root-ca.pem")
     assert pem and key and authority
-    assert serves(Pair(pem.data, key.data), authority.data, "n1", HERE, datetime.datetime.now(datetime.UTC))
+    assert is_still_valid(
+        Pair(pem.data, key.data), authority.data, "n1", HERE, datetime.datetime.now(datetime.UTC)
+    )
 
 
 def test_a_node_certificate_names_all_the_ways_to_reach_the_node() -> None:
@@ -115,13 +124,13 @@ def test_a_node_certificate_names_all_the_ways_to_reach_the_node() -> None:
 def test_a_certificate_is_kept_until_it_is_no_longer_suitable() -> None:
     authority, other = make_authority(NOW), make_authority(NOW)
     pair = make_node(authority, "n1", "", HERE, NOW)
-    assert serves(pair, authority.certificate, "n1", HERE, NOW)
-    assert not serves(pair, other.certificate, "n1", HERE, NOW)
-    assert not serves(pair, authority.certificate, "n2", HERE, NOW)
-    assert not serves(pair, authority.certificate, "n1", ["10.0.0.7"], NOW)
-    assert not serves(pair, authority.certificate, "n1", HERE, NOW + datetime.timedelta(days=710))
-    assert not serves(Pair(pair.certificate, other.key), authority.certificate, "n1", HERE, NOW)
-    assert not serves(Pair(b"rubbish", b""), authority.certificate, "n1", HERE, NOW)
+    assert is_still_valid(pair, authority.certificate, "n1", HERE, NOW)
+    assert not is_still_valid(pair, other.certificate, "n1", HERE, NOW)
+    assert not is_still_valid(pair, authority.certificate, "n2", HERE, NOW)
+    assert not is_still_valid(pair, authority.certificate, "n1", ["10.0.0.7"], NOW)
+    assert not is_still_valid(pair, authority.certificate, "n1", HERE, NOW + datetime.timedelta(days=710))
+    assert not is_still_valid(Pair(pair.certificate, other.key), authority.certificate, "n1", HERE, NOW)
+    assert not is_still_valid(Pair(b"rubbish", b""), authority.certificate, "n1", HERE, NOW)
 
 
 def test_fingerprints_read_as_users_compare_them() -> None:
@@ -129,7 +138,7 @@ def test_fingerprints_read_as_users_compare_them() -> None:
     assert len(text) == 95 and text == text.upper() and text.count(":") == 31
     with pytest.raises(CertificateError):
         fingerprint(b"rubbish")
-    assert certificates.colons(b"\x00\xab") == "00:AB"
+    assert certificates.format_fingerprint(b"\x00\xab") == "00:AB"
 
 
 def _names(pem: bytes) -> x509.SubjectAlternativeName:

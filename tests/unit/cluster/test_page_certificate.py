@@ -9,7 +9,12 @@ from kvorum.cluster.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_node
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.methods.models import OneNode
 from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
-from kvorum.cluster.page_certificate import keep_page_certificate, page_certificate, shown, take
+from kvorum.cluster.page_certificate import (
+    active_certificate_name,
+    delete_former,
+    keep_page_certificate,
+    page_certificate,
+)
 from kvorum.core.paths import Paths
 from kvorum.interface import Context
 from kvorum.server.certificates import Certificates
@@ -30,12 +35,12 @@ async def test_browsers_go_on_with_the_certificate_that_they_know_until_the_admi
     known = node_fingerprint(before, "n2")
     await keep_page_certificate(cluster, page_certificate(before))
     await ensure_node_files(cluster, Paths.under(tmp_path), addresses=["10.0.0.2"])
-    assert node_fingerprint(cluster, "n2") == known and shown(cluster, "n2") == "former-ssl"
+    assert node_fingerprint(cluster, "n2") == known and active_certificate_name(cluster, "n2") == "former-ssl"
     certificates = Certificates(cluster)
     assert certificates.page() is not certificates.node()
-    assert await take(cluster, "n2", "root@pam")
+    assert await delete_former(cluster, "n2", "root@pam")
     assert certificates.page() is certificates.node()
-    assert not await take(cluster, "n2", "root@pam") and node_fingerprint(cluster, "n2") != known
+    assert not await delete_former(cluster, "n2", "root@pam") and node_fingerprint(cluster, "n2") != known
 
 
 async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> None:
@@ -45,8 +50,8 @@ async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> 
         assert file is not None
         await before.write(f"nodes/n2/pveproxy-ssl.{end}", file.data)
     await keep_page_certificate(cluster, page_certificate(before))
-    assert shown(cluster, "n2") == "pveproxy-ssl"
-    assert not await take(cluster, "n2", "root@pam"), "it is not ours to take away"
+    assert active_certificate_name(cluster, "n2") == "pveproxy-ssl"
+    assert not await delete_former(cluster, "n2", "root@pam"), "it is not ours to take away"
 
 
 async def test_the_page_keeps_its_last_certificate_while_the_new_store_has_none(
@@ -68,7 +73,7 @@ async def test_the_page_reports_both_fingerprints(ctx: Context) -> None:
     former = {"page": "former-ssl", "page_pem": own[0].text, "page_key": own[1].text}
     await keep_page_certificate(ctx.store, former)
     assert (await page_certificates.page_certificate(ctx, OneNode(node="n1")))["shows"] == "former"
-    assert await page_certificates.take_certificate(ctx, OneNode(node="n1")) is True
+    assert await page_certificates.use_cluster_certificate(ctx, OneNode(node="n1")) is True
 
 
 @pytest.mark.parametrize(("days_left", "renewed"), [(RENEW_DAYS - 1, True), (RENEW_DAYS + 2, False)])

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cluster import Explanation, Voter, explain
-from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess, holds
+from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess, has_quorum
 
 
 def nodes(*votes: int, absent: tuple[int, ...] = ()) -> tuple[Voter, ...]:
@@ -225,7 +225,7 @@ def test_a_qdevice_is_called_heavy_if_all_nodes_together_have_no_quorum(
 ) -> None:
     shape = Shape(nodes(*[1] * count), Device(device_votes, True, "lms"), expected=count if lowered else None)
     said = {caution.kind: caution.sentence for caution in explain(shape).cautions}
-    heavy = not holds(shape, shape.here, device=False)
+    heavy = not has_quorum(shape, shape.here, device=False)
     assert ("device-heavy" in said) is heavy
     if heavy:
         assert "no quorum, even if all of them are online" in said["device-heavy"]

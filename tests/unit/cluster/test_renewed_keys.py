@@ -43,7 +43,7 @@ async def test_every_key_of_the_cluster_is_replaced(ctx: Context) -> None:
     authority, now = store.read("pve-root-ca.pem"), datetime.datetime.now(datetime.UTC)
     assert authority is not None
     for node, addresses in (("n1", ADDRESSES), ("n2", ["10.0.0.2"])):
-        assert certificates.serves(pair(ctx, node), authority.data, node, addresses, now)
+        assert certificates.is_still_valid(pair(ctx, node), authority.data, node, addresses, now)
     assert not await ensure_node_files(store, paths, addresses=ADDRESSES, fqdn="n1.example.com")
 
 
@@ -52,4 +52,4 @@ def test_a_broken_certificate_is_replaced_too(present: bytes) -> None:
     now = datetime.datetime.now(datetime.UTC)
     authority = certificates.make_authority(now)
     made = certificates.renewed(authority, "n1", present, now)
-    assert certificates.serves(made, authority.certificate, "n1", [], now)
+    assert certificates.is_still_valid(made, authority.certificate, "n1", [], now)

@@ -150,7 +150,7 @@ async def test_a_journal_of_version_0_1_0_is_finished(tmp_path: Path) -> None:
     found = journal.load()
     assert found is not None and found[2] == {"configuration": "totem {\n}\n", "name": "ä\udcff"}
     await _reenter(world, journal)
-    assert world.made == [] and not journal.there()
+    assert world.made == [] and not journal.has_unfinished()
 
 
 def test_a_journal_that_can_not_be_read_is_named_and_kept(tmp_path: Path) -> None:
@@ -158,7 +158,7 @@ def test_a_journal_that_can_not_be_read_is_named_and_kept(tmp_path: Path) -> Non
         (tmp_path / "j").write_text(text)
         with pytest.raises(KvorumError, match=r"/j': .*; check the file, then remove it"):
             Journal(tmp_path / "j").load()
-        assert Journal(tmp_path / "j").there()
+        assert Journal(tmp_path / "j").has_unfinished()
 
 
 def test_decisions_are_pure() -> None:

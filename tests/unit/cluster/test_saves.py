@@ -142,7 +142,9 @@ CASES: Mapping[str, tuple[bytes, Callable[[bytes, Path], bytes], list[bytes], li
     ),
     "user.cfg, one right": (
         USERS,
-        in_store(lambda text: edits.take(UserConfig.parse(text), "/vms", ["@ops"], ["PVEVMUser"]).render()),
+        in_store(
+            lambda text: edits.revoke_roles(UserConfig.parse(text), "/vms", ["@ops"], ["PVEVMUser"]).render()
+        ),
         [b"acl:1:/vms:@ops,eva@pve:PVEVMUser:\n"],
         [b"acl:1:/vms:eva@pve:PVEVMUser:\n"],
     ),

@@ -1,15 +1,15 @@
 """Tests which nodes may write after each possible failure, in three layouts of a small cluster.
 
-As on a real node, two rules decide each case. The first is votequorum's count of votes (``goes_on``). The
-second is the store's own rule, which also considers the members of the previous view. Both must give the
-result in ``ROWS``.
+As on a real node, two rules decide each case. The first is votequorum's count of votes
+(``quorum_per_partition``). The second is the store's own rule, which also considers the members of the
+previous view. Both must give the result in ``ROWS``.
 """
 
 from __future__ import annotations
 
 import pytest
 
-from kvorum.cluster.quorum import Device, Shape, Voter, goes_on
+from kvorum.cluster.quorum import Device, Shape, Voter, quorum_per_partition
 from kvorum.store.protocol.messages import Ballot, State
 from kvorum.store.protocol.messages import View as StoreView
 from kvorum.store.protocol.views import judge
@@ -47,7 +47,7 @@ def test_only_the_expected_partitions_may_write(
     name: str, shape: Shape, sides: tuple[str, ...], reach: tuple[int, ...], writers: tuple[bool, ...]
 ) -> None:
     partitions = [frozenset(side.split()) for side in sides]
-    quorate = goes_on(shape, partitions, reach)
+    quorate = quorum_per_partition(shape, partitions, reach)
     assert quorate == writers
     for nodes, goes, writes in zip(partitions, quorate, writers, strict=True):
         assert _store_says(shape, nodes, device=goes and not _alone(shape, nodes)) is writes, nodes
@@ -58,7 +58,7 @@ def test_a_node_that_comes_up_alone_has_quorum_by_the_device_and_may_still_not_w
 
     n2 starts and gets the QDevice's vote. It must not write, because it lacks n1's changes.
     """
-    (quorate,) = goes_on(TWO_AND_DEVICE, [{"n2"}], [0])
+    (quorate,) = quorum_per_partition(TWO_AND_DEVICE, [{"n2"}], [0])
     assert quorate and not _store_says(TWO_AND_DEVICE, frozenset({"n2"}), device=True, direct=False)
 
 

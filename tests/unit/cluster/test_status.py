@@ -15,13 +15,13 @@ from kvorum.cluster.status import (
     explain_view,
     nodes_block,
     quorum_block,
+    read_store_status,
     refused_edits,
     status_block,
-    store_word,
 )
 from kvorum.cluster.watch import counted
-from kvorum.cluster.watch.links import Counted
-from kvorum.core.features import Advertised, note
+from kvorum.cluster.watch.links import LinkStats
+from kvorum.core.features import Advertised, render_version_file
 from kvorum.corosync import Flag, NodeState, RingId, VoteInfo
 
 
@@ -84,12 +84,12 @@ def test_nodes_have_decimal_ids_and_names() -> None:
 def test_the_status_shows_why_the_store_is_read_only(tmp_path: Path) -> None:
     members = {"cluster": {"quorate": 0, "reason": "waiting for hp1"}}
     (tmp_path / ".members").write_text(json.dumps(members))
-    assert store_word(tmp_path) == (StoreAccess(False, "waiting for hp1"), False, {}, [])
+    assert read_store_status(tmp_path) == (StoreAccess(False, "waiting for hp1"), False, {}, [])
     (tmp_path / "ha").mkdir()
     (tmp_path / "ha" / "resources.cfg").write_text("vm: 100\n")
     shown = {"quorate": 1, "refused": {"hp2": "too old"}, "warnings": ["Link 0 is down."]}
     (tmp_path / ".members").write_text(json.dumps({"cluster": shown}))
-    assert store_word(tmp_path) == (StoreAccess(True), True, {"hp2": "too old"}, ["Link 0 is down."])
+    assert read_store_status(tmp_path) == (StoreAccess(True), True, {"hp2": "too old"}, ["Link 0 is down."])
     edits = refused_edits({"hp2": "too old"})
     assert quorum_block(explain_view(view()), edits).endswith(
         "hp2: too old; the cluster keeps its present version.\n"
@@ -99,9 +99,9 @@ def test_the_status_shows_why_the_store_is_read_only(tmp_path: Path) -> None:
 
 
 def test_a_hanging_or_absent_store_is_reported_and_not_waited_for(tmp_path: Path) -> None:
-    assert "does not answer" in store_word(tmp_path)[0].reason
+    assert "does not answer" in read_store_status(tmp_path)[0].reason
     os.mkfifo(tmp_path / ".members")
-    assert "does not answer" in store_word(tmp_path, wait_s=0.05)[0].reason
+    assert "does not answer" in read_store_status(tmp_path, wait_s=0.05)[0].reason
 
 
 def test_the_command_imports_neither_asyncio_nor_cryptography() -> None:
@@ -114,14 +114,14 @@ def test_the_command_imports_neither_asyncio_nor_cryptography() -> None:
 
 
 def test_links_are_listed_below_with_corosyncs_counters(monkeypatch: pytest.MonkeyPatch) -> None:
-    counts = {(2, 0): Counted(True, 312, 9, 9, 0), (2, 1): Counted(False, 0, 9, 0, 1)}
-    monkeypatch.setattr(counted, "counted", lambda keys: {key: counts[key] for key in keys})
+    counts = {(2, 0): LinkStats(True, 312, 9, 9, 0), (2, 1): LinkStats(False, 0, 9, 0, 1)}
+    monkeypatch.setattr(counted, "read_link_stats", lambda keys: {key: counts[key] for key in keys})
     assert counted.link_lines([(2, "hp2")], [0, 1])[2:] == [
         "    Nodeid       Link      State    Latency Name",
         "0x00000002          0  connected    0.31 ms hp2",
         "0x00000002          1       down          - hp2",
     ]
-    monkeypatch.setattr(counted, "counted", lambda keys: {})
+    monkeypatch.setattr(counted, "read_link_stats", lambda keys: {})
     assert counted.link_lines([], [0]) == []
 
 
@@ -131,9 +131,9 @@ def test_different_versions_of_the_nodes_are_reported(tmp_path: Path) -> None:
     )
     for node, version in (("n1", "0.2.0"), ("n2", "0.1.0")):
         (tmp_path / "nodes" / node).mkdir(parents=True)
-        (tmp_path / "nodes" / node / "version.json").write_text(note(Advertised(version, ())))
+        (tmp_path / "nodes" / node / "version.json").write_text(render_version_file(Advertised(version, ())))
     (tmp_path / "nodes" / "n3").mkdir()
-    _, _, _, warned = store_word(tmp_path)
+    _, _, _, warned = read_store_status(tmp_path)
     assert warned == [
         "A link is down.",
         "The nodes have different versions of Kvorum: n1 has 0.2.0, n2 has 0.1.0. Upgrade n2 to 0.2.0.",

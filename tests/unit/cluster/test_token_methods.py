@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.access import Throttle
 from kvorum.cluster.guest_import import GuestImport
-from kvorum.cluster.join_token import FILE, Tokens, read_ticket
+from kvorum.cluster.join_token import FILE, Tokens, parse_token
 from kvorum.cluster.methods import tokens
 from kvorum.cluster.methods.admitting import add_node
 from kvorum.cluster.methods.models import AddNode
@@ -32,7 +32,7 @@ def stranger(ctx: Context) -> Context:
 
 async def secret_of(ctx: Context) -> str:
     made = await tokens.make(ctx, Make())
-    ticket = read_ticket(made["token"])
+    ticket = parse_token(made["token"])
     assert ticket.address == made["hostname"] == "10.0.0.1" and ticket.links == {0: "10.0.0.1"}
     return ticket.secret
 

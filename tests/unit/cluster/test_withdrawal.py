@@ -38,10 +38,10 @@ async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None
     async def hears(withdrawal: Withdrawal) -> None:
         heard.append(withdrawal.secret)
 
-    assert await kept.say(dead, log.append) and not log
-    assert not await Withdrawals(tmp_path / "w").say(hears, log.append)
+    assert await kept.send_pending(dead, log.append) and not log
+    assert not await Withdrawals(tmp_path / "w").send_pending(hears, log.append)
     assert heard == ["cd"] and log == ["10.0.0.1 no longer lists this node"]
-    assert not await kept.say(hears, log.append) and heard == ["cd"]
+    assert not await kept.send_pending(hears, log.append) and heard == ["cd"]
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ async def test_a_withdrawal_is_given_up_only_when_it_is_obsolete(
     async def refuses(withdrawal: Withdrawal) -> None:
         raise error
 
-    assert await kept.say(refuses, log.append) is left
+    assert await kept.send_pending(refuses, log.append) is left
     assert said in "".join(log) and bool(said) == bool(log)
 
 

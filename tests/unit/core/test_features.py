@@ -7,7 +7,15 @@ from dataclasses import replace
 import pytest
 
 from kvorum.core import features
-from kvorum.core.features import Advertised, Feature, NodeVersion, NodeVersions, keeper, note, noted
+from kvorum.core.features import (
+    Advertised,
+    Feature,
+    NodeVersion,
+    NodeVersions,
+    parse_version_file,
+    render_version_file,
+    version_file_writer,
+)
 
 HA = Feature("ha", "High availability", "0.2")
 NEW, OLD = Advertised("0.2.0", ("ha",)), Advertised("0.1.0")
@@ -22,7 +30,7 @@ def cluster(*told: Advertised, off: tuple[str, ...] = ()) -> NodeVersions:
 def test_a_feature_that_all_nodes_have_may_be_used() -> None:
     both = cluster(NEW, NEW)
     assert both.all_have(HA)
-    assert both.wanting(HA) == ""
+    assert both.missing_feature_message(HA) == ""
 
 
 @pytest.mark.parametrize(
@@ -52,7 +60,7 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
 )
 def test_the_nodes_that_must_be_upgraded_first_are_named(nodes: NodeVersions, sentence: str) -> None:
     assert not nodes.all_have(HA)
-    assert nodes.wanting(HA) == sentence
+    assert nodes.missing_feature_message(HA) == sentence
 
 
 def test_an_offline_node_counts_with_its_last_known_features() -> None:
@@ -80,29 +88,31 @@ def test_an_offline_node_counts_with_its_last_known_features() -> None:
 def test_different_versions_are_reported_with_the_nodes_to_upgrade(
     nodes: NodeVersions, sentence: str
 ) -> None:
-    assert nodes.difference() == sentence
+    assert nodes.version_mismatch_message() == sentence
 
 
 @pytest.mark.parametrize("told", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
 def test_a_note_survives_a_round_trip(told: Advertised) -> None:
-    assert noted(note(told)) == told
+    assert parse_version_file(render_version_file(told)) == told
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"features": []}', '{"version": "1", "features": 3}'])
 def test_an_unreadable_note_is_ignored(text: str) -> None:
-    assert noted(text) == Advertised()
+    assert parse_version_file(text) == Advertised()
 
 
 def test_a_note_of_a_later_version_may_hold_more() -> None:
-    assert noted('{"version": "0.3.0", "features": ["x"], "more": {}}') == Advertised("0.3.0", ("x",))
+    assert parse_version_file('{"version": "0.3.0", "features": ["x"], "more": {}}') == Advertised(
+        "0.3.0", ("x",)
+    )
 
 
 def test_the_first_node_that_knows_notes_writes_them() -> None:
-    assert keeper({"n3": NEW, "n1": OLD, "n2": replace(NEW, features=())}) == "n2"
-    assert keeper({"n1": OLD}) is None
+    assert version_file_writer({"n3": NEW, "n1": OLD, "n2": replace(NEW, features=())}) == "n2"
+    assert version_file_writer({"n1": OLD}) is None
 
 
 def test_each_feature_name_is_unique() -> None:
     names = [feature.name for feature in features.FEATURES]
     assert len(set(names)) == len(names)
-    assert features.own("0.2.0") == Advertised("0.2.0", tuple(names))
+    assert features.own_advertised("0.2.0") == Advertised("0.2.0", tuple(names))

@@ -9,7 +9,7 @@ kept = [bytearray(1000) for _ in range(100_000)]
 last = kept[-1]
 grown = malloc_trim.resident_bytes()
 del kept
-malloc_trim.give_back()
+malloc_trim.release_free_memory()
 print(grown - malloc_trim.resident_bytes())
 """
 

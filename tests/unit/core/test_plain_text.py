@@ -28,7 +28,7 @@ def test_lines_joined_are_the_text(text: str) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_is_written_in_the_encoding_that_it_was_read_in(encoding: str) -> None:
     text = plain_text.decode("keyboard: de\n".encode(encoding))
-    assert plain_text.unmarked(text)[1] == "keyboard: de\n"
+    assert plain_text.split_bom(text)[1] == "keyboard: de\n"
     assert plain_text.encode(text + "#groß\n") == "keyboard: de\n#groß\n".encode(encoding)
 
 

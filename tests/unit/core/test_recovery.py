@@ -85,7 +85,7 @@ async def test_a_failure_is_retried_reported_once_and_blocks_no_other(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
-    monkeypatch.setattr(recovery, "LEAST_PAUSE_S", 0.01)
+    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.01)
     full = OSError(30, "Read-only file system")
     bad, good = Kind(full, full, KvorumError("no answer"), KeyError("bug")), Kind()
     with caplog.at_level(logging.ERROR):

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.corosync import CorosyncBusy, CorosyncError, CorosyncGone, CorosyncMissing
 from kvorum.corosync.errors import NAMES, error_of
-from kvorum.corosync.handle import Handle, open_patiently
+from kvorum.corosync.handle import Handle, open_with_retry
 from kvorum.corosync.native import generate, library
 
 
@@ -50,7 +50,7 @@ async def test_opening_waits_until_corosync_is_there() -> None:
     async def wait(seconds: float) -> None:
         waits.append(seconds)
 
-    assert isinstance(await open_patiently(attempt, timeout=5, wait=wait), Handle)
+    assert isinstance(await open_with_retry(attempt, timeout=5, wait=wait), Handle)
     assert len(waits) == 2
 
 
@@ -59,4 +59,4 @@ async def test_opening_gives_up_at_its_deadline() -> None:
         raise error_of("cpg_model_initialize", 6)
 
     with pytest.raises(CorosyncBusy):
-        await open_patiently(attempt, timeout=0)
+        await open_with_retry(attempt, timeout=0)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.corosync.own_check import own_check
+from kvorum.corosync.own_check import check_with_corosync
 
 GOOD = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
 installed = pytest.mark.skipif(shutil.which("corosync") is None, reason="corosync is not installed")
@@ -16,7 +16,7 @@ installed = pytest.mark.skipif(shutil.which("corosync") is None, reason="corosyn
 
 @installed
 async def test_a_file_for_another_machine_is_good() -> None:
-    assert await own_check(GOOD) == ""
+    assert await check_with_corosync(GOOD) == ""
 
 
 @installed
@@ -33,11 +33,11 @@ async def test_a_file_for_another_machine_is_good() -> None:
 async def test_a_file_that_corosync_rejects_is_reported_with_its_message(
     change: tuple[str, str], said: str
 ) -> None:
-    told = await own_check(
+    told = await check_with_corosync(
         GOOD.replace("10.0.0.1", "127.0.0.1").replace("secauth: on", "secauth: off").replace(*change)
     )
     assert said in told and "/tmp" not in told
 
 
 async def test_the_check_passes_if_corosync_cannot_be_run(tmp_path: Path) -> None:
-    assert await own_check(GOOD, str(tmp_path / "corosync")) == ""
+    assert await check_with_corosync(GOOD, str(tmp_path / "corosync")) == ""

@@ -10,7 +10,7 @@ import pytest
 from manual import PAGES, ROOT, Shown, commands, simple_commands
 
 from kvorum.cli import pvesh
-from kvorum.cli.arguments import parse, read_words
+from kvorum.cli.arguments import parse, parse_options
 from kvorum.cli.failures import UsageFailure
 from kvorum.cli.table import Table
 
@@ -60,7 +60,7 @@ def _try(program: str, words: list[str]) -> None:
             found = pvesh.resolve(TABLE, pvesh.VERBS[words[0]], words[1])
             if found is None:
                 raise UsageFailure(f"no such path for '{words[0]}': {words[1]}")
-            read_words(found[0], words[2:])
+            parse_options(found[0], words[2:])
     elif program == "kvorum" and words:
         command: click.Command | None = importlib.import_module("kvorum.lab.main").main
         while command is not None:

@@ -150,7 +150,7 @@ async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) 
 
     async with answering(tmp_path / "qga", lambda *_: None, during=sleeps) as channel:
         asked = CommandParameters(node="n1", vmid=100, command="suspend-ram")
-        async with asyncio.timeout(agent.REFUSAL_S / 2):
+        async with asyncio.timeout(agent.ERROR_WAIT_S / 2):
             assert await ask(context(channel, qemu), asked) == {"result": {}}
 
 

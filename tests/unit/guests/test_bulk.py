@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.hardware import Startup
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
 from kvorum.interface import Caller, Identity, Router, Services, Work
@@ -124,7 +124,7 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
 class Refusing(HighAvailability):
     """A fake HA that refuses every request for VM 100, and manages no other guest."""
 
-    def work(self, wanted: Wanted) -> Work | None:
+    def work(self, wanted: HaRequest) -> Work | None:
         if wanted.vmid == 100:
             raise KvorumError(f"HA refuses to {wanted.action} vm:100")
         return None

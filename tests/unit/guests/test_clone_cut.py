@@ -82,7 +82,7 @@ class World(ImagesWorld):
                 named.add(path)
                 image_io(path, kind.format(disk.volume), f"read -P {number + 1} 0 64k")
                 if config.template:
-                    assert kind.based(disk.volume) == disk.volume and path.stat().st_mode & 0o222 == 0
+                    assert kind.name_as_base(disk.volume) == disk.volume and path.stat().st_mode & 0o222 == 0
         assert self.images == named
         self.assert_nothing_noted()
 
@@ -184,7 +184,7 @@ async def test_without_quorum_the_rest_of_a_template_waits_and_then_is_made(
             await template(world)
     assert world.config().lock == "clone"
     recovery = Recovery(world.store.watch_membership)
-    recovery.register("templates", world.node.templates.settle_earlier, world.node.templates.left)
+    recovery.register("templates", world.node.templates.recover_interrupted, world.node.templates.left)
     settling = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)

@@ -22,7 +22,7 @@ from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.cloudinit import Cloud, CloudInit, hashed
 from kvorum.guests.cloudinit.disc import disc
 from kvorum.guests.cloudinit.documents import files, generated
-from kvorum.guests.cloudinit.drive import noted, pending_rows
+from kvorum.guests.cloudinit.drive import pending_rows, written_settings
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.volumes.references import own_volumes
@@ -150,7 +150,7 @@ def test_a_comment_of_a_key_stays_in_its_place(comment: str) -> None:
     ],
 )
 def test_a_wrong_value_is_one_sentence(line: str, why: str) -> None:
-    assert why in GuestConfig.parse(100, line + "\n").trouble
+    assert why in GuestConfig.parse(100, line + "\n").fault_summary
 
 
 def test_a_password_is_hashed_with_a_new_salt_and_a_hash_is_kept() -> None:
@@ -229,7 +229,7 @@ async def test_the_drive_is_created_and_matches_the_configuration_at_each_start(
     assert config(node).settings["ide2"] == "local:100/vm-100-cloudinit.raw,media=cdrom,size=4M"
     await node.manager.start(100)
     assert 'user: "admin"\n' in on_disk(node)["/user-data"]
-    assert noted(config(node)) == {"ciuser": "admin", "name": "web"}
+    assert written_settings(config(node)) == {"ciuser": "admin", "name": "web"}
     await change(node, {"ciuser": "other"})
     rows = {row.pop("key"): row for row in pending_rows(config(node))}
     assert rows == {"ciuser": {"value": "admin", "pending": "other"}, "name": {"value": "web"}}

@@ -11,7 +11,7 @@ import pytest
 from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.high_availability import Wanted
+from kvorum.guests.high_availability import HaRequest
 from kvorum.guests.methods import cluster_bulk
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -62,7 +62,7 @@ async def test_every_bulk_action_leaves_a_guest_under_ha_to_ha(
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_running(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse_100(wanted: Wanted) -> None:
+    def refuse_100(wanted: HaRequest) -> None:
         if wanted.vmid == 100:
             raise KvorumError("HA is disarmed")
 
@@ -86,7 +86,7 @@ async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Dae
 async def test_a_guest_that_fails_or_whose_node_is_away_is_a_warning(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster_bulk, "AGAIN_S", 0.0)
+    monkeypatch.setattr(cluster_bulk, "RETRY_DELAY_S", 0.0)
     daemons.away.add("n2")
     status, _ = await daemons.bulk("start", {"vms": "100,101"})
     assert status == "WARNINGS: 1" and daemons.states()[100] == "running"

@@ -16,7 +16,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.qemu import firmware
 from kvorum.guests.qemu.commandline import machine_type
-from kvorum.guests.qemu.iothreads import threads, without_meaning
+from kvorum.guests.qemu.iothreads import ignored_iothread_warning, threads
 from kvorum.guests.qemu.memory import dimms
 
 GOLDEN = Path(__file__).with_name("golden")
@@ -199,8 +199,8 @@ def test_an_ineffective_iothread_is_reported_with_its_disks() -> None:
     text = "scsihw: virtio-scsi-pci\nscsi1: local:100/a.raw,iothread=1\nvirtio0: local:100/b.raw,iothread=1\n"
     config = GuestConfig.parse(100, text)
     assert threads(config) == ["iothread-virtio0"]
-    assert without_meaning(config).startswith("scsi1: iothread only works")
-    assert without_meaning(config.edit({"scsihw": "virtio-scsi-single"})) == ""
+    assert ignored_iothread_warning(config).startswith("scsi1: iothread only works")
+    assert ignored_iothread_warning(config.edit({"scsihw": "virtio-scsi-single"})) == ""
 
 
 @pytest.mark.parametrize("more", ["", "agent: 1,type=isa\n", "agent: 0\n"])

@@ -11,7 +11,7 @@ from method_world import World
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.guests.config import Disk, GuestConfig, options
-from kvorum.guests.config.drives import is_disk_key, kept_volumes, taken_up
+from kvorum.guests.config.drives import is_disk_key, kept_volumes, reattached_unused_keys
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
 from kvorum.guests.methods.configuration import ConfigParameters
@@ -20,7 +20,7 @@ from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.creation import generated
+from kvorum.guests.volumes.creation import with_generated_values
 
 CONFIG = GuestConfig.parse(
     100, "scsi0: local:100/a.qcow2,size=1G\nunused0: local:100/b.qcow2\nunused1: local:100/c.qcow2\n"
@@ -28,8 +28,8 @@ CONFIG = GuestConfig.parse(
 
 
 def test_a_volume_that_becomes_a_drive_is_unused_no_longer() -> None:
-    assert taken_up(CONFIG.settings, {"virtio0": "local:100/b.qcow2,size=2G"}) == {"unused0"}
-    assert taken_up(CONFIG.settings, {"name": "web"}) == frozenset()
+    assert reattached_unused_keys(CONFIG.settings, {"virtio0": "local:100/b.qcow2,size=2G"}) == {"unused0"}
+    assert reattached_unused_keys(CONFIG.settings, {"name": "web"}) == frozenset()
 
 
 def test_a_drive_that_is_taken_away_is_kept_as_unused() -> None:
@@ -41,10 +41,10 @@ def test_a_drive_that_moves_to_another_bus_is_not_unused() -> None:
 
 
 def test_cdrom_is_an_alias_for_ide2() -> None:
-    assert generated(100, {"cdrom": "none"}) == {"ide2": "none,media=cdrom"}
-    assert generated(100, {"cdrom": "local:iso/a.iso"}) == {"ide2": "local:iso/a.iso,media=cdrom"}
+    assert with_generated_values(100, {"cdrom": "none"}) == {"ide2": "none,media=cdrom"}
+    assert with_generated_values(100, {"cdrom": "local:iso/a.iso"}) == {"ide2": "local:iso/a.iso,media=cdrom"}
     with pytest.raises(ParameterError, match="leave one out"):
-        generated(100, {"cdrom": "none", "ide2": "none,media=cdrom"})
+        with_generated_values(100, {"cdrom": "none", "ide2": "none,media=cdrom"})
 
 
 def given(**settings: object) -> ConfigParameters:
@@ -187,9 +187,9 @@ async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Pa
     elif way == "delete":
         after = after.changed({}, frozenset({"scsi0"}))
     elif way == "move":
-        after = after.keep(after.disks["scsi0"])
+        after = after.with_unused(after.disks["scsi0"])
     else:
-        after = tree._keeping(after, [Disk.parse("local:100/vm-100-disk-1.raw")])
+        after = tree._with_unused(after, [Disk.parse("local:100/vm-100-disk-1.raw")])
     assert after.unread == {"unused0": invalid} and list(after.unused) == ["unused1"]
 
 

@@ -72,7 +72,7 @@ def is_seen(size: tuple[int, int]) -> bool:
 
 def shown(node: Node, client: Client, password: str = "12345678") -> asyncio.Task[str]:
     guest = node.manager.need_running(100)
-    return asyncio.create_task(display.show(client, node.manager, guest, password, demanded=True))
+    return asyncio.create_task(display.relay_vnc(client, node.manager, guest, password, demanded=True))
 
 
 async def test_two_clients_share_a_display_and_both_close_with_the_guest(node: Node) -> None:
@@ -136,7 +136,7 @@ async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: p
     whole = commandline.command_line
     monkeypatch.setattr(
         "kvorum.guests.qemu.starter.command_line",
-        lambda *a, **k: [w for w in whole(*a, **k) if w not in ("-vnc", commandline.CONSOLES)],
+        lambda *a, **k: [w for w in whole(*a, **k) if w not in ("-vnc", commandline.VNC_OPTIONS)],
     )
     await start(node)
     client = Client()
@@ -166,7 +166,7 @@ async def test_many_consoles_are_opened_at_once(node: Node) -> None:
 async def test_a_picture_of_the_display_is_a_png_of_root_alone(node: Node) -> None:
     await start(node)
     guest, path = node.manager.need_running(100), node.paths.guests_run / "100.png"
-    await asyncio.gather(*(display.picture(guest, path) for _ in range(3)))
+    await asyncio.gather(*(display.write_screenshot(guest, path) for _ in range(3)))
     assert path.read_bytes()[:8] == b"\x89PNG\r\n\x1a\n" and path.stat().st_mode & 0o777 == 0o600
     await node.manager.stop(100)
     assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
@@ -175,7 +175,7 @@ async def test_a_picture_of_the_display_is_a_png_of_root_alone(node: Node) -> No
 async def test_a_guest_without_display_has_no_picture(node: Node) -> None:
     await start(node, "memory: 32\nvga: none\n")
     with pytest.raises(GuestError, match="no display for a screenshot"):
-        await display.picture(node.manager.need_running(100), node.paths.guests_run / "100.png")
+        await display.write_screenshot(node.manager.need_running(100), node.paths.guests_run / "100.png")
     assert not list(node.paths.guests_run.glob("*.png*"))
 
 
@@ -189,7 +189,7 @@ async def speaking(node: Node) -> None:
 async def looking(node: Node, ports: SerialPorts) -> tuple[Client, asyncio.Task[str]]:
     """Connects a client to the port and waits until the guest echoes."""
     client, guest = Client(), node.manager.need_running(100)
-    talk = asyncio.create_task(ports.show(client, guest, "serial0"))
+    talk = asyncio.create_task(ports.relay(client, guest, "serial0"))
     answered = asyncio.create_task(client.until(b"x"))
     async with asyncio.timeout(30):
         while not answered.done():  # the firmware discards input until the guest has booted
@@ -230,4 +230,4 @@ async def test_a_client_of_another_protocol_gets_an_error(node: Node) -> None:
     ports, client = SerialPorts(node.manager), Client()
     await client.put(b"GET / HTTP/1.1")
     with pytest.raises(KvorumError, match="does not use the terminal's protocol"):
-        await ports.show(client, node.manager.need_running(100), "serial0")
+        await ports.relay(client, node.manager.need_running(100), "serial0")

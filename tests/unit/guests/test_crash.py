@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, sentence
+from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, crash_message
 
 
 @pytest.mark.parametrize(
@@ -21,9 +21,9 @@ from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, sentence
     ],
 )  # fmt: skip
 def test_the_crash_line_shows_how_qemu_ended(status: int | None, output: str, said: str) -> None:
-    assert sentence(100, 7, status, output) == said
+    assert crash_message(100, 7, status, output) == said
 
 
 def test_the_last_of_a_long_output_is_shown() -> None:
-    line = sentence(100, 7, -6, "x" * 4000 + "\nthe reason")
+    line = crash_message(100, 7, -6, "x" * 4000 + "\nthe reason")
     assert line.endswith("the reason") and len(line) < OUTPUT_CHARACTERS + 100

@@ -95,7 +95,7 @@ class Moves:
         """
         monitor = self.node.manager.need_running(100).monitor
         assert await mirror.jobs(monitor) == {}
-        present = await block_nodes.present(monitor)
+        present = await block_nodes.query_nodes(monitor)
         assert sum(name in present for name in block_nodes.names(key)) == 1
         volume = self.volume(key)
         assert await self.file(key) == str(self.node.storages.of(volume).path(volume))
@@ -238,7 +238,7 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     await moves.setup()
     await moves.start()
     with monkeypatch.context() as patch:
-        patch.setattr(type(moves.node.unfinished), "_settle", no_settling)
+        patch.setattr(type(moves.node.unfinished), "_clean_up", no_settling)
         if step == "in step":
             patch.setattr(Mover, "_commit", dies)
         elif step == "committed":
@@ -250,7 +250,7 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     there = step != "in step"
     assert moves.volume().storage == ("shared" if there else "local")
     assert len(moves.images()) == 2
-    await moves.node.unfinished.settle_earlier()
+    await moves.node.unfinished.recover_interrupted()
     await moves.assert_one()
     assert moves.images() == {str(Path(moves.volume().storage, "images", moves.volume().name))}
     await moves.node.manager.stop(100)
@@ -281,7 +281,7 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
         async def jobs(monitor: object) -> object:
             found = await real(monitor)  # type: ignore[arg-type]
             if "scsi0" in found and moves.volume().storage == "shared":
-                await mirror.let_go_job(monitor, "scsi0")  # type: ignore[arg-type]
+                await mirror.cancel_job(monitor, "scsi0")  # type: ignore[arg-type]
                 return {}
             return found
 

@@ -221,7 +221,7 @@ async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command
     tmp_path: Path, operation: str, fate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.guests.qemu.late_removals.RETRY_S", 0.05)
-    monkeypatch.setattr("kvorum.guests.snapshots.quiesce.LATER_S", 0.05)
+    monkeypatch.setattr("kvorum.guests.snapshots.quiesce.RETRY_INTERVAL_S", 0.05)
     async with world(tmp_path / "rehearsal") as rehearsal:
         await OPERATIONS[operation](rehearsal)
         commands = list(rehearsal.qemu.commands)

@@ -231,7 +231,7 @@ def test_a_value_has_one_spelling_and_its_type(typed: str, shown: object) -> Non
 
 
 def test_an_invisible_character_in_a_message_is_named() -> None:
-    assert "'1<U+200B>2'" in read("cores: 1\u200b2\n".encode()).trouble
+    assert "'1<U+200B>2'" in read("cores: 1\u200b2\n".encode()).fault_summary
 
 
 def test_guards_that_can_not_be_read_stay_closed() -> None:

@@ -29,7 +29,7 @@ from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Context, Identity, Peers, Services, Work
 from kvorum.server import packages
-from kvorum.storage import HalfMade, Storages
+from kvorum.storage import IncompleteVolumes, Storages
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 
@@ -100,7 +100,7 @@ class Guest:
     def __init__(self, world: World) -> None:
         self.world = world
         self.node = world.nodes["n1"]
-        half_made = HalfMade(self.node.storages, self.node.paths.state / "half-made")
+        half_made = IncompleteVolumes(self.node.storages, self.node.paths.state / "half-made")
         settlers = [self.node.unfinished, self.node.snapshots, self.node.hibernator, self.node.templates]
         services = Services()
         for kind, service in (

@@ -102,7 +102,7 @@ def test_a_wrong_line_is_reported_with_its_place_and_the_allowed_values(
     config = GuestConfig.parse(100, f"name: a\n{line}\n", "nodes/n1/qemu-server/100.conf")
     assert config.name == "a"
     for part in ("nodes/n1/qemu-server/100.conf line 2", *parts):
-        assert part in config.trouble
+        assert part in config.fault_summary
 
 
 def test_a_disk_and_a_card_print_back() -> None:

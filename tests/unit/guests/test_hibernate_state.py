@@ -7,7 +7,7 @@ import pytest
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate import state
-from kvorum.guests.hibernate.state import SUSPENDED, SUSPENDING, Left
+from kvorum.guests.hibernate.state import SUSPENDED, SUSPENDING, CleanupAction
 
 KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
         "runningcpu": "qemu64"}  # fmt: skip
@@ -16,30 +16,30 @@ KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmach
 @pytest.mark.parametrize(
     ("lock", "status", "standing", "wanted"),
     [
-        (SUSPENDED, None, False, Left.NOTHING),
-        (SUSPENDED, "postmigrate", True, Left.END),
-        (SUSPENDED, "paused", True, Left.END),
-        (SUSPENDED, "inmigrate", True, Left.END),
-        (SUSPENDED, "running", False, Left.FORGET),
-        (SUSPENDING, None, False, Left.GIVE_UP),
-        (SUSPENDING, "running", True, Left.GIVE_UP),
-        (SUSPENDING, "postmigrate", True, Left.GIVE_UP),
-        (None, "paused", True, Left.GO_ON),
-        (None, "paused", False, Left.NOTHING),
-        (None, "running", False, Left.NOTHING),
-        ("backup", None, False, Left.NOTHING),
+        (SUSPENDED, None, False, CleanupAction.NOTHING),
+        (SUSPENDED, "postmigrate", True, CleanupAction.END),
+        (SUSPENDED, "paused", True, CleanupAction.END),
+        (SUSPENDED, "inmigrate", True, CleanupAction.END),
+        (SUSPENDED, "running", False, CleanupAction.FORGET),
+        (SUSPENDING, None, False, CleanupAction.GIVE_UP),
+        (SUSPENDING, "running", True, CleanupAction.GIVE_UP),
+        (SUSPENDING, "postmigrate", True, CleanupAction.GIVE_UP),
+        (None, "paused", True, CleanupAction.GO_ON),
+        (None, "paused", False, CleanupAction.NOTHING),
+        (None, "running", False, CleanupAction.NOTHING),
+        ("backup", None, False, CleanupAction.NOTHING),
     ],
 )
 def test_the_recovery_step_follows_from_the_lock_and_qemu(
-    lock: str | None, status: str | None, standing: bool, wanted: Left
+    lock: str | None, status: str | None, standing: bool, wanted: CleanupAction
 ) -> None:
-    assert state.left(lock, status, standing) is wanted
+    assert state.cleanup_action(lock, status, standing) is wanted
 
 
 def test_a_guest_whose_memory_is_whole_waits_for_the_store() -> None:
-    assert state.undecided(SUSPENDING, "postmigrate") and state.undecided(SUSPENDED, "paused")
-    assert not state.undecided(SUSPENDING, "finish-migrate"), "nobody can have decided yet"
-    assert not state.undecided(None, "paused") and not state.undecided("snapshot", "paused")
+    assert state.may_be_committed(SUSPENDING, "postmigrate") and state.may_be_committed(SUSPENDED, "paused")
+    assert not state.may_be_committed(SUSPENDING, "finish-migrate"), "nobody can have decided yet"
+    assert not state.may_be_committed(None, "paused") and not state.may_be_committed("snapshot", "paused")
 
 
 def test_a_guest_that_was_suspended_and_woken_has_the_configuration_it_had() -> None:

@@ -88,10 +88,10 @@ class World:
         await self.manager.start(100, say=self.log.line)
 
     async def next_daemon(self) -> None:
-        await self.node.hibernator.attached(self.node.manager.all_running())
-        await self.node.unfinished.settle_earlier()
-        await self.node.hibernator.settle_earlier()
-        await self.node.unfinished.settle_earlier()
+        await self.node.hibernator.resume_left_paused(self.node.manager.all_running())
+        await self.node.unfinished.recover_interrupted()
+        await self.node.hibernator.recover_interrupted()
+        await self.node.unfinished.recover_interrupted()
 
     def assert_sound(self) -> None:
         """Checks that the guest is either hibernated and not running, or has no saved state."""
@@ -221,7 +221,7 @@ async def test_a_write_that_takes_effect_after_the_daemon_has_died_decides(tmp_p
     assert len(sent) == len(late) >= 1 and late[-1] != sent[0][1]
     for (at, before, qemu), after in zip(sent, late, strict=True):
         later = await World(at).setup(before, qemu)
-        await later.node.hibernator.attached(later.node.manager.all_running())
+        await later.node.hibernator.resume_left_paused(later.node.manager.all_running())
         runs = later.qemu is not None and later.qemu.status == "running"
         assert not (runs and "lock: suspended" in before + after), "beside memory that a start goes on from"
         await later.store.write(CONF, after)

@@ -68,8 +68,8 @@ class World:
         return HostGuests(self.manager, self.tasks, self.mark, self.settle)  # type: ignore[arg-type]
 
     async def settle(self) -> None:
-        await self.node.unfinished.settle_earlier()
-        await self.node.snapshots.settle_earlier()
+        await self.node.unfinished.recover_interrupted()
+        await self.node.snapshots.recover_interrupted()
 
     async def guest(self, vmid: int, text: str, node: str = "n1") -> None:
         await self.store.write(f"nodes/{node}/qemu-server/{vmid}.conf", f"memory: 64\n{text}")
@@ -81,13 +81,13 @@ class World:
 
     async def up(self) -> Lines:
         """Starts the guests as at boot, and returns the log of the finished task."""
-        upid = self.host.come_up()
+        upid = self.host.start_onboot_guests()
         await asyncio.wait_for(self.tasks.running[upid], DEADLINE_S)
         return self.tasks.logs[-1]
 
     async def down(self) -> Lines:
         log = Lines()
-        await asyncio.wait_for(_awaited(self.host.going_down().run(log)), DEADLINE_S)
+        await asyncio.wait_for(_awaited(self.host.shutdown_work().run(log)), DEADLINE_S)
         return log
 
 
@@ -133,8 +133,8 @@ async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
     await world.guest(100, "onboot: 1\n")
     await world.guest(101, "onboot: 1\n")
     world.quorum(False)
-    upid = world.host.come_up()
-    assert world.host.come_up() == upid, "one is enough"
+    upid = world.host.start_onboot_guests()
+    assert world.host.start_onboot_guests() == upid, "one is enough"
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     assert world.begun == [] and "waiting up to 60 minutes for quorum" in world.tasks.logs[0].text
@@ -173,7 +173,7 @@ async def test_guests_start_after_the_delay_of_their_node_unless_they_moved_mean
     await world.guest(100, "onboot: 1\n")
     await world.guest(101, "onboot: 1\n")
     await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
-    upid = world.host.come_up()
+    upid = world.host.start_onboot_guests()
     seconds, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
     assert seconds == 120 and world.begun == []
     assert "waiting 120 seconds (startall-onboot-delay)" in world.tasks.logs[0].text
@@ -189,7 +189,7 @@ async def test_quorum_that_is_lost_during_the_delay_is_waited_for_again(
 ) -> None:
     await world.guest(100, "onboot: 1\n")
     await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
-    upid = world.host.come_up()
+    upid = world.host.start_onboot_guests()
     _, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
     world.tasks.logs[0].wanted["minutes for quorum"] = told = asyncio.Event()
     world.quorum(False)
@@ -231,7 +231,7 @@ async def test_missing_quorum_is_reported_with_the_remedy(
 async def test_the_next_daemon_continues_an_interrupted_startup(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     world.quorum(False)
-    upid = world.host.come_up()
+    upid = world.host.start_onboot_guests()
     await asyncio.sleep(0)
     world.host.leave()
     await world.tasks.stop(upid, "root@pam")
@@ -247,7 +247,7 @@ async def test_the_next_daemon_continues_an_interrupted_startup(world: World) ->
 
 async def test_a_startup_that_the_user_stops_is_not_continued(world: World) -> None:
     world.quorum(False)
-    upid = world.host.come_up()
+    upid = world.host.start_onboot_guests()
     await asyncio.sleep(0)
     await world.tasks.stop(upid, "root@pam")
     world.host = world.daemon()
@@ -281,7 +281,7 @@ async def test_shutdown_stops_guests_in_reverse_order_despite_locks_and_lost_quo
 async def test_shutdown_cancels_a_running_startup(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     world.quorum(False)
-    upid = world.host.come_up()
+    upid = world.host.start_onboot_guests()
     await asyncio.sleep(0)
     said = await world.down()
     assert world.tasks.running[upid].done() and not world.mark.exists()
@@ -306,7 +306,7 @@ async def test_shutdown_waits_for_a_running_operation_on_a_guest(
     await asyncio.sleep(0)
     log = Lines()
     log.wanted["is busy (migration)"] = told = asyncio.Event()
-    down = asyncio.ensure_future(_awaited(world.host.going_down().run(log)))
+    down = asyncio.ensure_future(_awaited(world.host.shutdown_work().run(log)))
     await asyncio.wait_for(told.wait(), DEADLINE_S)
     released.set()
     await asyncio.wait_for(down, DEADLINE_S)

@@ -48,7 +48,9 @@ def properties(values: object) -> Mapping[str, object]:
 async def test_qemu_and_swtpm_go_into_one_scope_with_the_guests_limits() -> None:
     systemd = Recorded()
     resources = SystemHostResources(systemd)
-    await resources.admit(GuestConfig.parse(100, "name: web\ncpulimit: 1.5\ncpuunits: 20000\n"), [7, 8])
+    await resources.move_to_scope(
+        GuestConfig.parse(100, "name: web\ncpulimit: 1.5\ncpuunits: 20000\n"), [7, 8]
+    )
     (member, body) = systemd.sent.pop()
     assert (member, body[0]) == ("StartTransientUnit", "100.scope")
     found = properties(body[2])
@@ -58,7 +60,7 @@ async def test_qemu_and_swtpm_go_into_one_scope_with_the_guests_limits() -> None
 
 async def test_a_guest_without_limits_has_a_scope_that_ends_after_the_hosts_guests_went_down() -> None:
     systemd = Recorded()
-    await SystemHostResources(systemd).admit(GuestConfig.parse(100, "name: web\n"), [7])
+    await SystemHostResources(systemd).move_to_scope(GuestConfig.parse(100, "name: web\n"), [7])
     found = properties(systemd.sent[0][1][2])
     assert found.keys() == {"PIDs", "Description", "Slice", "CollectMode", "Before"}
     assert found["Before"] == ["pve-guests.service"]
@@ -66,7 +68,7 @@ async def test_a_guest_without_limits_has_a_scope_that_ends_after_the_hosts_gues
 
 async def test_a_backup_gets_less_processor_time_than_a_guest() -> None:
     systemd = Recorded()
-    await SystemHostResources(systemd).put_behind_guests(7, "backup")
+    await SystemHostResources(systemd).lower_priority(7, "backup")
     (member, body) = systemd.sent.pop()
     assert (member, body[0]) == ("StartTransientUnit", "kvorum-backup-7.scope")
     found = properties(body[2])
@@ -93,13 +95,16 @@ def test_a_limit_that_the_hosts_cgroups_do_not_support_is_reported(
     assert carried == {"memory", "pids"}
     monkeypatch.setattr(launchers, "_controllers", lambda: carried)
     system, limited = SystemHostResources(Recorded()), GuestConfig.parse(100, "cpulimit: 1\ncpuunits: 5\n")
-    assert system.unlimited(limited) == (
+    assert system.unenforced_limits_warning(limited) == (
         "cpulimit and cpuunits can't be enforced: the host's control groups have no 'cpu' controller"
     )
-    assert system.unlimited(GuestConfig.parse(100, "cores: 1\n")) == ""
-    assert PlainHostResources().unlimited(limited) == "cpulimit and cpuunits need a node with systemd"
+    assert system.unenforced_limits_warning(GuestConfig.parse(100, "cores: 1\n")) == ""
+    assert (
+        PlainHostResources().unenforced_limits_warning(limited)
+        == "cpulimit and cpuunits need a node with systemd"
+    )
     monkeypatch.setattr(launchers, "_controllers", lambda: carried | {"cpu"})
-    assert system.unlimited(limited) == ""
+    assert system.unenforced_limits_warning(limited) == ""
 
 
 def test_version_1_cgroups_are_detected_by_their_folders(tmp_path: Path) -> None:
@@ -128,6 +133,6 @@ def test_a_running_qemu_is_found_by_its_own_id_however_large(monkeypatch: pytest
     groups = {pid: f"0::/qemu.slice/{vmid}.scope\n" for vmid, pid in pids.items()}
     groups[10] = "0::/system.slice/pvedaemon.service\n"
     uids = {pid: launchers.guest_uid(vmid) for vmid, pid in pids.items()}
-    monkeypatch.setattr(launchers, "of_users", lambda *_: uids)
+    monkeypatch.setattr(launchers, "find_by_uid_range", lambda *_: uids)
     monkeypatch.setattr(launchers, "control_groups", groups.get)
-    assert SystemHostResources(Recorded()).qemus() == pids
+    assert SystemHostResources(Recorded()).qemu_pids() == pids

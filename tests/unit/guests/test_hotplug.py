@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.qemu.hotplug import ApplyMode, way
+from kvorum.guests.qemu.hotplug import ApplyMode, apply_mode
 from kvorum.guests.qemu.throttle import limited, limits
 
 CONFIG = (
@@ -47,7 +47,7 @@ CONFIG = (
 def test_a_change_takes_effect_when_qemu_can_take_it(
     key: str, value: str | None, expected: ApplyMode
 ) -> None:
-    assert way(GuestConfig.parse(100, CONFIG), key, value) is expected
+    assert apply_mode(GuestConfig.parse(100, CONFIG), key, value) is expected
 
 
 @pytest.mark.parametrize(
@@ -55,21 +55,21 @@ def test_a_change_takes_effect_when_qemu_can_take_it(
 )
 def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, expected: ApplyMode) -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: {hotplug}\n")
-    assert way(config, "net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0") is expected
+    assert apply_mode(config, "net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0") is expected
 
 
 def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
-    assert way(config, "usb0", None) is way(config, "usb1", "host=1-3") is ApplyMode.LATER
+    assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.LATER
 
 
 def test_a_controller_that_guests_can_not_take_later_waits() -> None:
     single = GuestConfig.parse(100, "scsihw: virtio-scsi-single\n")
-    assert way(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER, (
+    assert apply_mode(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER, (
         "its bridge is missing"
     )
     old = GuestConfig.parse(100, "scsihw: lsi\n")
-    assert way(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER
+    assert apply_mode(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER
 
 
 def test_limits_are_passed_in_bytes_and_operations() -> None:
@@ -95,7 +95,7 @@ def test_room_for_cpus_and_memory_comes_with_the_next_start() -> None:
     refuse the source's memory.
     """
     config = GuestConfig.parse(100, "hotplug: disk\n")
-    assert way(config, "hotplug", "disk,usb") is ApplyMode.FREE
-    assert way(config, "hotplug", "disk,memory") is ApplyMode.LATER
-    assert way(config, "hotplug", "disk,cpu") is ApplyMode.LATER
-    assert way(GuestConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.LATER
+    assert apply_mode(config, "hotplug", "disk,usb") is ApplyMode.FREE
+    assert apply_mode(config, "hotplug", "disk,memory") is ApplyMode.LATER
+    assert apply_mode(config, "hotplug", "disk,cpu") is ApplyMode.LATER
+    assert apply_mode(GuestConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.LATER

@@ -22,7 +22,7 @@ from kvorum.guests.migration import target as target_module
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
-from kvorum.guests.snapshots.quiesce import let_go_on
+from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = [
@@ -165,7 +165,7 @@ async def test_a_target_that_loses_power_with_a_write_under_way_does_not_hold_th
         await asyncio.wait_for(task, 8)
     assert await guest.refresh() == "running"
     assert await guest.monitor.execute("query-block-jobs") == []
-    assert not [name for name in await block_nodes.present(guest.monitor) if name.startswith("mirror")]
+    assert not [name for name in await block_nodes.query_nodes(guest.monitor) if name.startswith("mirror")]
     flush = {"command-line": 'qemu-io -d scsi0 "read -P 5 0 64k"'}
     assert "failed" not in await guest.monitor.execute("human-monitor-command", flush)
     await target.process.kill()
@@ -366,12 +366,12 @@ async def test_an_unfinished_thaw_does_not_resume_a_guest_whose_memory_was_sent(
     await begin(world)
     node = world.nodes["n1"]
     guest = node.manager.need_running(100)
-    node.manager.starter.note(guest, msgspec.structs.replace(guest.record, standing=True))
+    node.manager.starter.update_record(guest, msgspec.structs.replace(guest.record, standing=True))
     migration = await die_before_the_commit(world)
     if committed:
         await migration._commit()
     guest = node.manager.need_running(100)
-    await let_go_on(node.manager, guest)
+    await resume_if_left_paused(node.manager, guest)
     assert await guest.refresh() == "postmigrate"
 
 

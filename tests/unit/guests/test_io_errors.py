@@ -27,7 +27,7 @@ FULL = (
 )
 def test_the_disk_is_known_by_its_node_or_its_device(data: dict[str, Any]) -> None:
     event = {**data, "operation": "write", "action": "stop", "nospace": True, "reason": "No space left"}
-    assert io_errors.told(CONFIG, event) == FULL
+    assert io_errors.message_from_event(CONFIG, event) == FULL
 
 
 def test_another_failure_is_reported_with_its_reason() -> None:
@@ -37,7 +37,7 @@ def test_another_failure_is_reported_with_its_reason() -> None:
         "nospace": False,
         "reason": "Input/output error",
     }
-    assert io_errors.told(CONFIG, event).startswith(
+    assert io_errors.message_from_event(CONFIG, event).startswith(
         "read failed: Input/output error at scsi0 ('one:100/vm-100-disk-0.qcow2'); check"
     )
 
@@ -47,5 +47,5 @@ def test_a_guest_paused_before_the_daemon_started_is_diagnosed_from_its_devices(
         {"qdev": "scsi0", "io-status": "ok", "inserted": {"node-name": "drive-scsi0"}},
         {"qdev": "scsi1", "io-status": "nospace", "inserted": {"node-name": "drive-scsi1"}},
     ]
-    assert io_errors.found(CONFIG, devices) == FULL
-    assert io_errors.found(CONFIG, []).startswith("I/O error at one of its disks")
+    assert io_errors.message_from_status(CONFIG, devices) == FULL
+    assert io_errors.message_from_status(CONFIG, []).startswith("I/O error at one of its disks")

@@ -126,7 +126,7 @@ async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
     assert guest.config.settings.get(key) != former
     monitor = guest.node.manager.need_running(100).monitor
     if key != "net0":
-        assert bool(set(block_nodes.names(key)) & (await block_nodes.present(monitor)).keys()) == (
+        assert bool(set(block_nodes.names(key)) & (await block_nodes.query_nodes(monitor)).keys()) == (
             wanted == "another"
         )
     threads = {thread["id"] for thread in await monitor.execute("query-iothreads")}

@@ -17,7 +17,7 @@ from kvorum.core.intents import Intent
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.volumes.leftovers import Leftovers, strays
 from kvorum.guests.volumes.unfinished import Note
-from kvorum.storage import HalfMade, StorageError, Volume, disk_files
+from kvorum.storage import IncompleteVolumes, StorageError, Volume, disk_files
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 FACTS: Any = None
@@ -32,7 +32,7 @@ class World:
         self.root = root
         self.store = MemoryStore("n1")
         self.node = Node("n1", root / "node", self.store, FACTS)
-        self.half_made = HalfMade(self.node.storages, self.node.paths.state / "half-made")
+        self.half_made = IncompleteVolumes(self.node.storages, self.node.paths.state / "half-made")
         unfinished = self.node.unfinished
         self.leftovers = Leftovers(
             self.node.manager, self.node.storages, unfinished, self.half_made,
@@ -83,8 +83,8 @@ async def test_recorded_leftovers_are_listed_and_removed_on_request(
     await world.volume(100, 1)
     Intent(world.node.paths.state / "unfinished/100-x.json", Note).write(NOTE)
     await world.volume(102, 0)
-    earlier = HalfMade(world.node.storages, world.node.paths.state / "half-made")
-    earlier.note(volume="local:102/vm-102-disk-0.raw")
+    earlier = IncompleteVolumes(world.node.storages, world.node.paths.state / "half-made")
+    earlier.begin_record(volume="local:102/vm-102-disk-0.raw")
     assert await world.kinds() == [
         ("noted", "local:102/vm-102-disk-0.raw"),
         ("noted", "local:100/vm-100-disk-1.raw"),

@@ -120,7 +120,7 @@ async def test_a_crash_is_noticed_and_logged_within_a_second(
     node.manager.on_crash(told.append)
     with caplog.at_level(logging.ERROR):
         os.kill(pid := node.manager.record(100).pid, signal.SIGKILL)
-        await asyncio.wait_for(node.manager._gone(100), 1.0)
+        await asyncio.wait_for(node.manager._wait_for_cleanup(100), 1.0)
     assert f"VM 100: QEMU (pid {pid}) crashed by SIGKILL" in caplog.text and told[0] in caplog.text
     assert node.manager.record(100).status == "stopped"
 
@@ -290,7 +290,7 @@ async def test_a_hookscript_accompanies_a_rollback_with_memory(
         node.manager.adopt(guest)
         return guest
 
-    monkeypatch.setattr("kvorum.guests.snapshots.snapshots.begin_qemu", without_memory)
+    monkeypatch.setattr("kvorum.guests.snapshots.snapshots.start_incoming_qemu", without_memory)
     monkeypatch.setattr("kvorum.guests.snapshots.memory.load", AsyncMock())
     phases = await hookscript(node)
     state = await node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-one.raw")

@@ -181,7 +181,7 @@ async def test_an_unused_volume_of_this_node_goes_along(
     if start is begin:
         assert guest is not None
         await assert_at_target(world)
-        assert "drive-unused0" not in await block_nodes.present(guest.monitor)
+        assert "drive-unused0" not in await block_nodes.query_nodes(guest.monitor)
     _io(local.path(there), format, "read -P 7 1M 1M")
     assert not local.path(spare).exists()
 

@@ -37,9 +37,9 @@ async def test_the_daemon_answers_while_it_scans_for_leftovers(node: Node) -> No
     running = asyncio.create_task(others())
     for work in (
         node.manager.registry.read_all,
-        node.snapshots.settle_earlier,
-        node.hibernator.settle_earlier,
-        node.templates.settle_earlier,
+        node.snapshots.recover_interrupted,
+        node.hibernator.recover_interrupted,
+        node.templates.recover_interrupted,
     ):
         turns = 0
         await work()
@@ -58,6 +58,6 @@ async def test_each_file_is_split_once(node: Node, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(Document, "parse", counted)
     await node.manager.registry.read_all()
     for _ in range(3):
-        await node.snapshots.settle_earlier()
+        await node.snapshots.recover_interrupted()
         node.manager.records()
     assert split == GUESTS

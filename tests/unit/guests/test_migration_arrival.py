@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvorum.guests.migration.arrival import Ending, decided
+from kvorum.guests.migration.arrival import Ending, wait_for_ending
 from kvorum.store import MakeDirectory, Member, Membership, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 
@@ -27,7 +27,7 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
     await store.write(THERE, LOCKED)
     await store.transact([MakeDirectory("nodes/n2"), MakeDirectory("nodes/n2/qemu-server")])
-    waiting = asyncio.create_task(decided(store, 100, "n1", locked=True))
+    waiting = asyncio.create_task(wait_for_ending(store, 100, "n1", locked=True))
     for _ in range(5):
         await asyncio.sleep(0)
     assert not waiting.done()
@@ -40,4 +40,4 @@ async def test_a_daemon_that_starts_later_does_not_know_who_moved_the_guest() ->
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
     await store.write(HERE, FREE)
-    assert await asyncio.wait_for(decided(store, 100, "n1", locked=True), 10) is Ending.UNLOCKED
+    assert await asyncio.wait_for(wait_for_ending(store, 100, "n1", locked=True), 10) is Ending.UNLOCKED

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.guests.change import ConfigChange, promoted, reverted, settled, staged
+from kvorum.guests.change import ConfigChange, applied_to_stopped, promoted, reverted, staged
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.pending import rows
 
@@ -48,7 +48,7 @@ def test_the_start_takes_everything_into_effect() -> None:
 
 
 def test_a_stopped_guest_has_nothing_waiting_after_a_change() -> None:
-    config = settled(parse(BASE + "\n[PENDING]\ncores: 4\n"), ConfigChange({"memory": "1024"}))
+    config = applied_to_stopped(parse(BASE + "\n[PENDING]\ncores: 4\n"), ConfigChange({"memory": "1024"}))
     assert (config.cores, config.memory_mib, bool(config.pending)) == (4, 1024, False)
 
 
@@ -60,7 +60,7 @@ def test_a_drive_that_goes_is_kept_as_unused_once_it_is_gone() -> None:
 
 
 def test_a_drive_that_is_to_be_destroyed_is_not_kept_by_a_stopped_guest() -> None:
-    config = settled(parse(BASE), ConfigChange({}, frozenset({"scsi0"}), destroy=True))
+    config = applied_to_stopped(parse(BASE), ConfigChange({}, frozenset({"scsi0"}), destroy=True))
     assert "vm-100-disk-0" not in text(config)
 
 
@@ -96,7 +96,7 @@ def test_each_row_has_the_current_and_the_pending_value() -> None:
 def test_an_unreadable_pending_value_is_reported_and_ignored() -> None:
     start = "cores: 1\n\n[PENDING]\ncores: many\nmemory: 64\n"
     config = parse(start)
-    assert "line 4: key 'cores'" in config.trouble
+    assert "line 4: key 'cores'" in config.fault_summary
     config.check_complete()
     assert (config.applied().cores, config.applied().memory_mib) == (1, 64)
     assert "cores: many" in text(config.applied())
@@ -124,7 +124,7 @@ def test_a_disk_that_waits_and_is_deleted_leaves_its_volume_unused() -> None:
 
 def test_a_pending_disk_that_is_replaced_while_the_guest_is_off_is_kept_too() -> None:
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
-    config = settled(waiting, ConfigChange({"sata0": ANEW}))
+    config = applied_to_stopped(waiting, ConfigChange({"sata0": ANEW}))
     assert (config.settings["sata0"], config.settings["unused0"]) == (ANEW, WAITING.partition(",")[0])
-    config = settled(waiting, ConfigChange({"cores": "2"}))
+    config = applied_to_stopped(waiting, ConfigChange({"cores": "2"}))
     assert config.settings["sata0"] == WAITING and "unused0" not in config.settings

@@ -74,7 +74,7 @@ class Reading:
 
     async def assert_nothing_left(self) -> None:
         monitor = self.node.manager.need_running(100).monitor
-        nodes = await block_nodes.present(monitor)
+        nodes = await block_nodes.query_nodes(monitor)
         assert not [name for name in nodes if name.startswith("point-")]
         assert await monitor.execute("query-fdsets") == []
         for key in KEYS:
@@ -137,7 +137,7 @@ async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_cop
     async with reading.points.take(100, "backup", reading.log) as point:
         await reading.write(2)
         assert copied() == [1, 1]
-        nodes = await block_nodes.present(reading.node.manager.need_running(100).monitor)
+        nodes = await block_nodes.query_nodes(reading.node.manager.need_running(100).monitor)
         assert all(nodes[f"point-scratch-{key}"]["cache"]["no-flush"] for key in KEYS)
         for disk in point.disks.values():
             await asyncio.to_thread(forget, disk, 0, 2 * MIB)
@@ -179,13 +179,13 @@ async def test_the_changes_since_a_point_are_reported(reading: Reading) -> None:
     # The second copy's reader failed, so the dirty bitmap still has all changes since the first copy.
     _, found = await take()
     assert found == {(2, 1, 7, 1)}
-    records = await running.records(reading.node.manager.need_running(100).monitor, KEYS)
+    records = await running.dirty_bitmaps(reading.node.manager.need_running(100).monitor, KEYS)
     assert all(len(names) == 2 for names in records.values())
     ids.append("unknown")
     _, found = await take()
     assert found == {(0, 4, 7, 1)}
     await reading.points.forget(100, "t")
-    assert await running.records(reading.node.manager.need_running(100).monitor, KEYS) == {
+    assert await running.dirty_bitmaps(reading.node.manager.need_running(100).monitor, KEYS) == {
         key: {} for key in KEYS
     }
 
@@ -219,8 +219,8 @@ async def test_a_scratch_that_would_fill_its_file_system_is_given_up(
 ) -> None:
     await reading.node.manager.start(100)
     monkeypatch.setattr(points, "WATCH_S", 0.01)
-    monkeypatch.setattr(points, "LEAST_FREE", 2.0)
-    monkeypatch.setattr(points, "LEAST_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr(points, "MIN_FREE_FRACTION", 2.0)
+    monkeypatch.setattr(points, "MIN_FREE_BYTES", 1 << 62)
     with pytest.raises(GuestError, match=r"free some space"):
         async with reading.points.take(100, "backup", reading.log) as point:
             await point.ended.wait()
@@ -231,7 +231,7 @@ async def test_a_reader_that_stops_reading_holds_up_nobody(reading: Reading) -> 
     await reading.node.manager.start(100)
     async with reading.points.take(100, "backup", reading.log) as point:
         with point.disks["scsi0"].open() as source:
-            source._lanes[0]._socket.sendall(  # the largest request; its answer is never read
+            source._connections[0]._socket.sendall(  # the largest request; its answer is never read
                 bytes.fromhex("25609513 0000 0000 0000000000000001 0000000000000000 00020000")
             )
             await reading.node.manager.suspend(100)
@@ -245,7 +245,7 @@ async def test_a_killed_daemon_leaves_nothing_in_qemu(reading: Reading) -> None:
     context = reading.points.take(100, "backup", reading.log)
     await context.__aenter__()
     later = reading.new_points()
-    await later.end_earlier(reading.node.manager.need_running(100))
+    await later.remove_stale_nodes(reading.node.manager.need_running(100))
     reading.node.manager.starter.files.path(100, "nbd").unlink(missing_ok=True)
     await reading.assert_nothing_left()
     with contextlib.suppress(GuestError):
@@ -267,7 +267,7 @@ async def test_readers_learn_at_once_that_qemu_was_killed(reading: Reading) -> N
 async def test_an_operation_that_needs_the_disks_ends_the_point(
     reading: Reading, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(points, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(points, "READER_GRACE_S", 0.05)
     await reading.node.manager.start(100)
     with pytest.raises(GuestError, match=r"needs them \(snapshot"):
         async with reading.points.take(100, "backup", reading.log) as point:
@@ -322,7 +322,9 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(reading: Reading) ->
             for disk in point.disks.values():
                 with await asyncio.to_thread(disk.open) as source:
                     await asyncio.to_thread(source.read, 0, source.size)
-        assert not [name for name in await block_nodes.present(guest.monitor) if name.startswith("point-")]
+        assert not [
+            name for name in await block_nodes.query_nodes(guest.monitor) if name.startswith("point-")
+        ]
         assert await guest.refresh() == "running"
 
 

@@ -66,9 +66,9 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(starter, "ATTACH_DEADLINE_S", 0.3)
     monkeypatch.setattr(machine, "QUIT_DEADLINE_S", 0.3)
     monkeypatch.setattr(process_room, "TERM_DEADLINE_S", 0.3)
-    monkeypatch.setattr(heartbeat, "SILENT_AFTER_S", 0.3)
+    monkeypatch.setattr(heartbeat, "UNRESPONSIVE_AFTER_S", 0.3)
     monkeypatch.setattr(heartbeat, "ASK_EVERY_S", 0.05)
-    monkeypatch.setattr(stray_qemus, "NEWS_S", 0.2)
+    monkeypatch.setattr(stray_qemus, "PROPAGATION_S", 0.2)
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
     yield world
@@ -89,7 +89,7 @@ async def make(world: World, process: str, config: str) -> int:
         assert running is not None
         os.kill(running.process.pid, signal.SIGSTOP)
         async with asyncio.timeout(10):
-            while running.answers.is_set():
+            while running.responsive.is_set():
                 await asyncio.sleep(0.01)
     await spoil(world, config)
     return running.process.pid if running else 0
@@ -134,7 +134,7 @@ async def restart(node: Node) -> None:
     node.unfinished = Unfinished(node.manager, node.storages, node.paths.state / "unfinished")
     await node.manager.attach()
     for guest in node.manager.all_running():
-        if guest.answers.is_set() and not guest.record.incoming:
+        if guest.responsive.is_set() and not guest.record.incoming:
             await recover_source(node.manager, guest)
 
 
@@ -222,7 +222,7 @@ async def test_a_qemu_that_goes_on_is_a_running_guest_again(world: World) -> Non
     assert (await shown(world) or {})["qmpstatus"] == "does not answer"
     os.kill(pid, signal.SIGCONT)
     guest = node.manager.need_running(100)
-    assert await asyncio.wait_for(guest.until_it_answers(), 10)
+    assert await asyncio.wait_for(guest.wait_until_responsive(), 10)
     assert (await shown(world) or {})["qmpstatus"] == "running"
     await guest.pause()
     assert await guest.refresh() == "paused"

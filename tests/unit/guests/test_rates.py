@@ -15,7 +15,7 @@ from kvorum.guests.clone.clone import Clones
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.commandline import NodeFacts
-from kvorum.guests.volumes.creation import generated
+from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Caller, Identity, Router, Services, Work
 from kvorum.server import packages
@@ -157,7 +157,7 @@ async def test_a_clones_mac_addresses_have_the_clusters_prefix(asked: Asked) -> 
     await asked.world.shared.write("datacenter.cfg", "mac_prefix: 02:AB\n")
     await asked.rate("clone", newid="200")
     assert asked.options[-1].mac_prefix == "02:AB"
-    made = generated(200, {"net0": "virtio,bridge=vmbr0"}, asked.options[-1].mac_prefix)
+    made = with_generated_values(200, {"net0": "virtio,bridge=vmbr0"}, asked.options[-1].mac_prefix)
     assert made["net0"].startswith("virtio=02:AB:")
 
 

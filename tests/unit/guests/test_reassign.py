@@ -112,12 +112,12 @@ async def test_whenever_it_is_broken_off_names_and_files_agree_in_the_end(
         with monkeypatch.context() as patch:
             patch.setattr(place, name, dies)
             if not reassigned:
-                patch.setattr(Unfinished, "_settle", no_settling)
+                patch.setattr(Unfinished, "_clean_up", no_settling)
             with pytest.raises(Died):
                 await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
         assert len(two.notes) == 1
         assert ("scsi1" in two.config(101).disks) == reassigned
-        await two.node.unfinished.settle_earlier()
+        await two.node.unfinished.recover_interrupted()
         assert two.notes == []
         assert (
             two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
@@ -136,7 +136,7 @@ async def test_a_name_that_can_not_be_given_now_is_given_later(
         patch.setattr(DirectoryStorage, "hand_over", fails)
         await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
     assert "the storage is away; the node tries again every minute" in two.log.text
-    await two.node.unfinished.settle_earlier()
+    await two.node.unfinished.recover_interrupted()
     assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"} and two.notes == []
 
 
@@ -155,7 +155,7 @@ async def test_a_name_that_awaits_its_rename_is_not_used_by_another_reassignment
     assert len({disk.file for disk in two.config(101).disks.values()}) == 3
     with pytest.raises(GuestError, match="has not been renamed yet"):
         await two.reassigner.reassign(Reassignment(101, "scsi1", 100, "scsi0"), two.log)
-    await two.node.unfinished.settle_earlier()
+    await two.node.unfinished.recover_interrupted()
     sizes = [(two.root / f"vz/images/101/vm-101-disk-{n}.raw").stat().st_size for n in range(3)]
     assert sizes == [101 * MIB, 100 * MIB, 7 * MIB] and two.notes == []
 

@@ -37,7 +37,7 @@ class Talker:
 
 
 async def admitted(talker: Talker, password: str = "secret12", demanded: bool = True) -> None:
-    await rfb.admit(talker.stream, talker.hear, password, demanded=demanded)
+    await rfb.handshake_with_client(talker.stream, talker.hear, password, demanded=demanded)
 
 
 def test_the_response_is_des_with_mirrored_bits() -> None:
@@ -111,7 +111,7 @@ async def test_a_client_that_disconnects_in_the_handshake_counts_as_gone() -> No
 async def test_a_server_without_password_is_joined_in_shared_mode() -> None:
     server = Talker(b"RFB 003.008\n", b"\2\2\1", b"\0\0", b"\0\0and more")
     stream = server.stream
-    await rfb.enter(stream, server.hear)
+    await rfb.handshake_with_qemu(stream, server.hear)
     assert server.heard == b"RFB 003.008\n\1\1"
     assert stream.rest() == b"and more" and stream.rest() == b""
 
@@ -128,7 +128,7 @@ async def test_a_server_without_password_is_joined_in_shared_mode() -> None:
 async def test_an_incompatible_server_is_reported(words: Sequence[bytes], said: str) -> None:
     server = Talker(*words)
     with pytest.raises(KvorumError, match=said):
-        await rfb.enter(server.stream, server.hear)
+        await rfb.handshake_with_qemu(server.stream, server.hear)
 
 
 def test_new_passwords_are_unique_and_have_the_vnc_length() -> None:

@@ -30,7 +30,7 @@ async def test_an_earlier_daemons_leftovers_are_removed_once_their_storage_is_av
 
     monkeypatch.setattr(service, "_facts", facts)
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
-    monkeypatch.setattr(recovery, "LEAST_PAUSE_S", 0.0)
+    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
     paths, store, services = Paths.under(tmp_path), MemoryStore("n1"), Services()
     for kind in (ClusterLog, TaskRunner):
         services.add(kind, object())  # type: ignore[arg-type]  # nobody asks it for anything here

@@ -33,7 +33,7 @@ class SilentMonitor:
 
 async def test_a_slow_cancellation_still_resets_the_settings() -> None:
     monitor = SilentMonitor()
-    await memory.give_up(monitor)
+    await memory.cancel_and_reset(monitor)
     assert monitor.commands[-1] == "migrate-set-capabilities"
 
 

@@ -98,7 +98,7 @@ def test_a_snapshot_is_noted_before_it_is_whole_and_has_the_settings_of_its_time
 
 def test_an_aborted_snapshot_restores_the_exact_previous_text() -> None:
     noted = tree.begun(config(), "three", 3000, "notes")
-    assert tree.given_up(noted, "three").document.render() == config().document.render()
+    assert tree.without_incomplete(noted, "three").document.render() == config().document.render()
 
 
 def test_sections_are_in_the_known_order() -> None:

@@ -19,7 +19,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.guests.snapshots import memory, quiesce, tree
-from kvorum.guests.snapshots.quiesce import let_go_on
+from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.storage import StorageError, copied_snapshots, directory
 from kvorum.storage.directory import DirectoryStorage
@@ -206,8 +206,8 @@ async def test_whatever_qemu_refuses_the_guest_goes_on_and_nothing_stays(
                 _storage_deletes(patch, world.qemu)
             with contextlib.suppress(GuestError, asyncio.CancelledError):
                 await task
-            await world.node.snapshots.settle_earlier()
-            await world.node.unfinished.settle_earlier()
+            await world.node.snapshots.recover_interrupted()
+            await world.node.unfinished.recover_interrupted()
         world.assert_sound()
 
 
@@ -266,10 +266,10 @@ async def test_the_next_daemon_resumes_a_guest_that_a_killed_one_paused(world: W
 
     later = Node("n1", world.root / "node", world.store, FACTS)
     later.manager._running[100] = world.qemu  # type: ignore[assignment]
-    await let_go_on(later.manager, world.qemu)  # type: ignore[arg-type]
+    await resume_if_left_paused(later.manager, world.qemu)  # type: ignore[arg-type]
     assert world.qemu.status == "running" and world.qemu.migration == "cancelled"
-    await later.snapshots.settle_earlier()
-    await later.unfinished.settle_earlier()
+    await later.snapshots.recover_interrupted()
+    await later.unfinished.recover_interrupted()
     world.assert_sound()
     assert not tree.snapshots(world.config)
     task.cancel()
@@ -365,7 +365,7 @@ async def test_a_failure_to_create_the_state_volume_is_reported_and_never_pauses
 async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(quiesce, "LATER_S", 0)
+    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0)
     world = World(tmp_path, settings="agent: 1\n")
     await world.setup()
     world.manager._agents[100] = agent = Agent()  # type: ignore[assignment]
@@ -374,9 +374,9 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
         agent.absent = agent.absent or command == "transaction"
 
     world.qemu.fails = agent_dies
-    before = set(quiesce._going_on)
+    before = set(quiesce._retry_tasks)
     await world.take(with_memory=False)
-    (retrying,) = quiesce._going_on - before
+    (retrying,) = quiesce._retry_tasks - before
     await world.manager.suspend(100)
     retries: asyncio.Queue[str] = asyncio.Queue()
 

@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.console import spice_link
 from kvorum.guests.console.rfb import BadClient
-from kvorum.guests.console.spice import MAX_SESSIONS, SpiceSession, SpiceSessions, show
+from kvorum.guests.console.spice import MAX_SESSIONS, SpiceSession, SpiceSessions, relay_channel
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.interface import Identity
@@ -41,7 +41,7 @@ async def start(node: Node, text: str = SEEN) -> None:
 
 
 def shown(node: Node, client: Client, session: SpiceSession) -> asyncio.Task[str]:
-    return asyncio.create_task(show(client, node.manager, node.manager.need_running(100), session))
+    return asyncio.create_task(relay_channel(client, node.manager, node.manager.need_running(100), session))
 
 
 async def test_a_client_has_its_channels_by_one_password_and_qemu_listens_nowhere(node: Node) -> None:
@@ -177,7 +177,7 @@ async def test_a_stopped_task_ends_the_channels(node: Node) -> None:
 async def test_a_ticket_opens_only_a_few_channels_at_once(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.console.spice.MAX_ASKING", 1)
+    monkeypatch.setattr("kvorum.guests.console.spice.MAX_UNAUTHENTICATED", 1)
     await start(node)
     session, silent, second = SpiceSession(100, ANNA), Client(), Client()
     first = shown(node, silent, session)
@@ -210,7 +210,7 @@ async def test_a_second_client_takes_the_display_from_the_first(
 
 
 async def test_a_session_without_a_client_ends(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.guests.console.spice.COME_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.console.spice.CONNECT_TIMEOUT_S", 0.01)
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)

@@ -100,7 +100,7 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_nothing_half_made(
     assert len(moments) >= 6
     for at, text, config, when in moments:
         later = await broken_off(world, at, text, config)
-        await later.node.unfinished.settle_earlier()
+        await later.node.unfinished.recover_interrupted()
         try:
             later.assert_sound()
         except AssertionError as error:
@@ -175,7 +175,7 @@ async def test_without_quorum_it_waits_and_then_is_settled(tmp_path: Path) -> No
             await world.do(configuration.update, {"scsi7": "local:0.001"})
     assert len(world.images) == 3 and len(world.notes) == 1
     recovery = Recovery(world.store.watch_membership)
-    recovery.register("unfinished", world.node.unfinished.settle_earlier, world.node.unfinished.left)
+    recovery.register("unfinished", world.node.unfinished.recover_interrupted, world.node.unfinished.left)
     settling = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)
@@ -201,7 +201,7 @@ async def test_a_destroyed_guests_volume_that_cant_be_removed_is_a_warning_and_t
         await world.do(configuration.destroy, {})
     assert len(world.log.warnings) == 2 and "Read-only file system" in world.log.warnings[0]
     assert world.config() is None and len(world.images) == 2
-    await world.node.unfinished.settle_earlier()
+    await world.node.unfinished.recover_interrupted()
     world.assert_sound()
 
 
@@ -234,7 +234,7 @@ async def test_a_name_that_is_taken_meanwhile_is_taken_back(tmp_path: Path) -> N
 async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
     world, _, _ = await begun(tmp_path, "import")
     await world.store.write(CONF, "scsi0: local:100/vm-100-disk-10.raw,size=1M\n")
-    owned = world.node.unfinished._owned
+    owned = world.node.unfinished._is_referenced
     assert owned(VolumeId.parse("local:100/vm-100-disk-10.raw"))
     assert not owned(VolumeId.parse("local:100/vm-100-disk-1"))
     assert not owned(VolumeId.parse("local:100/vm-100-disk-10"))
@@ -254,7 +254,7 @@ async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:
     for vmid, name in ((100, "vm-100-disk-7.raw"), (101, "vm-101-disk-0.raw")):
         await world.node.storages.get("local").allocate(vmid, 1024, "raw", name)
     await world.store.write("nodes/n1/qemu-server/101.conf", "lock: create\n")
-    await world.node.unfinished.settle_earlier()
+    await world.node.unfinished.recover_interrupted()
     world.assert_sound()
     assert world.store.read("nodes/n1/qemu-server/101.conf") is None
 
@@ -268,7 +268,7 @@ async def test_a_record_that_cannot_be_recovered_is_reported_once_and_blocks_no_
     for name, volume in (("100-a", "nonsense"), ("100-b", "local:100/vm-100-disk-7.raw")):
         Intent(folder / f"{name}.json", Note).write(Note(vmid=100, purpose="a test", volumes=(volume,)))
     for _ in range(2):
-        await world.node.unfinished.settle_earlier()
+        await world.node.unfinished.recover_interrupted()
     assert [path.name for path in world.notes] == ["100-a.json"]
     assert "vm-100-disk-7.raw" not in world.images
     assert caplog.text.count("'nonsense' is not a volume id") == 1

@@ -151,7 +151,7 @@ def test_only_a_guests_own_volume_is_given_to_its_qemu(tmp_path: Path) -> None:
         volume = Disk(name, {}).volume
         assert volume is not None
         with pytest.raises(GuestError, match="does not belong to VM 100"):
-            resources.own_volume(100, volume, file)
+            resources.chown_volume_to_guest(100, volume, file)
     assert file.stat().st_mode & 0o777 == 0o644
 
 
@@ -215,7 +215,7 @@ def test_a_server_that_refuses_to_give_a_file_away_is_named_with_the_remedy(
     monkeypatch.setattr(Path, "chmod", refuse)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     with pytest.raises(GuestError, match="not permitted; an NFS server must export it with no_root_squash"):
-        PlainHostResources().own(100, tmp_path / "disk")
+        PlainHostResources().chown_to_guest(100, tmp_path / "disk")
 
 
 def test_a_file_that_can_not_be_opened_is_named(tmp_path: Path) -> None:
@@ -229,18 +229,18 @@ def test_a_file_that_qemu_cannot_access_is_reported_with_its_mode_and_the_remedy
         folder, file = Path(place), Path(place, "disk.raw")
         file.touch(mode=0o600)
         folder.chmod(0o700)
-        assert descriptors.obstacle(file, uid) == (
+        assert descriptors.permission_hint(file, uid) == (
             f"uid {uid} may not enter '{folder}' (mode 0700, owner {owner}); run: chmod o+x '{folder}'"
         )
         folder.chmod(0o755)
-        assert descriptors.obstacle(file, uid) == (
+        assert descriptors.permission_hint(file, uid) == (
             f"uid {uid} may not read '{file}' (mode 0600, owner {owner}); run: chmod o+r '{file}'"
         )
-        assert descriptors.with_obstacle(f"Could not open '{file}': Permission denied", None).endswith(
+        assert descriptors.with_permission_hint(f"Could not open '{file}': Permission denied", None).endswith(
             "denied"
         )
         file.chmod(0o644)
-        assert descriptors.obstacle(file, uid) == ""
+        assert descriptors.permission_hint(file, uid) == ""
 
 
 def test_fd_sets_are_one_for_each_drive() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.corosync import Configuration
-from kvorum.ha.methods.checks import late_vote
+from kvorum.ha.methods.checks import late_qdevice_warnings
 from kvorum.ha.timing import Timing
 
 CONFIGURATION = """
@@ -48,7 +48,7 @@ def cluster(nodes: int, token: str, timeout: int) -> Configuration:
 def test_a_vote_that_counts_after_the_watchdog_has_fired_is_warned_of(
     nodes: int, token: str, timeout: int, seconds: int
 ) -> None:
-    found = late_vote(cluster(nodes, token, timeout), Timing())
+    found = late_qdevice_warnings(cluster(nodes, token, timeout), Timing())
     assert bool(found) == bool(seconds)
     if seconds:
         assert f"counts only after {seconds} s" in found[0]

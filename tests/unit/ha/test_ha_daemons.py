@@ -22,7 +22,7 @@ from kvorum.core.paths import Paths
 from kvorum.ha import status_file
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
-from kvorum.ha.changes import give, read_status
+from kvorum.ha.changes import queue_order, read_status
 from kvorum.ha.daemons import agent as agent_module
 from kvorum.ha.daemons import datagrams, disk_check, leaving, life, watchdog, wire
 from kvorum.ha.daemons import lrm as lrm_module
@@ -241,12 +241,12 @@ async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_onc
 
 
 async def test_a_node_whose_system_disk_takes_no_writes_is_reset(world: World, monkeypatch: Patch) -> None:
-    monkeypatch.setattr(disk_check, "EVERY_S", 0.05)
+    monkeypatch.setattr(disk_check, "INTERVAL_S", 0.05)
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
         assert "feed 0" not in world.device.said
-        monkeypatch.setattr(disk_check, "PATIENCE_S", 0.3)
+        monkeypatch.setattr(disk_check, "WRITE_TIMEOUT_S", 0.3)
         file = world.paths.state / disk_check.FILE
         while not file.is_dir():
             file.unlink(missing_ok=True)
@@ -262,14 +262,16 @@ async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: lrm._needed)
-        lrm._guard.disk._succeeded -= 2 * disk_check.PATIENCE_S  # as after a long wait for the other nodes
+        lrm._guard.disk._succeeded -= (
+            2 * disk_check.WRITE_TIMEOUT_S
+        )  # as after a long wait for the other nodes
         beat = world.store.published(lrm_module.BEAT).get("n1")
         await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
         beat = world.store.published(lrm_module.BEAT).get("n1")  # the first may be from an earlier second
         await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
         monkeypatch.undo()
         await until(lambda: world.guests.on == {100} or "feed 0" in world.device.said)
-        assert not lrm._guard.resets
+        assert not lrm._guard.is_resetting
 
 
 async def test_where_the_system_disk_takes_no_write_no_guest_is_started(world: World) -> None:
@@ -288,8 +290,8 @@ async def test_a_full_disk_is_no_reason_to_reset_a_node(world: World, monkeypatc
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
-        monkeypatch.setattr(life, "keep", full)
-        monkeypatch.setattr(life, "keep_ballots", full)
+        monkeypatch.setattr(life, "save_run", full)
+        monkeypatch.setattr(life, "save_ballots", full)
         said = len(world.device.said)
         await until(lambda: len(world.device.said) > said + 5)
         assert {"close", "feed 0"}.isdisjoint(world.device.said)
@@ -307,7 +309,7 @@ async def test_a_guest_that_never_starts_is_given_up_until_it_is_disabled(world:
 
 
 async def test_a_start_waits_for_the_operation_that_holds_the_guest(world: World, monkeypatch: Patch) -> None:
-    monkeypatch.setattr(agent_module, "AGAIN_S", 0.01)
+    monkeypatch.setattr(agent_module, "RETRY_S", 0.01)
     world.guests.held = True
     async with world.running():
         await world.configure("vm: 100\n")
@@ -327,7 +329,7 @@ async def test_a_start_that_another_operation_overtakes_has_not_failed(
         raise KvorumError("another operation was first")
 
     finish = Mock(wraps=agent_module.decisions.finish)
-    monkeypatch.setattr(agent_module, "AGAIN_S", 0.01)
+    monkeypatch.setattr(agent_module, "RETRY_S", 0.01)
     monkeypatch.setattr(agent_module.decisions, "finish", finish)
     monkeypatch.setattr(world.guests, "start", overtaken)
     async with world.running():
@@ -346,7 +348,7 @@ async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(
     async def power_off() -> Leaving:
         return Leaving.POWER_OFF
 
-    monkeypatch.setattr(lrm_module, "why_we_end", power_off)
+    monkeypatch.setattr(lrm_module, "detect_exit_reason", power_off)
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
@@ -386,7 +388,7 @@ async def test_an_lrm_that_ends_in_maintenance_leaves_its_guest_running_and_its_
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
-        await give(world.store, MaintenanceOrder("n1", True), who="root@pam")
+        await queue_order(world.store, MaintenanceOrder("n1", True), who="root@pam")
         await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.MAINTENANCE)
         await lrm.leave()
         assert world.state() is State.FREEZE
@@ -460,11 +462,11 @@ async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(wor
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100} and read_status(world.store).resources["vm:100"].seen)
-        await give(world.store, ArmOrder(Disarm(freeze=False)), who="root@pam")
+        await queue_order(world.store, ArmOrder(Disarm(freeze=False)), who="root@pam")
         await until(lambda: read_status(world.store).disarm == Disarm(freeze=False, complete=True))
         await until(lambda: world.device.said[-1] == "close")
         world.device.path.unlink()
-        await give(world.store, ArmOrder(None), who="root@pam")
+        await queue_order(world.store, ArmOrder(None), who="root@pam")
         await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.ACTIVE)
         status = read_status(world.store).resources["vm:100"]
         assert status.uid not in lrm_reports(world.store)["n1"].results
@@ -482,12 +484,12 @@ def test_each_start_is_a_new_life_and_each_boot_a_later_one(tmp_path: Path) -> N
 
 async def test_the_lrm_sleeps_when_the_last_resource_is_gone(world: World) -> None:
     async with world.running() as lrm:
-        assert not lrm._awake()
+        assert not lrm._needs_heartbeats()
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
-        assert lrm._awake()
+        assert lrm._needs_heartbeats()
         await world.configure("")
-        await until(lambda: world.state() is None and not lrm._awake())
+        await until(lambda: world.state() is None and not lrm._needs_heartbeats())
         assert world.store.read("ha/manager_status") is not None
         await until(lambda: world.device.said[-1] == "close")
         await world.configure("vm: 100\n")
@@ -526,7 +528,7 @@ async def test_the_reason_of_the_end_is_known_although_the_signal_reached_system
     program.write_text(f"#!/bin/sh\n[ -e {asked} ] || {{ touch {asked}; kill -TERM $$; }}\necho '{jobs}'\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    assert await leaving.why_we_end() is why
+    assert await leaving.detect_exit_reason() is why
 
 
 @pytest.mark.parametrize(
@@ -631,8 +633,8 @@ async def test_a_stop_cuts_a_hanging_shutdown_short(
         if timeout is None:
             await world.configure("vm: 100\n\tstate stopped\n")
         else:
-            await give(world.store, ResourceOrder("vm:100", Stop(timeout)), who="root@pam")
+            await queue_order(world.store, ResourceOrder("vm:100", Stop(timeout)), who="root@pam")
         await until(lambda: asked != [])
-        await give(world.store, ResourceOrder("vm:100", Stop(0)), who="root@pam")
+        await queue_order(world.store, ResourceOrder("vm:100", Stop(0)), who="root@pam")
         await until(lambda: world.state() is State.STOPPED)
     assert (asked, world.guests.on) == ([timeout, 0], set())

@@ -14,7 +14,7 @@ from kvorum.ha.config import FENCING, HaFile, fence_devices
 from kvorum.ha.crm import Record
 from kvorum.ha.daemons import fence_agents, power_switch
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.fence_devices import FenceDevice, levels, parse_options, told
+from kvorum.ha.fence_devices import FenceDevice, agent_input, levels, parse_options
 from kvorum.ha.model import Event
 from kvorum.lab import fence_lab
 from kvorum.lab import power_switch as lab_switch
@@ -47,7 +47,7 @@ async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
     agent.write_text(Path(fence_lab.__file__).read_text())
     agent.chmod(agent.stat().st_mode | stat.S_IXUSR)
     monkeypatch.setattr(fence_agents, "FOLDER", tmp_path)
-    monkeypatch.setattr(power_switch, "AGAIN_S", 0.01)
+    monkeypatch.setattr(power_switch, "RETRY_S", 0.01)
     yield made
     server.close()
 
@@ -113,15 +113,15 @@ async def test_a_lost_node_is_switched_off_and_on_again_after_the_takeover(
     shown, events = {"n3": Record(file.version, 1)}, list[Event]()
     switch = PowerSwitch(store, events.append, lambda: None)
     strip.stuck.add("n3")
-    switch.look(shown, {"n3"})
+    switch.reconcile(shown, {"n3"})
     await until(lambda: [event.kind for event in events] == ["fence_agent_failed"])
     assert not switch.off
     strip.stuck.clear()
     await asyncio.sleep(0.05)
-    switch.look(shown, {"n3"})
+    switch.reconcile(shown, {"n3"})
     await until(lambda: switch.off == {"n3": file.version})
     assert strip.on == {"n2"}
-    switch.look(shown, set())
+    switch.reconcile(shown, set())
     await until(lambda: events[-1].kind == "fence_agent_on")
     assert strip.on == {"n2", "n3"}
 
@@ -129,7 +129,7 @@ async def test_a_lost_node_is_switched_off_and_on_again_after_the_takeover(
 async def test_a_node_that_was_heard_again_is_not_switched_off(tmp_path: Path, strip: Strip) -> None:
     store, ended = await configured(tmp_path, ("bmc", "n3", 1)), asyncio.Event()
     switch = PowerSwitch(store, lambda event: None, ended.set)
-    switch.look({"n3": Record(99, 1)}, {"n3"})
+    switch.reconcile({"n3": Record(99, 1)}, {"n3"})
     async with asyncio.timeout(20):
         await ended.wait()
     assert (strip.asked, switch.off) == ([], {})
@@ -157,4 +157,4 @@ def test_a_device_is_read_and_a_wrong_one_is_named() -> None:
     assert found.entries == {"a": device}
     assert "'/bin/sh' is not a fence agent" in str(found.problems[0])
     assert levels(found.entries.values(), "n3") == [[device]]
-    assert told(device, "off", "password=x\n") == "ip=192.0.2.1\npassword=x\naction=off\n"
+    assert agent_input(device, "off", "password=x\n") == "ip=192.0.2.1\npassword=x\naction=off\n"

@@ -6,15 +6,15 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.crm import Owner, Record, Shown, see, write
+from kvorum.ha.crm import Owner, Record, Shown, observe_node, write
 from kvorum.ha.daemons.cluster import DeviceVote
 from kvorum.ha.heartbeat import Incarnation
-from kvorum.ha.jitter import MOST_S, Jitter
+from kvorum.ha.jitter import MAX_S, Jitter
 from kvorum.ha.liveness import Liveness
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, NodeState, Resource, State, Status
 from kvorum.ha.round import Facts
-from kvorum.ha.timing import FAST, Timing, times
+from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store.api import Member, Membership
 
 VOTES = {"n1": 1, "n2": 1, "n3": 1}
@@ -30,7 +30,7 @@ def exchange(nodes: list[Liveness], now: float) -> None:
     for _ in range(2):
         for beat in [node.beat(now, idle=False) for node in nodes]:
             for node in nodes:
-                node.hear(beat, now)
+                node.receive_beat(beat, now)
 
 
 def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
@@ -55,8 +55,8 @@ def test_a_node_with_a_short_lease_is_waited_for_less_once_its_usual_lease_has_e
     assert (one.lease.until, one.lease.watchdog) == (1.0 + TIMING.lease, TIMING.watchdog)
     for now in (2.0, 9.0):
         for _ in range(2):
-            two.hear(one.beat(now, idle=False, timing=FAST), now)
-            one.hear(two.beat(now, idle=True), now)
+            two.receive_beat(one.beat(now, idle=False, timing=FAST), now)
+            one.receive_beat(two.beat(now, idle=True), now)
         # In the first round, the normal lease from the earlier heartbeat has not expired yet.
         assert certain(two, "n1", now) == pytest.approx(max(1.0 + TIMING.fenced - now, FAST.fenced))
     assert (one.lease.until, one.lease.watchdog) == (9.0 + FAST.lease, FAST.watchdog)
@@ -64,19 +64,20 @@ def test_a_node_with_a_short_lease_is_waited_for_less_once_its_usual_lease_has_e
 
 def test_an_armed_watchdog_keeps_its_timeout_when_the_lease_gets_longer() -> None:
     assert (
-        times(TIMING, fast=False, armed=FAST.watchdog).fenced == TIMING.lease + FAST.watchdog + TIMING.margin
+        announced_timing(TIMING, fast=False, armed=FAST.watchdog).fenced
+        == TIMING.lease + FAST.watchdog + TIMING.margin
     )
 
 
 def test_short_times_need_heartbeats_that_are_confirmed_in_time() -> None:
     jitter = Jitter()
-    jitter.see(0.0, 0.1)
+    jitter.record_delay(0.0, 0.1)
     assert "less than two minutes" in jitter.obstacle()
     for minute in range(1, 4):
-        jitter.see(minute * 60.0, 0.1)
-    jitter.see(200.0, 9.0)  # an outage
+        jitter.record_delay(minute * 60.0, 0.1)
+    jitter.record_delay(200.0, 9.0)  # an outage
     assert jitter.obstacle() == ""
-    jitter.see(240.0, MOST_S + 0.5)
+    jitter.record_delay(240.0, MAX_S + 0.5)
     assert "up to 1.2 s late" in jitter.obstacle()
 
 
@@ -85,16 +86,16 @@ def test_echoes_of_an_earlier_life_renew_no_lease() -> None:
     exchange([one, two], 1.0)
     again = Liveness("n1", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
     again.beat(2.0, idle=False)
-    again.hear(two.beat(2.0, idle=False), 2.0)
+    again.receive_beat(two.beat(2.0, idle=False), 2.0)
     assert not again.lease.holds(2.0)
 
 
 def test_a_node_with_a_fencing_record_gets_no_echo_until_the_deletion_is_acknowledged() -> None:
     one, two = start("n1"), start("n2")
-    two.show({"n1": 7})
+    two.apply_records({"n1": 7})
     exchange([one, two], 1.0)
     assert not one.lease.holds(1.0)
-    two.show({})
+    two.apply_records({})
     exchange([one, two], 2.0)
     assert not one.lease.holds(2.0)
     assert two.question is not None
@@ -148,7 +149,7 @@ def test_with_a_quorum_device_an_acknowledged_transaction_renews_the_lease_of_a_
         if question := one.question:
             one.answer(question, 1)
         assert one.lease.holds(now + 0.5) or now < 3
-    one.show({"n1": 7})
+    one.apply_records({"n1": 7})
     for now in range(30, 40):
         one.beat(float(now), idle=False)
         if question := one.question:
@@ -171,16 +172,16 @@ TWO = Ballot(1, {"n1": 1, "n2": 1}, 1)
 
 def test_the_device_votes_for_a_side_since_the_store_has_settled() -> None:
     vote = DeviceVote()
-    vote.see(Membership("c", MEMBERS, True, 1), TWO, 10.0)
+    vote.update_membership(Membership("c", MEMBERS, True, 1), TWO, 10.0)
     assert vote.since is None, "the members still compare their states"
-    vote.see(Membership("c", MEMBERS, False, 2), TWO, 11.0)
-    vote.see(Membership("c", MEMBERS, True, 3, settled=True), TWO, 15.0)
-    vote.see(Membership("c", MEMBERS, True, 4, settled=True), TWO, 16.0)
+    vote.update_membership(Membership("c", MEMBERS, False, 2), TWO, 11.0)
+    vote.update_membership(Membership("c", MEMBERS, True, 3, settled=True), TWO, 15.0)
+    vote.update_membership(Membership("c", MEMBERS, True, 4, settled=True), TWO, 16.0)
     assert vote.since == 15.0
-    vote.see(Membership("c", MEMBERS, True, 9, settled=True), TWO, 30.0)
+    vote.update_membership(Membership("c", MEMBERS, True, 9, settled=True), TWO, 30.0)
     assert vote.since == 30.0, "a membership in between was missed: the vote may have been elsewhere"
     both = tuple(replace(member, online=True) for member in MEMBERS)
-    vote.see(Membership("c", both, True, 10, settled=True), TWO, 31.0)
+    vote.update_membership(Membership("c", both, True, 10, settled=True), TWO, 31.0)
     assert vote.since is None
 
 
@@ -214,19 +215,21 @@ def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
     shown, nodes = lost_node(11.0)
     resources = {"vm:1": Resource("vm:1", node="n3")}
     for node in nodes:
-        node.show({})
+        node.apply_records({})
     exchange(nodes, 100.0)
-    facts = Facts({name: see(name, shown, nodes[0].judge, ["n1", "n2"], 100.0) for name in VOTES}, resources)
+    facts = Facts(
+        {name: observe_node(name, shown, nodes[0].judge, ["n1", "n2"], 100.0) for name in VOTES}, resources
+    )
     fence = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
     assert (fence.fence, fence.move) == ({"n3": 1}, {})
 
     shown = Shown(3, fence.status or shown.status, 3, {"n3": Record(3, 1)}, shown.homes)
     for node in nodes:
-        node.show({"n3": 3})
+        node.apply_records({"n3": 3})
     for now, moves in ((100.5, {}), (101.5, {"vm:1": "n1"})):
         exchange(nodes, now)
         facts = Facts(
-            {name: see(name, shown, nodes[0].judge, ["n1", "n2"], now) for name in VOTES}, resources
+            {name: observe_node(name, shown, nodes[0].judge, ["n1", "n2"], now) for name in VOTES}, resources
         )
         written = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
         assert written.move == moves
@@ -243,13 +246,13 @@ def test_only_a_boot_that_had_no_lease_proves_that_a_lost_node_restarted() -> No
     rebooted = Liveness("n3", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
     exchange([two, rebooted], 2.0)  # n1 does not learn of the reboot
     for node in (one, two):
-        node.show({"n3": 7})
+        node.apply_records({"n3": 7})
     exchange([one, two], 6.0)
-    one.hear(rebooted.beat(6.0, idle=False), 6.0)
+    one.receive_beat(rebooted.beat(6.0, idle=False), 6.0)
     assert rebooted.lease.holds(6.0)
     assert not one.judge.restarted("n3", 7, ["n1", "n2"])
     again = Liveness("n3", Incarnation(3, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
-    one.hear(again.beat(7.0, idle=False), 7.0)
+    one.receive_beat(again.beat(7.0, idle=False), 7.0)
     assert one.judge.restarted("n3", 7, ["n1", "n2"])
     assert not one.judge.restarted("n3", 8, ["n1", "n2"])
 
@@ -262,10 +265,10 @@ def test_a_change_of_votes_needs_both_majorities_until_all_nodes_know_it() -> No
     assert not ballots.majority(["n2", "n3"])
     assert ballots.majority(["n1", "n2"])
     for node in ("n1", "n2"):
-        ballots.know(node, 2)
+        ballots.mark_applied(node, 2)
     assert ballots.kept == (old, new)
     assert Ballots(ballots.kept).kept == (old, new)
-    ballots.know("n3", 2)
+    ballots.mark_applied("n3", 2)
     assert ballots.kept == (new,)
     assert ballots.majority(["n1"])
 
@@ -276,7 +279,7 @@ def test_a_node_that_joins_is_confirmed_and_one_that_left_is_not() -> None:
     exchange([one, two, four], 1.0)
     assert not four.lease.holds(1.0)
     for node in (one, two):
-        node.count(Ballot(2, {"n1": 1, "n2": 1, "n4": 1}), 1.0)
+        node.apply_ballot(Ballot(2, {"n1": 1, "n2": 1, "n4": 1}), 1.0)
     exchange([one, two, four], 2.0)
     assert four.lease.holds(2.0)
     three = start("n3")
@@ -291,5 +294,5 @@ def test_a_node_that_is_heard_keeps_its_resources_unless_it_runs_none() -> None:
             beats = [one.beat(now, idle=False), two.beat(now, idle=False), three.beat(now, idle=idle)]
             for node in (one, two):
                 for beat in beats:
-                    node.hear(beat, now)
+                    node.receive_beat(beat, now)
         assert one.silent("n3", ["n1", "n2"], 5.0) == idle

@@ -16,7 +16,7 @@ from stand_ins import Everything, Lines
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.clone.template import Templates
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.methods import clone, configuration, snapshots, status
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import ConfigParameters
@@ -59,7 +59,7 @@ def text(store: MemoryStore, path: str) -> str:
 async def test_a_command_becomes_an_order(
     store: MemoryStore, action: Action, timeout: int | None, order: str
 ) -> None:
-    work = ManagedGuests(store).work(Wanted(action, 100, "root@pam", timeout, "n2"))
+    work = ManagedGuests(store).work(HaRequest(action, 100, "root@pam", timeout, "n2"))
     assert work is not None
     assert (work.type, work.id) == (f"ha{action}", "100")
     await work.run(Lines())
@@ -67,7 +67,7 @@ async def test_a_command_becomes_an_order(
 
 
 async def test_a_start_is_a_requested_state(store: MemoryStore) -> None:
-    work = ManagedGuests(store).work(Wanted("start", 100, "root@pam"))
+    work = ManagedGuests(store).work(HaRequest("start", 100, "root@pam"))
     assert work is not None
     await work.run(Lines())
     assert text(store, "ha/resources.cfg").startswith("vm: 100\n\tstate started\n")
@@ -77,7 +77,7 @@ async def test_a_resource_in_error_is_to_be_disabled_before_it_starts(store: Mem
     record = {"service_status": {"vm:100": {"state": "error", "node": "n1"}}}
     await store.write("ha/manager_status", json.dumps(record))
     with pytest.raises(KvorumError, match="ha-manager set vm:100 --state disabled"):
-        ManagedGuests(store).work(Wanted("start", 100, "root@pam"))
+        ManagedGuests(store).work(HaRequest("start", 100, "root@pam"))
 
 
 async def test_a_move_is_refused_where_a_rule_keeps_guests_apart(store: MemoryStore) -> None:
@@ -86,7 +86,7 @@ async def test_a_move_is_refused_where_a_rule_keeps_guests_apart(store: MemorySt
     )
     record = {"service_status": {"vm:102": {"state": "started", "node": "n2"}}}
     await store.write("ha/manager_status", json.dumps(record))
-    work = ManagedGuests(store).work(Wanted("migrate", 100, "root@pam", target="n2"))
+    work = ManagedGuests(store).work(HaRequest("migrate", 100, "root@pam", target="n2"))
     assert work is not None
     with pytest.raises(KvorumError, match="keeps it apart from vm:102"):
         await work.run(Lines())
@@ -100,13 +100,13 @@ async def test_all_other_guests_are_started_by_hand(store: MemoryStore, case: st
     if case == "disarmed":
         await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "ignore"}}))
     vmid = {"not a resource": 102, "ignored": 101}.get(case, 100)
-    assert ManagedGuests(store).work(Wanted("start", vmid, "root@pam")) is None
+    assert ManagedGuests(store).work(HaRequest("start", vmid, "root@pam")) is None
 
 
 @pytest.mark.parametrize("action", ["stop", "shutdown", "migrate"])
 async def test_a_frozen_guest_takes_no_order_until_ha_is_armed(store: MemoryStore, action: Action) -> None:
     await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "freeze"}}))
-    wanted = Wanted(action, 100, "root@pam", target="n2")
+    wanted = HaRequest(action, 100, "root@pam", target="n2")
     with pytest.raises(KvorumError, match=f"Can't {action.replace('shutdown', 'shut down')} VM 100 while HA"):
         ManagedGuests(store).work(wanted)
     await store.write("ha/crm_commands", "arm-ha\n")
@@ -196,7 +196,7 @@ async def test_a_stopped_guest_does_not_keep_another_one_off_its_node(store: Mem
     )
     record = {"service_status": {"vm:102": {"state": "stopped", "node": "n2"}}}
     await store.write("ha/manager_status", json.dumps(record))
-    work = ManagedGuests(store).work(Wanted("migrate", 100, "root@pam", target="n2"))
+    work = ManagedGuests(store).work(HaRequest("migrate", 100, "root@pam", target="n2"))
     assert work is not None
     await work.run(Lines())
     assert text(store, "ha/crm_commands") == "migrate vm:100 n2\n"

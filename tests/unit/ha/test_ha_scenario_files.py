@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvorum.ha.simulate.command import ha
-from kvorum.ha.simulate.commands import WORDS
+from kvorum.ha.simulate.commands import COMMAND_ARGUMENTS
 
 GOOD: dict[str, Any] = {
     "nodes": {"n1": {"power": "on", "network": "on"}},
@@ -74,7 +74,7 @@ def test_a_wrong_part_is_named(tmp_path: Path, change: dict[str, object], words:
     assert (found.stdout, len(found.stderr.splitlines())) == ("", 1)
 
 
-@pytest.mark.parametrize("op", [op for op, words in WORDS.items() if "service" in words])
+@pytest.mark.parametrize("op", [op for op, words in COMMAND_ARGUMENTS.items() if "service" in words])
 @pytest.mark.parametrize("service", ["vm:100", "vm:9"])
 @pytest.mark.parametrize("state", ["started", "enabled"])
 def test_a_command_for_a_resource_runs_or_is_refused(

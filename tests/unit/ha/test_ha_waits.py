@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status
-from kvorum.ha.reports import CrmReport, Lost, encode, most_waiting
+from kvorum.ha.reports import CrmReport, Lost, encode, truncate_waiting
 from kvorum.ha.round import Decisions, Facts
 from kvorum.ha.rules import NodeAffinity, compile_rules
 from kvorum.ha.waits import Cause, Wait
@@ -77,7 +77,7 @@ def test_the_report_of_a_node_lost_with_many_guests_can_be_published() -> None:
     facts = Facts({node: Node(node, member=False, silent=True, fenced=True), "n2": Node("n2")}, resources)
     waiting = decide(ManagerStatus(lost, {node: NodeState.FENCE}), facts).waiting
     assert len(waiting) == len(lost)
-    report = encode(CrmReport(int(NOW), {node: Lost(int(NOW))}, most_waiting(waiting)))
+    report = encode(CrmReport(int(NOW), {node: Lost(int(NOW))}, truncate_waiting(waiting)))
     assert len(report) < VALUE_BYTES / 1.5
 
 

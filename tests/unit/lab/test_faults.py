@@ -56,13 +56,13 @@ def test_any_text_gives_a_partition_or_an_error_message(text):
 
 
 def test_the_rules_drop_frames_between_the_sides_ports_only():
-    cut = faults.Faults().and_partitions(faults.parse_partition("n1>n2", NAMES, link=0))
+    cut = faults.Faults().with_partitions(faults.parse_partition("n1>n2", NAMES, link=0))
     rules = [line.strip() for line in faults.ruleset(cut, MACHINES).splitlines() if line.endswith("drop")]
     assert rules == ['iifname { "n1-0" } oifname { "n2-0" } drop']
 
 
 def test_a_plain_machine_has_no_port_in_the_guests_network():
-    cut = faults.Faults().and_partitions(faults.parse_partition("n1|p1", NAMES))
+    cut = faults.Faults().with_partitions(faults.parse_partition("n1|p1", NAMES))
     assert '"p1-2"' not in faults.ruleset(cut, MACHINES)
     assert '"p1-1"' in faults.ruleset(cut, MACHINES)
 
@@ -74,7 +74,9 @@ def test_loss_is_exact_to_a_hundredth_of_a_percent():
 
 def test_a_loss_of_zero_ends_the_loss_and_keeps_partitions():
     both = (
-        faults.Faults().and_partitions(faults.parse_partition("n1|n2", NAMES)).with_loss(faults.parse_loss(5))
+        faults.Faults()
+        .with_partitions(faults.parse_partition("n1|n2", NAMES))
+        .with_loss(faults.parse_loss(5))
     )
     ended = both.with_loss(faults.parse_loss(0))
     assert ended.loss is None
@@ -94,7 +96,7 @@ def test_no_faults_make_no_rule():
 def test_faults_are_described_in_sentences():
     both = (
         faults.Faults()
-        .and_partitions(faults.parse_partition("n1>n2", NAMES, 1))
+        .with_partitions(faults.parse_partition("n1>n2", NAMES, 1))
         .with_loss(faults.parse_loss(5))
     )
     assert both.sentences() == ["nothing passes from n1 to n2 on link 1", "5 % of all frames are lost"]

@@ -32,18 +32,18 @@ HANGS = accelerator.Accelerator("tcg", "KVM could not start a guest in 64-bit mo
 
 def test_machines_get_the_kvm_device_until_a_probe_has_run(place: Path, tmp_path: Path) -> None:
     assert kvm.runs_guests()
-    kvm.note(tmp_path)
+    kvm.cache_result(tmp_path)
     assert kvm.runs_guests() and not place.exists()
 
 
 async def test_a_nodes_probe_result_holds_until_the_host_reboots(
     place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kvm.note(await node(tmp_path / "n1", HANGS, monkeypatch))
+    kvm.cache_result(await node(tmp_path / "n1", HANGS, monkeypatch))
     assert not kvm.runs_guests()
-    monkeypatch.setattr(kvm, "this_boot", lambda: "another boot")
+    monkeypatch.setattr(kvm, "current_boot_id", lambda: "another boot")
     assert kvm.runs_guests()
-    kvm.note(tmp_path / "n1")
+    kvm.cache_result(tmp_path / "n1")
     assert not kvm.runs_guests()
     assert [path.name for path in place.iterdir()] == ["accelerator.json"], "no draft stays"
 
@@ -51,7 +51,7 @@ async def test_a_nodes_probe_result_holds_until_the_host_reboots(
 async def test_where_kvm_runs_guests_machines_keep_the_device(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kvm.note(await node(tmp_path / "n1", accelerator.Accelerator("kvm"), monkeypatch))
+    kvm.cache_result(await node(tmp_path / "n1", accelerator.Accelerator("kvm"), monkeypatch))
     assert kvm.runs_guests()
 
 

@@ -27,5 +27,5 @@ def test_a_supervisor_that_is_killed_before_it_reads_has_ended() -> None:
         dying = threading.Thread(target=die)
         dying.start()
         with pytest.raises(LabError, match="supervisor ended during 'down'"):
-            lab._ask("down")
+            lab._request("down")
         dying.join(10)

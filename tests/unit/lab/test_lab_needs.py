@@ -50,7 +50,7 @@ def test_each_missing_requirement_gives_one_message_with_the_remedy(host, word):
 
 
 def test_packages_that_can_be_installed_keep_nobody_from_beginning():
-    assert needs.impossible(replace(GOOD, tools=frozenset())) is None
+    assert needs.fatal_obstacle(replace(GOOD, tools=frozenset())) is None
 
 
 def test_the_version_2_hierarchy_is_found_on_hybrid_and_on_version_2_hosts():

@@ -28,7 +28,7 @@ class Box:
         self.disk = LossyDisk(*lossy_backing.load(self.folder))
 
     def sync(self, ino):
-        lossy_backing.carry_out(self.folder, self.disk.sync(ino))
+        lossy_backing.persist(self.folder, self.disk.sync(ino))
 
     def content(self, name):
         return self.disk.read(self.disk.find(ROOT, name), 0, 1 << 20)

@@ -17,10 +17,10 @@ from kvorum.node.methods import datacenter, index, jobs, status
 from kvorum.node.methods.datacenter import Options
 from kvorum.node.methods.index import NextId
 from kvorum.node.methods.jobs import (
-    ScheduleQuestion,
+    ScheduleQuery,
 )
 from kvorum.node.methods.models import NodePath
-from kvorum.node.methods.status import Config, ConfigQuestion
+from kvorum.node.methods.status import Config, ConfigQuery
 from kvorum.node.node_config import WakeRequest, wake_request
 from kvorum.replication.methods import status as replication
 from kvorum.replication.methods.status import NodeReplication
@@ -101,21 +101,21 @@ async def test_jobs_are_listed_from_their_file() -> None:
 
 async def test_a_schedule_is_analysed_from_the_time_that_is_given() -> None:
     rows = await jobs.schedule_analyze(
-        context(), ScheduleQuestion(schedule="*/15", starttime=1_800_000_000, iterations=3)
+        context(), ScheduleQuery(schedule="*/15", starttime=1_800_000_000, iterations=3)
     )
     stamps = [int(str(row["timestamp"])) for row in rows]
     assert stamps[0] > 1_800_000_000 and stamps == [stamps[0], stamps[0] + 900, stamps[0] + 1800]
     assert str(rows[0]["utc"]).endswith("2027")
     with pytest.raises(ValidationError):
-        ScheduleQuestion(schedule="every now and then")  # type: ignore[call-arg]
+        ScheduleQuery(schedule="every now and then")  # type: ignore[call-arg]
 
 
 async def test_a_nodes_own_options_are_kept_with_its_digest() -> None:
     ctx = context()
     await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01", description="Rack 7"))
-    shown = await status.read_config(ctx, ConfigQuestion(node="n1", property=None))
+    shown = await status.read_config(ctx, ConfigQuery(node="n1", property=None))
     assert (shown["wakeonlan"], shown["description"]) == ("02:00:5E:00:53:01", "Rack 7\n")
-    one = await status.read_config(ctx, ConfigQuestion(node="n1", property="wakeonlan"))
+    one = await status.read_config(ctx, ConfigQuery(node="n1", property="wakeonlan"))
     assert one == {"wakeonlan": "02:00:5E:00:53:01"}
     with pytest.raises(Conflict):
         await status.set_config(ctx, Config(node="n1", delete="wakeonlan", digest="0" * 40))  # type: ignore[arg-type]
@@ -173,7 +173,7 @@ async def test_a_change_of_a_nodes_options_does_not_undo_a_simultaneous_one(
     monkeypatch.setattr(ctx.store, "transact", overtaken)
     with pytest.raises(Conflict):
         await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01"))
-    assert (await status.read_config(ctx, ConfigQuestion(node="n1")))["description"] == "Rack 7\n"
+    assert (await status.read_config(ctx, ConfigQuery(node="n1")))["description"] == "Rack 7\n"
 
 
 async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:

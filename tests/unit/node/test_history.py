@@ -215,7 +215,7 @@ def test_a_picture_shows_what_was_recorded(databases: Databases) -> None:
 def test_pictures_are_no_databases_and_old_ones_go(
     databases: Databases, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.node.history.databases._MOST_PICTURES", 2)
+    monkeypatch.setattr("kvorum.node.history.databases._MAX_PICTURES", 2)
     for name in ("100", "101", "102"):
         fill(databases, name, 2)
         assert databases.draw(GUEST, name, "hour", "AVERAGE", ["cpu"]) is not None

@@ -8,7 +8,7 @@ import pytest
 from pydantic import ValidationError
 
 from kvorum.node.journal import line
-from kvorum.node.methods.journal import SyslogPart
+from kvorum.node.methods.journal import SyslogQuery
 
 ENTRY = {
     "__REALTIME_TIMESTAMP": datetime.datetime(2026, 11, 8, 6, 7, 8),
@@ -31,4 +31,4 @@ def test_missing_and_binary_fields_are_marked() -> None:
 @pytest.mark.parametrize("moment", ["2026-02-31", "yesterday", "2026-01-01 25:00"])
 def test_an_invalid_date_is_refused(moment: str) -> None:
     with pytest.raises(ValidationError):
-        SyslogPart(node="n1", since=moment)
+        SyslogQuery(node="n1", since=moment)

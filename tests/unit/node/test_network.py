@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import ip_interface
 
-from kvorum.node.network import Address, Link, read, rows, wanted
+from kvorum.node.network import Address, Link, matches_type, read, rows
 from kvorum.node.network_probe import gateways_of
 
 LINKS = [
@@ -50,9 +50,9 @@ def test_the_nodes_own_interfaces_are_listed_by_name() -> None:
 
 def test_any_bridge_is_every_kind_of_bridge() -> None:
     table = rows(LINKS)
-    assert [row["iface"] for row in table if wanted(row, "any_bridge")] == ["vmbr0"]
-    assert [row["iface"] for row in table if wanted(row, "eth")] == ["eth0", "eth1", "eth2"]
-    assert all(wanted(row, "include_sdn") and wanted(row, None) for row in table)
+    assert [row["iface"] for row in table if matches_type(row, "any_bridge")] == ["vmbr0"]
+    assert [row["iface"] for row in table if matches_type(row, "eth")] == ["eth0", "eth1", "eth2"]
+    assert all(matches_type(row, "include_sdn") and matches_type(row, None) for row in table)
 
 
 def test_the_kernels_own_list_is_read() -> None:

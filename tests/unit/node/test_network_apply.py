@@ -60,7 +60,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path)
     monkeypatch.setattr(network_apply, "_find", lambda command: f"/usr/sbin/{command}")
     monkeypatch.setattr(network_apply, "_run", made.run)
-    monkeypatch.setattr(network_apply, "LOOK_EACH_S", 0.01)
+    monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(network_rollback, "SETTLE_S", 0.05)
     return made
 
@@ -87,14 +87,14 @@ async def test_a_remote_caller_that_does_not_confirm_gets_the_old_configuration(
     with pytest.raises(KvorumError, match="no request from the client"):
         await world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2)
     assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
-    assert not world.change.hear(), "nobody waits any more"
+    assert not world.change.record_confirmation(), "nobody waits any more"
 
 
 async def test_a_call_before_the_new_configuration_does_not_confirm_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def early(command: str, log: object, names: object = ()) -> None:
-        assert not world.change.hear()
+        assert not world.change.record_confirmation()
         await world.run(command, log)
 
     monkeypatch.setattr(network_apply, "_run", early)
@@ -105,7 +105,7 @@ async def test_a_call_before_the_new_configuration_does_not_confirm_it(
 async def test_a_call_from_the_requester_keeps_the_new_file(world: World) -> None:
     task = asyncio.create_task(world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2))
     async with asyncio.timeout(5):
-        while not world.change.hear():
+        while not world.change.record_confirmation():
             await asyncio.sleep(0)
     with pytest.raises(Conflict, match="is being applied"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
@@ -253,7 +253,7 @@ async def test_a_network_that_something_else_manages_is_left_alone(
 def ifreload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], str]:
     """Returns a function that creates a fake ifreload from shell lines."""
     monkeypatch.setattr(network_apply, "LOCKS", tmp_path / "locks")
-    monkeypatch.setattr(network_apply, "LOOK_EACH_S", 0.01)
+    monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
 
     def make(lines: str) -> str:
         command = tmp_path / "ifreload"

@@ -177,7 +177,7 @@ async def test_a_remote_caller_confirms_by_polling_the_task_or_explicitly(
 ) -> None:
     heard: list[str] = []
     change = ctx.service(NetworkChange)
-    monkeypatch.setattr(change, "hear", lambda: heard.append("heard") or True)
+    monkeypatch.setattr(change, "record_confirmation", lambda: heard.append("heard") or True)
     work = await network.reload(ctx, Apply(node="n1"))
     assert work.asked is not None
     work.asked(Identity("root@pam", address="local"))
@@ -185,6 +185,6 @@ async def test_a_remote_caller_confirms_by_polling_the_task_or_explicitly(
     work.asked(Identity("root@pam", address="192.0.2.9"))
     await network.confirm(ctx, NodePath(node="n1"))
     assert len(heard) == 2
-    monkeypatch.setattr(change, "hear", lambda: False)
+    monkeypatch.setattr(change, "record_confirmation", lambda: False)
     with pytest.raises(Conflict, match="no network configuration is waiting for confirmation"):
         await network.confirm(ctx, NodePath(node="n1"))

@@ -13,13 +13,13 @@ AMONG = Reachability(frozenset({"n2", "n3"}), quorate=True, gateway=True)
 
 
 def test_other_nodes_must_answer_without_a_break_until_corosync_would_have_noticed() -> None:
-    trial = Trial(AMONG, remote=False).look(AMONG, 1)
+    trial = Trial(AMONG, remote=False).observe(AMONG, 1)
     assert trial.verdict is Verdict.WAIT
-    trial = trial.look(Reachability(frozenset({"n2"}), quorate=True, gateway=True), 3)
+    trial = trial.observe(Reachability(frozenset({"n2"}), quorate=True, gateway=True), 3)
     assert (trial.verdict, trial.why) == (Verdict.WAIT, "no answer from n3")
-    trial = trial.look(AMONG, 4).look(AMONG, 4 + SETTLE_S - 0.1)
+    trial = trial.observe(AMONG, 4).observe(AMONG, 4 + SETTLE_S - 0.1)
     assert trial.verdict is Verdict.WAIT, "it counts from when all of them answered again"
-    trial = trial.look(AMONG, 4 + SETTLE_S)
+    trial = trial.observe(AMONG, 4 + SETTLE_S)
     assert trial.verdict is Verdict.KEEP
     assert trial.why == "the node is reachable: n2, n3 answer, the default gateway answers"
 
@@ -34,18 +34,18 @@ def test_other_nodes_must_answer_without_a_break_until_corosync_would_have_notic
     ],
 )
 def test_a_host_that_stays_silent_causes_a_rollback(now: Reachability, sentence: str) -> None:
-    trial = Trial(AMONG, remote=False).look(now, CONFIRM_S - 1)
+    trial = Trial(AMONG, remote=False).observe(now, CONFIRM_S - 1)
     assert trial.verdict is Verdict.WAIT
-    trial = trial.look(now, CONFIRM_S)
+    trial = trial.observe(now, CONFIRM_S)
     assert trial.verdict is Verdict.BACK
     assert trial.why == f"the node was not reachable again within 60 s: {sentence}"
 
 
 def test_a_remote_caller_must_confirm() -> None:
-    trial = Trial(ALONE, remote=True).look(ALONE, 1)
+    trial = Trial(ALONE, remote=True).observe(ALONE, 1)
     assert (trial.verdict, trial.why) == (Verdict.WAIT, "no request from the client that made the change")
-    assert trial.look(ALONE, CONFIRM_S).verdict is Verdict.BACK
-    kept = trial.hear().look(ALONE, 2)
+    assert trial.observe(ALONE, CONFIRM_S).verdict is Verdict.BACK
+    kept = trial.record_confirmation().observe(ALONE, 2)
     assert (kept.verdict, kept.why) == (
         Verdict.KEEP,
         "the node is reachable: the client that made the change is connected",
@@ -53,14 +53,14 @@ def test_a_remote_caller_must_confirm() -> None:
 
 
 def test_a_host_that_was_silent_before_need_not_answer() -> None:
-    assert Trial(Reachability(gateway=False), remote=False).look(ALONE, 0).verdict is Verdict.KEEP
+    assert Trial(Reachability(gateway=False), remote=False).observe(ALONE, 0).verdict is Verdict.KEEP
     one_off = Reachability(frozenset({"n2"}), quorate=False)
-    trial = Trial(one_off, remote=False).look(one_off, 0).look(one_off, SETTLE_S)
+    trial = Trial(one_off, remote=False).observe(one_off, 0).observe(one_off, SETTLE_S)
     assert trial.verdict is Verdict.KEEP
 
 
 def test_with_no_host_to_check_the_change_is_kept_and_that_is_reported() -> None:
-    assert "no other node, gateway or client" in Trial(ALONE, remote=False).look(ALONE, 0).why
+    assert "no other node, gateway or client" in Trial(ALONE, remote=False).observe(ALONE, 0).why
 
 
 PROBES = st.builds(Reachability, st.frozensets(st.sampled_from(["n2", "n3"])), st.booleans(), st.booleans())
@@ -73,7 +73,7 @@ def test_it_is_never_kept_while_something_that_answered_is_silent_and_always_dec
     trial, clock = Trial(before, remote), 0.0
     for now, heard, later in [*looks, (Reachability(), False, CONFIRM_S)]:
         clock += later
-        trial = (trial.hear() if heard else trial).look(now, clock)
+        trial = (trial.record_confirmation() if heard else trial).observe(now, clock)
         if trial.verdict is Verdict.KEEP:
             assert before.nodes <= now.nodes and before.quorate <= now.quorate
             assert before.gateway <= now.gateway and (trial.heard or not remote)

@@ -97,7 +97,7 @@ async def test_a_nodes_published_record_expires(store: MemoryStore) -> None:
     assert guest(rows)["status"] == "running"
     await store.publish(GUESTS, msgspec.msgpack.encode([WEB]), -1)
     assert guest(rows)["status"] == "unknown"
-    assert rows._spoken == {}, "and nothing is kept of it"
+    assert rows._guest_row_caches == {}, "and nothing is kept of it"
 
 
 async def test_after_any_changes_the_cached_rows_equal_freshly_built_ones(store: MemoryStore) -> None:

@@ -22,7 +22,7 @@ from kvorum.notifications.cluster_state import (
     quorum_lost,
     storage_full,
 )
-from kvorum.notifications.conditions import Conditions, speaks
+from kvorum.notifications.conditions import Conditions, is_reporter
 from kvorum.notifications.wording import notification
 from kvorum.storage import StorageRecord
 from kvorum.store import ClusterLog, Member, Membership
@@ -71,8 +71,8 @@ async def test_the_cluster_notifies_only_once() -> None:
 
 
 def test_the_lowest_online_node_notifies() -> None:
-    assert [speaks(cluster("n2", "n3"), name) for name in ("n1", "n2", "n3")] == [False, True, False]
-    assert not speaks(cluster("n1", quorate=False), "n1")
+    assert [is_reporter(cluster("n2", "n3"), name) for name in ("n1", "n2", "n3")] == [False, True, False]
+    assert not is_reporter(cluster("n1", quorate=False), "n1")
 
 
 def test_a_node_is_lost_after_some_minutes_until_it_answers() -> None:
@@ -134,7 +134,7 @@ class Daemon:
         self.store.set_membership(cluster(*online))
         for _ in range(10):  # let the service's tasks see the change
             await asyncio.sleep(0)
-        if speaks(self.store.membership, "n2"):
+        if is_reporter(self.store.membership, "n2"):
             await self.services.get(Conditions).check("node-lost")
 
 

@@ -110,7 +110,7 @@ async def test_a_mail_reaches_all_recipients_by_smtp(tmp_path: Path) -> None:
     async with mail_server(box) as port:
         node = Node(tmp_path, relay(port))
         async with node.running() as notifier:
-            await notifier.tell(EVENT)
+            await notifier.notify(EVENT)
             await node.settled()
     [(recipients, mail)] = box.mails
     assert recipients == ["max@example.com", "eva@example.com"]
@@ -125,8 +125,8 @@ async def test_it_waits_for_a_server_that_is_off_also_over_a_restart(tmp_path: P
         pass
     before = Node(tmp_path, relay(port))
     async with before.running() as notifier:
-        await notifier.tell(EVENT)
-        await notifier.tell(Event("test", "info", {"hostname": "n1"}))
+        await notifier.notify(EVENT)
+        await notifier.notify(Event("test", "info", {"hostname": "n1"}))
         async with asyncio.timeout(20):
             while not any(each.attempts for each in before.deliveries.waiting):
                 await asyncio.sleep(0.01)
@@ -149,11 +149,11 @@ async def test_only_refused_recipients_are_retried(tmp_path: Path) -> None:
     async with mail_server(box) as port:
         node = Node(tmp_path, relay(port))
         async with node.running() as notifier:
-            await notifier.tell(EVENT)
+            await notifier.notify(EVENT)
             await node.settled(attempts=1)
             box.refused.clear()
             node.now += 11
-            await notifier.tell(Event("test", "info"))  # wakes the queue, too
+            await notifier.notify(Event("test", "info"))  # wakes the queue, too
             await node.settled()
     assert [recipients for recipients, _ in box.mails] == [
         ["max@example.com"],
@@ -174,9 +174,9 @@ async def test_a_silent_server_blocks_no_other_delivery(tmp_path: Path) -> None:
     server = await asyncio.start_server(says_nothing, "127.0.0.1", 0)
     node = Node(tmp_path, relay(server.sockets[0].getsockname()[1]))
     async with asyncio.timeout(DEADLINE_S / 2), node.running() as notifier:
-        await notifier.tell(EVENT)
+        await notifier.notify(EVENT)
         await asked.wait()
-        await notifier.tell(EVENT)
+        await notifier.notify(EVENT)
     assert len(list(node.queue.glob("*.json"))) == 2
     server.close()
 
@@ -186,7 +186,7 @@ async def test_after_two_days_it_is_given_up_and_noted(tmp_path: Path) -> None:
         pass
     node = Node(tmp_path, relay(port))
     await node.store.write("notifications.cfg", node.config)
-    await node.notifier.tell(EVENT)
+    await node.notifier.notify(EVENT)
     node.now += 48 * 3600
     async with node.running():
         await node.settled()
@@ -197,7 +197,7 @@ async def test_after_two_days_it_is_given_up_and_noted(tmp_path: Path) -> None:
 async def test_sendmail_gets_mails_for_root_and_for_a_job(tmp_path: Path) -> None:
     node = Node(tmp_path)
     async with node.running() as notifier:
-        await notifier.tell(EVENT)
+        await notifier.notify(EVENT)
         await node.settled()
         assert (tmp_path / "arguments").read_text().split()[-3:] == ["root@n1.example.com", "--", "root"]
         assert "\nSubject: Node 'n3' is being fenced\n" in (tmp_path / "mail").read_text()
@@ -259,7 +259,7 @@ async def test_a_users_own_template_comes_first_unless_it_fails(tmp_path: Path) 
     await node.store.write(f"{folder}/fencing-body.txt.hbs", "{{#if node}}")
     await node.store.write(f"{folder}/fencing-body.html.hbs", "<b>{{node}}</b>")
     async with node.running() as notifier:
-        await notifier.tell(EVENT)
+        await notifier.notify(EVENT)
         await node.settled()
     mail = (tmp_path / "mail").read_text()
     assert "Subject: n3 is gone from n1.example.com" in mail
@@ -271,7 +271,7 @@ async def test_bytes_that_are_no_utf_8_are_delivered(tmp_path: Path) -> None:
     node = Node(tmp_path)
     odd = b"caf\xe9".decode("utf-8", "surrogateescape")
     async with node.running() as notifier:
-        await notifier.tell(Event("fencing", "error", {"hostname": odd}, {"node": odd}))
+        await notifier.notify(Event("fencing", "error", {"hostname": odd}, {"node": odd}))
         await node.settled()
     mail = message_from_bytes((tmp_path / "mail").read_bytes(), policy=policy.default)
     assert mail["Subject"] == "Node 'café' is being fenced"
@@ -303,7 +303,7 @@ async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_onc
     notifier = Notifier(
         node.store, Senders(node.store, "n1", node.sendmail), node.deliveries, lambda: node.now
     )
-    await notifier.tell(EVENT)
+    await notifier.notify(EVENT)
     await node.settled()
     work[0].cancel()
     await asyncio.gather(*work, return_exceptions=True)

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kvorum.notifications.handlebars import MOST_CHARACTERS, TemplateError, render
+from kvorum.notifications.handlebars import MAX_CHARACTERS, TemplateError, render
 
 VALUES = {
     "title": 'a "quoted" title',
@@ -65,5 +65,5 @@ def test_a_wrong_template_is_named(template: str) -> None:
 
 def test_a_template_cannot_fill_the_memory() -> None:
     values = {"a": list(range(2000))}
-    with pytest.raises(TemplateError, match=str(MOST_CHARACTERS)):
+    with pytest.raises(TemplateError, match=str(MAX_CHARACTERS)):
         render("{{#each a}}{{#each a}}{{#each a}}x{{/each}}{{/each}}{{/each}}", values)

@@ -94,12 +94,12 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
 def test_the_next_builder_removes_a_killed_builders_leftovers(tmp_path: Path) -> None:
     for name in (".building-x", ".removing-node-base-1"):
         (tmp_path / name / "root").mkdir(parents=True)
-    with cache.alone(tmp_path, lambda line: None):
+    with cache.exclusive_lock(tmp_path, lambda line: None):
         assert [path.name for path in tmp_path.iterdir()] == ["lock"]
 
 
 def test_the_environment_moves_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVORUM_LAB_CACHE", "/elsewhere")
-    assert cache.place() == Path("/elsewhere")
+    assert cache.cache_dir() == Path("/elsewhere")
     monkeypatch.setenv("KVORUM_LAB_CACHE", "")
-    assert cache.place() == cache.DEFAULT
+    assert cache.cache_dir() == cache.DEFAULT

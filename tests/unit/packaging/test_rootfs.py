@@ -48,7 +48,7 @@ def test_a_root_gets_its_name_only_when_whole(tmp_path: Path) -> None:
         raise rootfs.RootError("no room")
 
     with pytest.raises(rootfs.RootError, match="no room"):
-        rootfs._whole(tmp_path / "node-base-1", fail)
+        rootfs._build_atomically(tmp_path / "node-base-1", fail)
     assert list(tmp_path.iterdir()) == []
 
 

@@ -67,7 +67,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
             raise KvorumError("the VM stopped by itself")
         return "the guest agent answered"
 
-    monkeypatch.setattr(boot_tests.boot, "observe", observe)
+    monkeypatch.setattr(boot_tests.boot, "wait_for_boot", observe)
     await replication.run()
     node, free = replication.world.nodes["n2"], [1 << 20]
     tests = BootTests(
@@ -86,7 +86,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
         await tests.test("100-0", replication.log)
     free[0] = 1 << 40
     assert (await tests.test("100-0", replication.log)).ok
-    await tests._look()
+    await tests._poll()
     assert read_results(node.store)["100-0"].text == "the guest agent answered"
     for _ in range(2):
         failed = await tests.test("100-0", replication.log)
@@ -97,7 +97,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     # The schedule starts a test, and the last result stays visible meanwhile.
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tboot-test *:*:*\n")
     tests._write(Result(job="100-0", since=1.0))
-    await tests._look()
+    await tests._poll()
     assert tests._under_way is not None
     await tests._under_way
     assert len(seen) == 4
@@ -123,13 +123,13 @@ async def test_a_replica_that_cant_be_tested_holds_up_no_other(
     tests = BootTests(
         node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests"
     )
-    monkeypatch.setattr(tests, "lacking", lacking)
+    monkeypatch.setattr(tests, "memory_error", lacking)
     monkeypatch.setattr(tests, "test", test)
     text = "\n".join(f"local: {id}\n\ttarget n2\n\tboot-test hourly\n" for id in ids)
     await replication.world.shared.write("replication.cfg", text)
     for id in ids:
         tests._write(Result(job=id, since=HOUR))
-    await tests._look()
+    await tests._poll()
     assert tests._under_way is not None
     await tests._under_way
     assert tested == ["101-0"]

@@ -14,7 +14,13 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import REPLICATION, Advertised, note, note_path, own
+from kvorum.core.features import (
+    REPLICATION,
+    Advertised,
+    own_advertised,
+    render_version_file,
+    version_file_path,
+)
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.point_in_time import PointsInTime
@@ -71,11 +77,11 @@ async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=i == 1) for i in (1, 2))
     store = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
     config = GuestConfig.parse(100, f"vmgenid: {UUID}\n")
-    await store.write(note_path("n2"), note(Advertised("0.2.0", (REPLICATION.name,))))
-    assert failover.gone_back(store, config) == {}, "n2 would remove the replica"
-    await store.write(note_path("n2"), note(own("0.2.0")))
-    assert len(failover.gone_back(store, config)["vmgenid"]) == len(UUID)
-    assert failover.gone_back(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
+    await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", (REPLICATION.name,))))
+    assert failover.new_vmgenid_setting(store, config) == {}, "n2 would remove the replica"
+    await store.write(version_file_path("n2"), render_version_file(own_advertised("0.2.0")))
+    assert len(failover.new_vmgenid_setting(store, config)["vmgenid"]) == len(UUID)
+    assert failover.new_vmgenid_setting(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
 
 
 def test_a_node_publishes_as_many_replicas_as_fit() -> None:
@@ -110,7 +116,7 @@ class LostNode:
 
     async def copies(self) -> Mapping[str, float] | None:
         """Returns the HA manager's view of the guest's replicas."""
-        await self.failovers._tell()
+        await self.failovers._publish()
         file = self.node.store.read(config_path("n1", 100))
         assert file is not None
         return self.facts.copies(100, file)
@@ -235,7 +241,7 @@ class WayBack:
         replicas = Replicas(StorageVolumes(old.storages, old.store), old.paths.state / "replicas")
         self.receiver = Receiver(old.store, old.storages, replicas, world.root / "r3")
         self.states = LastStates(old.manager, old.storages, self.receiver, old.paths.state / "last-states")
-        self.receiver.before_first = self.states.begin
+        self.receiver.before_run = self.states.begin
         self.receiver.renamed = self.states.renamed
         points = PointsInTime(new.manager, new.storages, world.root / "scratch2")
         peers = DirectPeers(self.receiver)

@@ -12,7 +12,7 @@ import pytest
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import RECORD, Advertised, NodeVersion, NodeVersions, own
+from kvorum.core.features import NODE_RECORD_KEY, Advertised, NodeVersion, NodeVersions, own_advertised
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.notifications import Event
@@ -25,7 +25,7 @@ from kvorum.replication.methods.jobs import (
     ReplicationId,
     UpdateParameters,
 )
-from kvorum.replication.notice import TOLD_AT
+from kvorum.replication.notice import NOTIFY_AT_FAILURES
 from kvorum.replication.requirements import Requirements
 from kvorum.replication.runner import JobLog, Runner
 from kvorum.replication.source import Sent
@@ -55,7 +55,8 @@ async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
     services = Services()
     services.add(Storages, Storages(store, Paths.under(tmp_path)))
     monkeypatch.setattr(
-        "kvorum.store.node_versions.node_versions", lambda store: SimpleNamespace(wanting=lambda feature: "")
+        "kvorum.store.node_versions.node_versions",
+        lambda store: SimpleNamespace(missing_feature_message=lambda feature: ""),
     )
     return Context(store, services, Identity("root@pam"), AccessAuthority(store))
 
@@ -86,7 +87,7 @@ async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
 async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    reports = iter([Advertised(), own("0.2.0")])
+    reports = iter([Advertised(), own_advertised("0.2.0")])
     monkeypatch.setattr(
         "kvorum.store.node_versions.node_versions",
         lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
@@ -170,21 +171,21 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
         await runner.run("100-0", said.append)
     assert runner.status("100-0")["error"] == "no route"
     assert not told, "it is tried again first"
-    for _ in range(TOLD_AT):
+    for _ in range(NOTIFY_AT_FAILURES):
         with pytest.raises(KvorumError, match="no route"):
             await runner.run("100-0", said.append)
     [event] = told
     assert (event.type, event.fields["job-id"], event.data["error"]) == ("replication", "100-0", "no route")
     # The guest has come from n2, so the replica goes there now.
     await ctx.store.write(FILE, "local: 100-0\n\ttarget n1\n\tsource n2\n")
-    await runner._settle()
+    await runner._reconcile()
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n" and receiver.removed == ["100-0"]
     await ctx.store.write(FILE, "local: 7777-0\n\ttarget n1\n\tremove_job full\n")
-    await runner._settle()
+    await runner._reconcile()
     assert text(ctx) == "" and receiver.removed[-1] == "7777-0" and "replication-100-0" in forgotten
     for target in ("n1", "n2"):
         await ctx.store.write(FILE, f"local: 8888-0\n\ttarget {target}\n\tremove_job local\n")
-        await runner._settle()
+        await runner._reconcile()
         assert text(ctx) == "" and "8888-0" not in receiver.removed
     with pytest.raises(KvorumError, match="does not run on node 'n1'"):
         runner.run_now("100-0")
@@ -245,7 +246,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     answering: dict[str, bytes] = {"n1": b""}
-    monkeypatch.setattr(store, "published", lambda key: answering if key == RECORD else {})
+    monkeypatch.setattr(store, "published", lambda key: answering if key == NODE_RECORD_KEY else {})
 
     async def runs() -> int:
         """Lets the runner check its targets, and returns the number of runs so far."""
@@ -316,11 +317,11 @@ async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> N
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     await runner.run("100-0", lambda line: None)
     await jobs.delete(ctx, DeleteParameters(id="100-0"))
-    await runner._settle()
+    await runner._reconcile()
     runner._configure()
     await ctx.store.write(FILE, "")  # the target has removed the replica
-    await runner._settle()
-    await runner._settle()
+    await runner._reconcile()
+    await runner._reconcile()
     assert forgotten == [(100, "replication-100-0")]
 
 

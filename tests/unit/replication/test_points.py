@@ -18,7 +18,7 @@ from kvorum.guests import GuestConfig
 from kvorum.replication import rollback as rollbacks
 from kvorum.replication.clone import clone, cloned
 from kvorum.replication.jobs import jobs
-from kvorum.replication.replica import Point, Replica, completed, named, space
+from kvorum.replication.replica import Point, Replica, completed, find_point, space
 from kvorum.replication.rollback import Rollback
 
 JOB = "local: 100-0\n\ttarget n2\n\tpoints 3\n"
@@ -35,7 +35,7 @@ def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> N
     assert [int(each.id, 16) for each in replica.points] == [1, 3, 4]
     assert list(space(replica).values()) == [30, 40, 0]
     assert replica.points[0].disks == {"scsi0": "local:a"}
-    assert named(replica, "") is replica.newest and named(replica, "77") is None
+    assert find_point(replica, "") is replica.newest and find_point(replica, "77") is None
     assert [int(each.id, 16) for each in completed(replica, point(5), keep=1).points] == [5]
 
 

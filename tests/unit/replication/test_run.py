@@ -23,7 +23,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
 from kvorum.replication import remote, target
-from kvorum.replication.copying import Pace
+from kvorum.replication.copying import RateLimiter
 from kvorum.replication.source import differing
 from kvorum.replication.target import DIGEST_BYTES, Request
 from kvorum.storage import zfspool
@@ -101,11 +101,11 @@ async def test_a_slow_copy_leaves_the_event_loops_threads_to_other_operations(
     loop, copying, may_end = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
     loop.set_default_executor(ThreadPoolExecutor(2))
 
-    def wait(pace: Pace, size: int) -> None:
+    def wait(pace: RateLimiter, size: int) -> None:
         loop.call_soon_threadsafe(copying.set)
         may_end.wait()
 
-    monkeypatch.setattr(Pace, "wait", wait)
+    monkeypatch.setattr(RateLimiter, "wait", wait)
     run = asyncio.create_task(replication.run())
     await copying.wait()
     try:
@@ -128,7 +128,7 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
         for process in psutil.Process().children():
             if f"{replication.world.root}/r2/" in " ".join(process.cmdline()):
                 process.kill()
-        async with replication.receiver.alone("100-0"):  # something else uses the replica in between
+        async with replication.receiver.exclusive("100-0"):  # something else uses the replica in between
             pass
         return await complete(*arguments, **values)  # type: ignore[arg-type]
 
@@ -143,8 +143,8 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
 async def test_runs_succeed_while_the_last_ones_connection_is_closed(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(remote, "OPEN_S", 0.0)
-    monkeypatch.setattr(target, "OPEN_S", 0.0)
+    monkeypatch.setattr(remote, "KEEP_OPEN_S", 0.0)
+    monkeypatch.setattr(target, "KEEP_OPEN_S", 0.0)
     await replication.source.manager.start(100)
     for number in range(6):
         await replication.write(number + 2, at_mib=number)
@@ -300,7 +300,7 @@ async def test_a_takeover_on_zfs_gets_past_the_snapshot_of_an_interrupted_run(
     replication: Replication, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pools, store = fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank"), replication.world.shared
-    monkeypatch.setattr(zfspool, "KERNEL", tmp_path / "none")
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", tmp_path / "none")
     await store.write("storage.cfg", f"zfspool: tank\n\tpool tank\n\tmountpoint {pools}/tank\n")
     kind = replication.source.storages.get("tank")
     await store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {await kind.allocate(100, MIB)}\n")

@@ -7,7 +7,7 @@ import pytest
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.replication.schedule import (
     FIRST_RETRY_S,
-    MOST_AT_ONCE,
+    MAX_AT_ONCE,
     Asked,
     Configured,
     Ended,
@@ -25,7 +25,7 @@ ENDS = (Ended("100-0", sync=NOON), Ended("100-0", error="no route"), Ended("100-
 
 def begun(event: CalendarEvent = EACH_MINUTE, ids: tuple[str, ...] = ("100-0",)) -> State:
     state, started = step(State(), Configured(dict.fromkeys(ids, event)), NOON)
-    assert started == ids[:MOST_AT_ONCE]
+    assert started == ids[:MAX_AT_ONCE]
     return state
 
 
@@ -132,10 +132,10 @@ def test_the_backoff_is_reset_if_the_target_returns_during_a_run() -> None:
 
 
 def test_the_job_that_waits_longest_goes_first() -> None:
-    ids = tuple(f"{100 + n}-0" for n in range(MOST_AT_ONCE + 2))
+    ids = tuple(f"{100 + n}-0" for n in range(MAX_AT_ONCE + 2))
     state = begun(EACH_SECOND, ids)
     state, started = step(state, Ended("100-0", sync=NOON), NOON + 5)
-    assert started == (ids[MOST_AT_ONCE],)
+    assert started == (ids[MAX_AT_ONCE],)
 
 
 def test_a_clock_that_is_set_back_delays_no_job() -> None:

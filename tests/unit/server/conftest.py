@@ -22,7 +22,6 @@ from kvorum.interface import (
     Anyone,
     Boolean,
     Context,
-    Conversation,
     Download,
     LoggedIn,
     Method,
@@ -38,6 +37,7 @@ from kvorum.interface import (
     TaskLog,
     ViewerFile,
     WebSocket,
+    WebSocketHandler,
     Where,
     Work,
 )
@@ -138,7 +138,7 @@ async def receive(ctx: Context, p: NewFile) -> dict[str, object]:
             "sha256": digest.hexdigest()}  # fmt: skip
 
 
-async def parrot(ctx: Context, p: Echo) -> Conversation:
+async def parrot(ctx: Context, p: Echo) -> WebSocketHandler:
     if p.text == "no":
         raise Conflict("no parrot today")
 
@@ -157,7 +157,7 @@ class SpiceChannel(Parameters):
     ticket: str
 
 
-async def spice_channel(ctx: Context, p: SpiceChannel) -> Conversation:
+async def spice_channel(ctx: Context, p: SpiceChannel) -> WebSocketHandler:
     """Serve a SPICE channel like the package ``guests``, but without a guest.
 
     The channel echoes its input, prefixed with the node's name, the client's address and the user.

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.interface import TaskLog, Work
 from kvorum.server.events import endpoint, sources
-from kvorum.server.events.ring import MOST_EVENTS
+from kvorum.server.events.ring import MAX_EVENTS
 from kvorum.tasks import TaskRunner
 
 pytestmark = pytest.mark.slow
@@ -133,10 +133,10 @@ async def test_a_listener_resumes_or_learns_that_it_cannot(cluster: "Cluster") -
 async def test_a_listener_that_does_not_read_is_cut_off_with_a_notice(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(endpoint, "GATHER_S", 0)
+    monkeypatch.setattr(endpoint, "BATCH_S", 0)
     async with listening(cluster) as stream:
         await stream.until("hello")
-        for number in range(MOST_EVENTS * 3):
+        for number in range(MAX_EVENTS * 3):
             await cluster.n1.store.write(f"{'x' * 150}{number % 10}", b"")
         assert "too slowly" in (await stream.until("cut"))["message"]
         assert await stream.next() == ("", None)
@@ -264,7 +264,7 @@ async def test_all_users_see_a_new_node_and_only_auditors_see_its_figures(
 async def test_the_streams_of_one_user_are_limited(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(endpoint, "MOST_OF_ONE", 2)
+    monkeypatch.setattr(endpoint, "MAX_PER_USER", 2)
     monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.1)  # a keep-alive reveals that the client has gone
     monkeypatch.setattr(endpoint, "ROOT", "nobody else")
     headers, url = await cluster.login(), f"{cluster.n1.url}/api2/events"
@@ -278,7 +278,7 @@ async def test_the_streams_of_one_user_are_limited(
                         break
 
 
-@pytest.mark.parametrize("limit", ["MOST_OF_ONE", "MOST_LISTENERS"])
+@pytest.mark.parametrize("limit", ["MAX_PER_USER", "MAX_LISTENERS"])
 async def test_the_streams_of_task_logs_are_limited(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:

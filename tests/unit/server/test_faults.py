@@ -83,7 +83,7 @@ async def test_a_silent_node_is_595_with_its_name_and_soon(cluster: "Cluster", f
 
 def test_a_node_that_lost_power_is_noticed_on_a_connection_from_before_within_three_seconds() -> None:
     assert forward.UNACKNOWLEDGED_MS / 1000 + forward.CONNECT_TIMEOUT_S < 3
-    made = forward._impatient_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 1)))
+    made = forward._socket_with_user_timeout((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 1)))
     with made:
         assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == forward.UNACKNOWLEDGED_MS
 
@@ -92,7 +92,7 @@ async def test_a_node_that_does_not_answer_is_596_with_its_name(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(forward, "ANSWER_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(liveness, "PATIENCE_S", 0.05)  # the node answers liveness probes meanwhile
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL_S", 0.05)  # the node answers liveness probes meanwhile
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n2/hang", headers=headers) as answer:
         assert (answer.status, "node 'n2'" in (answer.reason or "")) == (596, True)

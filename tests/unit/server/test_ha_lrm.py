@@ -30,7 +30,7 @@ async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(
         self._guard.watchdog = watchdog
         raise RuntimeError("nobody foresaw this")
 
-    monkeypatch.setattr(Lrm, "_awake", fail)
+    monkeypatch.setattr(Lrm, "_needs_heartbeats", fail)
     monkeypatch.setattr(Lrm, "leave", leave)
     with pytest.raises(ExceptionGroup) as caught:
         async with asyncio.timeout(5), ha_lrm.running(MemoryStore("n1"), paths):

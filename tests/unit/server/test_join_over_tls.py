@@ -10,7 +10,7 @@ from kvorum.cluster import node_fingerprint
 from kvorum.cluster.create_join import Cluster as ClusterService
 from kvorum.cluster.create_join import cluster_on
 from kvorum.cluster.join_token import FILE, Tokens
-from kvorum.cluster.peer import INFORMATION, NotedPeer, RemotePeer
+from kvorum.cluster.peer import INFORMATION, JournaledPeer, RemotePeer
 from kvorum.cluster.remote import RemoteNode
 from kvorum.cluster.service import VERSION_KEY
 from kvorum.core.errors import AuthenticationError, KvorumError
@@ -47,7 +47,7 @@ def listed(cluster: Cluster) -> list[str]:
 
 async def secret(cluster: Cluster) -> str:
     file = cluster.n1.store.read(FILE)
-    tokens, _, made = Tokens.read(file.text if file else "[]").made("root@pam", 10, 4e9)
+    tokens, _, made = Tokens.read(file.text if file else "[]").with_new_token("root@pam", 10, 4e9)
     await cluster.n1.store.write(FILE, tokens.text())
     return made
 
@@ -66,7 +66,7 @@ async def test_a_node_is_taken_in_and_off_again(peer: Cluster, by: str) -> None:
     assert listed(peer) == ["n1", "n2", "n9"]
     assert Configuration.read(noted["configuration"]).node("n9") is not None and noted["key"] == "a2V5"
     notes = {**noted, "host": "127.0.0.1", "fingerprint": known}
-    await NotedPeer("n9", notes, port=peer.port).withdraw()
+    await JournaledPeer("n9", notes, port=peer.port).withdraw()
     assert listed(peer) == ["n1", "n2"], "without any login, as after a power cut"
 
 

@@ -6,13 +6,13 @@ import pytest
 
 from kvorum.core.errors import Unreachable
 from kvorum.server import liveness
-from kvorum.server.liveness import PATIENCE_S, PROBE_S, LivenessProbe
+from kvorum.server.liveness import PROBE_INTERVAL_S, PROBE_TIMEOUT_S, LivenessProbe
 
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(liveness, "PATIENCE_S", 0.02)
-    monkeypatch.setattr(liveness, "PROBE_S", 0.05)
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL_S", 0.02)
+    monkeypatch.setattr(liveness, "PROBE_TIMEOUT_S", 0.05)
 
 
 class Listener:
@@ -38,7 +38,7 @@ class Listener:
 
 
 def test_a_node_that_dies_just_after_a_probe_is_reported_within_three_seconds() -> None:
-    assert PATIENCE_S + PROBE_S < 3 - 0.5  # half a second for everything else
+    assert PROBE_INTERVAL_S + PROBE_TIMEOUT_S < 3 - 0.5  # half a second for everything else
 
 
 async def test_a_quick_answer_needs_no_probe() -> None:

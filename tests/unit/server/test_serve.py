@@ -31,7 +31,7 @@ async def test_serve_keeps_its_keys_over_a_restart(tmp_path: Path, monkeypatch: 
             ready.set()
             await stop.wait()
 
-        monkeypatch.setattr(serve, "stopped", stopped)
+        monkeypatch.setattr(serve, "wait_for_stop_signal", stopped)
         running = asyncio.create_task(
             serve.serve(tmp_path, port, "127.0.0.1", GeneratedPassword("secret"), "ready")
         )
@@ -52,6 +52,6 @@ async def test_serve_keeps_its_keys_over_a_restart(tmp_path: Path, monkeypatch: 
 
 
 def test_a_node_that_runs_says_what_to_do_next() -> None:
-    text = serve.welcome("::1", 8006, "with the password x")
+    text = serve.login_instructions("::1", 8006, "with the password x")
     assert text.startswith("Open https://[::1]:8006 in a browser")
     assert "log in as root with the password x." in text

@@ -70,7 +70,7 @@ def test_another_proxys_answer_is_its_status(head: bytes, status: int) -> None:
     [(b"no\n", "no"), (b"", ""), (b"a\r\nb\x1b[0m\xff", "a b[0m\ufffd"), (b"x" * 4096, "x" * 500)],
 )
 def test_another_proxys_message_is_one_line_of_text(body: bytes, sentence: str) -> None:
-    assert request.sentence_of(body) == sentence
+    assert request.error_message_of(body) == sentence
 
 
 class World:

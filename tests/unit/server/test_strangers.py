@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from kvorum.server import connection, http_log
-from kvorum.server.api import OPEN_BODY_BYTES
+from kvorum.server.api import MAX_ANONYMOUS_BODY_BYTES
 
 pytestmark = pytest.mark.slow
 
@@ -30,12 +30,12 @@ async def pieces(size: int) -> AsyncIterator[bytes]:
 @pytest.mark.parametrize("chunked", [False, True])
 async def test_a_login_has_a_short_body(cluster: Cluster, chunked: bool) -> None:
     url = f"{cluster.n1.url}/api2/json/access/ticket"
-    for size, status in ((100, 401), (OPEN_BODY_BYTES, 413)):
+    for size, status in ((100, 401), (MAX_ANONYMOUS_BODY_BYTES, 413)):
         data = pieces(size) if chunked else b"username=root@pam&password=" + b"x" * size
         async with cluster.client.post(url, headers=FORM, data=data) as answer:
             assert answer.status == status
     headers = await cluster.login() | FORM
-    body = b"text=" + b"x" * OPEN_BODY_BYTES
+    body = b"text=" + b"x" * MAX_ANONYMOUS_BODY_BYTES
     async with cluster.client.post(
         f"{cluster.n1.url}/api2/json/nodes/n1/echo", headers=headers, data=body
     ) as answer:
@@ -45,7 +45,7 @@ async def test_a_login_has_a_short_body(cluster: Cluster, chunked: bool) -> None
 async def test_connections_per_address_are_limited_and_others_are_served(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection, "MAX_FROM_ONE", 5)
+    monkeypatch.setattr(connection, "MAX_PER_NETWORK", 5)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     kept, served = [], 0
@@ -71,7 +71,7 @@ async def test_connections_per_address_are_limited_and_others_are_served(
 
 @pytest.mark.parametrize(
     ("limit", "reason"),
-    [("MAX_FROM_ONE", "it already has 0 connections"), ("MAX_CONNECTIONS", "all clients together")],
+    [("MAX_PER_NETWORK", "it already has 0 connections"), ("MAX_CONNECTIONS", "all clients together")],
 )
 async def test_refused_connections_are_logged_with_the_right_limit_and_do_not_flood_the_log(
     cluster: Cluster,
@@ -101,6 +101,6 @@ async def test_methods_that_pveproxy_answers_take_only_a_short_body_without_a_lo
     cluster: Cluster, path: str, short: int
 ) -> None:
     url = f"{cluster.n1.url}/api2/json{path}"
-    for size, status in ((1, short), (OPEN_BODY_BYTES + 1, 413)):
+    for size, status in ((1, short), (MAX_ANONYMOUS_BODY_BYTES + 1, 413)):
         async with cluster.client.get(url, headers=FORM, data=b"&" * size) as answer:
             assert answer.status == status

@@ -17,7 +17,7 @@ from kvorum.interface import Context, Identity
 from kvorum.node.methods import terminal
 from kvorum.node.terminal import session
 from kvorum.tasks import TaskRunner, consoles
-from kvorum.tasks.consoles import Consoles, Wanted
+from kvorum.tasks.consoles import Consoles, ConsoleSettings
 
 
 def url(cluster: Any, path: str) -> str:
@@ -176,7 +176,10 @@ async def test_a_client_of_another_protocol_gets_an_error(cluster: Any, shells: 
 
 def test_consoles_come_to_an_end() -> None:
     async def reserve() -> None:
-        held, nothing = Consoles(), Wanted("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
+        held, nothing = (
+            Consoles(),
+            ConsoleSettings("/nodes/n1", lambda socket: session.shell(socket, "root@pam")),
+        )
         for _ in range(100):
             held.reserve("root@pam", nothing)
         with pytest.raises(KvorumError, match="100 consoles are open"):
@@ -189,7 +192,7 @@ def test_consoles_come_to_an_end() -> None:
 async def test_a_logout_closes_the_users_websockets(
     cluster: Any, node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.server.sockets.ASK_S", 0.05)
+    monkeypatch.setattr("kvorum.server.sockets.RECHECK_INTERVAL_S", 0.05)
     async with cluster.client.ws_connect(
         url(cluster, f"{node}/parrot"), headers=await cluster.login()
     ) as socket:
@@ -205,7 +208,7 @@ async def test_a_logout_closes_the_users_websockets(
 async def test_a_stopped_console_frees_its_port(cluster: Any, began: bool) -> None:
     store, services = cluster.n1.store, cluster.n1.services
     ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
-    wanted = Wanted("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
+    wanted = ConsoleSettings("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
     first = consoles.offer(ctx, wanted)
     if began:
         await asyncio.sleep(0)

@@ -10,11 +10,11 @@ from aiohttp import web
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import HalfMade, StorageEntry, StorageError, Storages
-from kvorum.storage.arrival import Arrival, file_name, place
+from kvorum.storage import IncompleteVolumes, StorageEntry, StorageError, Storages
+from kvorum.storage.arrival import IncomingFile, destination_of, file_name
 from kvorum.storage.directory import DirectoryStorage
-from kvorum.storage.fetch import fetching, look, shown
-from kvorum.storage.methods.transfer import is_outside
+from kvorum.storage.fetch import fetching, query_file_info, redact_url
+from kvorum.storage.methods.transfer import is_external_address
 from kvorum.store.memory import MemoryStore
 
 DATA = b"0123456789" * 300_000
@@ -27,11 +27,11 @@ async def pieces(data: bytes = DATA, fail: bool = False) -> AsyncIterator[bytes]
         raise ParameterError({}, "the client is gone")
 
 
-def arriving(path: Path, algorithm: str | None = None) -> Arrival:
-    """Returns an ``Arrival`` whose intent log is beside its target folder."""
+def arriving(path: Path, algorithm: str | None = None) -> IncomingFile:
+    """Returns an ``IncomingFile`` whose intent log is beside its target folder."""
     root = path.parent.with_name(f"{path.parent.name}.node")
     storages = Storages(MemoryStore("n1"), Paths.under(root))
-    return Arrival(path, HalfMade(storages, root / "notes"), algorithm)
+    return IncomingFile(path, IncompleteVolumes(storages, root / "notes"), algorithm)
 
 
 def left(folder: Path) -> list[str]:
@@ -41,37 +41,37 @@ def left(folder: Path) -> list[str]:
 async def test_a_file_is_visible_only_when_it_is_complete(tmp_path: Path) -> None:
     path = tmp_path / "iso" / "x.iso"
     arrival = arriving(path, "sha256")
-    assert await arrival.take(pieces()) == len(DATA)
+    assert await arrival.receive(pieces()) == len(DATA)
     assert not path.exists()
-    await arrival.settle(hashlib.sha256(DATA).hexdigest().upper())
+    await arrival.commit(hashlib.sha256(DATA).hexdigest().upper())
     assert path.read_bytes() == DATA and left(path.parent) == ["x.iso"]
     assert path.stat().st_mode & 0o777 == 0o644, "guests' QEMUs read it under a uid of their own"
 
 
 async def test_a_wrong_checksum_names_both_and_leaves_nothing(tmp_path: Path) -> None:
     arrival = arriving(tmp_path / "x.iso", "md5")
-    await arrival.take(pieces(b"abc"))
+    await arrival.receive(pieces(b"abc"))
     with pytest.raises(StorageError, match="md5 is '900150983cd24fb0d6963f7d28e17f72', expected 'dead'"):
-        await arrival.settle("dead")
+        await arrival.commit("dead")
     assert left(tmp_path) == []
 
 
 async def test_a_client_that_goes_away_leaves_nothing(tmp_path: Path) -> None:
     with pytest.raises(ParameterError):
-        await arriving(tmp_path / "x.iso").take(pieces(fail=True))
+        await arriving(tmp_path / "x.iso").receive(pieces(fail=True))
     assert left(tmp_path) == []
 
 
 async def test_a_name_that_is_taken_is_kept_unless_replacing_is_meant(tmp_path: Path) -> None:
     (tmp_path / "x.iso").write_text("old")
     second = arriving(tmp_path / "x.iso")
-    await second.take(pieces(b"new"))
+    await second.receive(pieces(b"new"))
     with pytest.raises(StorageError, match="already exists"):
-        await second.settle()
+        await second.commit()
     assert (tmp_path / "x.iso").read_text() == "old" and left(tmp_path) == ["x.iso"]
     third = arriving(tmp_path / "x.iso")
-    await third.take(pieces(b"new"))
-    await third.settle(replace=True)
+    await third.receive(pieces(b"new"))
+    await third.commit(replace=True)
     assert (tmp_path / "x.iso").read_text() == "new"
 
 
@@ -106,17 +106,17 @@ def test_an_invalid_name_is_refused(given: str) -> None:
 def test_only_the_storages_content_types_are_accepted(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "images"}))
     with pytest.raises(StorageError, match="does not allow content 'iso'"):
-        place(storage, "iso", "x.iso")
+        destination_of(storage, "iso", "x.iso")
 
 
 async def test_an_incomplete_file_is_not_listed(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "iso"}))
-    volume, path = place(storage, "iso", "x.iso")
+    volume, path = destination_of(storage, "iso", "x.iso")
     assert volume == VolumeId("local", "iso/x.iso")
     arrival = arriving(path)
-    await arrival.take(pieces(b"abc"))
+    await arrival.receive(pieces(b"abc"))
     assert storage.list_blocking() == []
-    await arrival.settle()
+    await arrival.commit()
     assert [v.volid for v in storage.list_blocking()] == ["local:iso/x.iso"]
 
 
@@ -142,13 +142,13 @@ async def server() -> AsyncIterator[str]:
 
 
 async def test_a_file_is_fetched_and_its_progress_reported(server: str, tmp_path: Path) -> None:
-    offer = await look(f"{server}/x.iso", True)
+    offer = await query_file_info(f"{server}/x.iso", True)
     assert offer == ("x.iso", "application/x-iso9660-image", len(DATA))
     told: list[float] = []
     arrival = arriving(tmp_path / "x.iso", "sha1")
     async with fetching(f"{server}/x.iso", True, "", told.append) as (_, chunks):
-        await arrival.take(chunks)
-    await arrival.settle(hashlib.sha1(DATA).hexdigest())
+        await arrival.receive(chunks)
+    await arrival.commit(hashlib.sha1(DATA).hexdigest())
     assert (tmp_path / "x.iso").read_bytes() == DATA and told[-1] == 1.0
 
 
@@ -160,7 +160,7 @@ async def test_a_url_without_a_file_is_named(server: str, path: str, sentence: s
         async with fetching(f"{server}{path}", True):
             pass
     with pytest.raises(StorageError, match="can't be downloaded"):
-        await look("http://127.0.0.1:1/x.iso", True)
+        await query_file_info("http://127.0.0.1:1/x.iso", True)
 
 
 async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
@@ -172,7 +172,7 @@ async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
 
     for path in ("x.iso", "round"):
         with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1, which is .* only root"):
-            await look(f"{server}/{path}", True, may=may)
+            await query_file_info(f"{server}/{path}", True, may=may)
     assert asked == ["127.0.0.1"] * 2
 
 
@@ -186,9 +186,9 @@ async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
     ],
 )  # fmt: skip
 def test_local_addresses_and_the_clusters_are_not_outside(address: str, outside: bool) -> None:
-    assert is_outside(address, {"10.0.0.1"}) is outside
+    assert is_external_address(address, {"10.0.0.1"}) is outside
 
 
 def test_a_password_in_a_url_is_not_shown() -> None:
-    assert shown("https://bob:secret@example.com:8443/a.iso?b=1") == "https://example.com:8443/a.iso?b=1"
-    assert shown("http://example.com/a") == "http://example.com/a"
+    assert redact_url("https://bob:secret@example.com:8443/a.iso?b=1") == "https://example.com:8443/a.iso?b=1"
+    assert redact_url("http://example.com/a") == "http://example.com/a"

@@ -7,20 +7,20 @@ from pathlib import Path
 import pytest
 
 from kvorum.storage import images, qemu_img, subvolumes
-from kvorum.storage.direct_io import guests_take_direct_io, takes_direct_io
+from kvorum.storage.direct_io import supports_direct_io, supports_guest_direct_io
 
 
 def test_direct_io_is_used_for_whole_blocks_if_the_file_system_supports_it(tmp_path: Path) -> None:
     whole, odd = tmp_path / "whole", tmp_path / "odd"
     whole.write_bytes(bytes(8192))
     odd.write_bytes(bytes(8192 + 512))
-    assert takes_direct_io(whole, "raw") and takes_direct_io(odd, "qcow2")
-    assert not takes_direct_io(odd, "raw")
+    assert supports_direct_io(whole, "raw") and supports_direct_io(odd, "qcow2")
+    assert not supports_direct_io(odd, "raw")
 
 
 def test_direct_io_is_not_used_for_missing_or_special_files(tmp_path: Path) -> None:
-    assert not takes_direct_io(tmp_path / "nothing", "qcow2")
-    assert not takes_direct_io(Path("/proc/self/status"), "qcow2")
+    assert not supports_direct_io(tmp_path / "nothing", "qcow2")
+    assert not supports_direct_io(Path("/proc/self/status"), "qcow2")
 
 
 @pytest.mark.parametrize(("able", "expected"), [(True, True), (False, False)])
@@ -30,7 +30,7 @@ async def test_a_copy_goes_past_the_cache_where_it_can(
     source, target = tmp_path / "source.raw", tmp_path / "target.raw"
     source.write_bytes(b"\x07" * (1 << 20))
     target.write_bytes(bytes(1 << 20))
-    monkeypatch.setattr(images, "takes_direct_io", lambda path, format: able and path == target)
+    monkeypatch.setattr(images, "supports_direct_io", lambda path, format: able and path == target)
     asked: list[str] = []
     running = qemu_img.running
     monkeypatch.setattr(
@@ -49,4 +49,4 @@ def test_a_guest_writes_through_the_cache_where_data_get_checksums(
     file.write_bytes(bytes(4096))
     assert not subvolumes.keeps_checksums(Path("/proc/self/status"))
     monkeypatch.setattr(subvolumes, "keeps_checksums", lambda path: checksums and path == file)
-    assert guests_take_direct_io(file, "raw") is not checksums
+    assert supports_guest_direct_io(file, "raw") is not checksums

@@ -153,7 +153,7 @@ async def test_a_backup_keeps_notes_and_a_protected_one_stays(tmp_path: Path) ->
     with pytest.raises(StorageError, match="is protected"):
         await storage.free(volume)
     result = Verification(state="ok", time=1_773_435_604, text="its guest agent answered")
-    await storage.verified(volume, result)
+    await storage.save_verification(volume, result)
     assert [each.verification for each in storage.list_blocking()] == [result]
     await storage.annotate(volume, None, False)
     assert storage.list_blocking()[0].notes == "before the upgrade\nto 13", "what is not given stays"

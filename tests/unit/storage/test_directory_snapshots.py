@@ -204,7 +204,7 @@ async def test_a_clone_is_given_to_another_guest_with_its_base(storage: Director
     assert given.name == f"{base.name}/105/vm-105-disk-0.qcow2"
     assert holds(storage, given, 7)
     with pytest.raises(StorageError, match="can't be renamed"):
-        storage.handed_to(base, 105)
+        storage.reassigned_name(base, 105)
 
 
 # Copies

@@ -42,11 +42,11 @@ def test_a_clone_is_in_its_own_guests_folder_and_names_its_base() -> None:
     clone = parsed(CLONE)
     assert clone.file == "101/vm-101-disk-0.qcow2"
     assert clone.backing_file == "../100/base-100-disk-0.qcow2"
-    assert str(clone.handed_to(105)) == "100/base-100-disk-0.qcow2/105/vm-105-disk-0.qcow2"
+    assert str(clone.reassigned_name(105)) == "100/base-100-disk-0.qcow2/105/vm-105-disk-0.qcow2"
 
 
 def test_a_disk_that_is_named_for_another_guest_keeps_its_name_in_a_new_folder() -> None:
-    assert str(parsed("100/vm-7-disk-0.raw").handed_to(9)) == "9/vm-7-disk-0.raw"
+    assert str(parsed("100/vm-7-disk-0.raw").reassigned_name(9)) == "9/vm-7-disk-0.raw"
 
 
 @pytest.mark.parametrize(
@@ -61,4 +61,4 @@ def test_a_disk_that_is_named_for_another_guest_keeps_its_name_in_a_new_folder()
     ],
 )
 def test_only_a_base_of_the_same_storage_is_a_parent(backing: str, parent: str) -> None:
-    assert parsed("101/vm-101-disk-0.qcow2").on(backing).parent == parent
+    assert parsed("101/vm-101-disk-0.qcow2").with_backing_file(backing).parent == parent

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from kvorum.storage import StorageError, fetch
-from kvorum.storage.methods.transfer import is_outside
+from kvorum.storage.methods.transfer import is_external_address
 
 
 class Server:
@@ -49,7 +49,7 @@ async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Server]:
 
 
 def user(address: str) -> bool:
-    return is_outside(address, ())
+    return is_external_address(address, ())
 
 
 @pytest.mark.parametrize(
@@ -58,9 +58,9 @@ def user(address: str) -> bool:
 async def test_only_root_downloads_from_the_node(server: Server, host: str, by_proxy: bool) -> None:
     url, proxy = server.url(host, "/x.iso"), server.url() if by_proxy else ""
     with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1.*only root"):
-        await fetch.look(url, True, proxy, user)
+        await fetch.query_file_info(url, True, proxy, user)
     assert server.asked == []
-    assert (await fetch.look(url, True, proxy)).name == "x.iso"
+    assert (await fetch.query_file_info(url, True, proxy)).name == "x.iso"
 
 
 async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) -> None:
@@ -72,7 +72,9 @@ async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) ->
 
 
 async def test_a_user_downloads_from_a_name_that_only_the_proxy_resolves(server: Server) -> None:
-    assert (await fetch.look(server.url("far.test", "/x.iso"), True, server.url(), user)).name == "x.iso"
+    assert (
+        await fetch.query_file_info(server.url("far.test", "/x.iso"), True, server.url(), user)
+    ).name == "x.iso"
 
 
 async def test_a_timeout_of_the_storage_is_not_blamed_on_the_server(server: Server) -> None:
@@ -92,4 +94,4 @@ async def test_a_timeout_names_the_time_that_has_passed(
 
     monkeypatch.setattr(aiohttp.ClientSession, "_request", connect)
     with pytest.raises(StorageError, match=f"did not answer within {seconds} s"):
-        await fetch.look(server.url(), True)
+        await fetch.query_file_info(server.url(), True)

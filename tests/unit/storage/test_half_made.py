@@ -19,8 +19,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
-from kvorum.storage import HalfMade, StorageError, Storages, arrival, disk_files, images
-from kvorum.storage.arrival import Arrival
+from kvorum.storage import IncompleteVolumes, StorageError, Storages, arrival, disk_files, images
+from kvorum.storage.arrival import IncomingFile
 from kvorum.storage.methods import volumes
 from kvorum.store.memory import MemoryStore
 
@@ -34,9 +34,9 @@ class Node:
         self.root, paths = root, Paths.under(root)
         self.notes, self.place = paths.state / "half-made", paths.state / "vz"
         storages, services = Storages(MemoryStore("n1"), paths), Services()
-        self.half_made = HalfMade(storages, self.notes)
+        self.half_made = IncompleteVolumes(storages, self.notes)
         services.add(Storages, storages)
-        services.add(HalfMade, self.half_made)
+        services.add(IncompleteVolumes, self.half_made)
         self.context = Context(MemoryStore("n1"), services, Identity("root@pam"), Everything())
 
     @property
@@ -64,9 +64,9 @@ async def arrive(node: Node) -> None:
     async def data() -> Any:
         yield b"data"
 
-    arrival = Arrival(node.place / "template/iso/x.iso", node.half_made)
-    await arrival.take(data())
-    await arrival.settle(replace=True)
+    arrival = IncomingFile(node.place / "template/iso/x.iso", node.half_made)
+    await arrival.receive(data())
+    await arrival.commit(replace=True)
 
 
 MAKING: dict[str, Callable[[Node], Coroutine[Any, Any, None]]] = {
@@ -117,7 +117,8 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_no_half_of_it(
 
     with monkeypatch.context():
         for kind, name in (
-            (HalfMade, "note"), (HalfMade, "whole"), (disk_files, "make_folder"), (images, "create"),
+            (IncompleteVolumes, "begin_record"), (IncompleteVolumes, "delete_record"),
+            (disk_files, "make_folder"), (images, "create"),
             (images, "convert"), (arrival, "_append"), (arrival, "_rename"),
         ):  # fmt: skip
             around(kind, name)
@@ -128,7 +129,7 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_no_half_of_it(
     assert len(after - before) == 1 and len(moments) >= 8
     for at, when in moments:
         later = Node(at)
-        await later.half_made.settle()
+        await later.half_made.remove_leftovers()
         try:
             later.assert_sound(before, after)
         except AssertionError as error:
@@ -158,9 +159,9 @@ async def test_a_volume_that_cannot_be_removed_is_reported_and_stays_recorded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = await begun(tmp_path)
-    node.half_made.note(volume="local:100/vm-100-disk-0.raw")
+    node.half_made.begin_record(volume="local:100/vm-100-disk-0.raw")
     (node.notes / "garbage.json").write_text("{")
-    await node.half_made.settle()
+    await node.half_made.remove_leftovers()
     assert node.volumes == {"vm-100-disk-0.raw"}, "what is under way is left alone"
     node = Node(node.root)
 
@@ -169,10 +170,10 @@ async def test_a_volume_that_cannot_be_removed_is_reported_and_stays_recorded(
 
     with monkeypatch.context() as patch, caplog.at_level(logging.ERROR):
         patch.setattr(disk_files, "remove", stuck)
-        await node.half_made.settle()
+        await node.half_made.remove_leftovers()
     assert "Read-only file system" in caplog.text and "garbage.json" in caplog.text
     assert len(list(node.notes.glob("*.json"))) == 2 and node.volumes == {"vm-100-disk-0.raw"}
-    await node.half_made.settle()
+    await node.half_made.remove_leftovers()
     assert [note.name for note in node.notes.glob("*.json")] == ["garbage.json"] and not node.volumes
 
 
@@ -180,7 +181,7 @@ async def test_a_name_that_another_took_is_not_touched(tmp_path: Path) -> None:
     node = await begun(tmp_path)
     before = node.volumes
     with pytest.raises(KvorumError, match="exists"):
-        async with node.half_made.making() as reserving:
+        async with node.half_made.tracking() as reserving:
             kind = node.context.service(Storages).get("local")
             await kind.allocate(100, 1024, "raw", "vm-100-disk-0.raw", reserving)
     node.assert_sound(before, before)
@@ -190,7 +191,7 @@ def test_a_name_taken_meanwhile_is_noted_no_longer(tmp_path: Path) -> None:
     node = Node(tmp_path)
 
     async def taken() -> None:
-        async with node.half_made.making() as reserving:
+        async with node.half_made.tracking() as reserving:
             reserving(VolumeId.parse("local:100/vm-100-disk-0.raw"))
             reserving(None)
             assert not list(node.notes.glob("*.json"))
@@ -206,7 +207,7 @@ async def test_a_volume_recorded_by_version_0_1_0_is_removed(tmp_path: Path) -> 
     node.notes.mkdir(parents=True, exist_ok=True)
     (node.notes / "0123456789abcdef.json").write_text('{"volume":"local:100/vm-100-disk-0.raw","file":""}')
     (node.notes / "fedcba9876543210.json").write_text(f'{{"volume":"","file":"{half}"}}')
-    await Node(node.root).half_made.settle()
+    await Node(node.root).half_made.remove_leftovers()
     node.assert_sound(set(), set())
 
 
@@ -218,6 +219,6 @@ async def test_a_record_without_a_volume_is_reported_and_blocks_no_other(
     (node.notes / "a.json").write_text('{"volume":"nonsense"}')
     (node.notes / "b.json").write_text('{"volume":"local:100/vm-100-disk-0.raw"}')
     with caplog.at_level(logging.ERROR):
-        await Node(node.root).half_made.settle()
+        await Node(node.root).half_made.remove_leftovers()
     assert "'nonsense' is not a volume id" in caplog.text and "a.json" in caplog.text
     assert [path.name for path in node.notes.iterdir()] == ["a.json"] and not node.volumes

@@ -38,7 +38,7 @@ async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
     hanging.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(silence, "CHECK_EVERY_S", 0.01)
-    monkeypatch.setattr(silence, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(silence, "UNRESPONSIVE_TIMEOUT_S", 0.05)
     monkeypatch.setattr(silence, "_answers", lambda path: path.name != "target.qcow2")
     source, target = tmp_path / "source.raw", tmp_path / "target.qcow2"
     source.write_bytes(bytes(512))

@@ -35,7 +35,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     """Returns mounts of a fake file server, whose files this process accesses directly."""
 
     async def call(request: worker.Call, **callbacks: Callable[[Any], None]) -> object:
-        return await worker.carry_out(request, **callbacks)
+        return await worker.execute_call(request, **callbacks)
 
     monkeypatch.setattr(client, "call", call)
     server = FileServer(folder)
@@ -50,7 +50,7 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     """
     if request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
-        monkeypatch.setattr(zfspool, "KERNEL", tmp_path / "none")
+        monkeypatch.setattr(zfspool, "CONTROL_DEVICE", tmp_path / "none")
         place = {"pool": "tank", "mountpoint": str(tmp_path / "zfs/tank")}
     else:
         fake_subvolumes.install(monkeypatch)
@@ -158,7 +158,7 @@ async def test_an_imported_disk_outlives_a_power_cut(
     kind: StorageKind, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     last: list[Path] = []
-    monkeypatch.setattr(images, "make_last", last.append)
+    monkeypatch.setattr(images, "make_durable", last.append)
     volume = await kind.import_disk(100, source)
     assert last == [kind.path(volume)]
 
@@ -213,7 +213,7 @@ async def test_a_disk_is_handed_to_another_guest_once_and_again(kind: StorageKin
     await kind.free(free)
     with pytest.raises(StorageError, match="already exists"):
         await kind.hand_over(volume, 101)
-    assert kind.handed_to(volume, 102) == free
+    assert kind.reassigned_name(volume, 102) == free
     for _ in range(2):
         assert await kind.hand_over(volume, 102) == free
     assert sorted(names(kind)) == sorted([other.name, free.name])
@@ -390,7 +390,7 @@ async def test_a_clone_has_its_bases_content_and_both_stay_independent(
     volume = await kind.allocate(100, MIB, clonable)
     write(kind, volume, 7)
     base = await kind.make_base(volume)
-    assert base == kind.based(volume) == await kind.make_base(volume) and "base-100-" in base.name
+    assert base == kind.name_as_base(volume) == await kind.make_base(volume) and "base-100-" in base.name
     noted: list[VolumeId | None] = []
     clone = await kind.clone(base, None, 101, noted.append)
     second = await kind.clone(base, None, 101)

@@ -14,8 +14,8 @@ from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import HalfMade, StorageConfig, StorageEntry, StorageError, StorageKind, Storages
-from kvorum.storage.arrival import Arrival
+from kvorum.storage import IncompleteVolumes, StorageConfig, StorageEntry, StorageError, StorageKind, Storages
+from kvorum.storage.arrival import IncomingFile
 from kvorum.storage.kinds import KINDS
 from kvorum.storage.network import directory as network
 from kvorum.storage.network import mounts, programs, scan
@@ -109,7 +109,7 @@ def test_an_administrators_mount_after_a_failed_one_is_never_unmounted(
     mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
     mount = mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")
     with pytest.raises(StorageError):
-        mounting.ask(mount)
+        mounting.probe(mount)
     server.run(("mount.nfs", mount.source, str(mount.path)), 1)
     mounting.release(())
     assert server.mounted == [str(mount.path)]
@@ -126,7 +126,7 @@ def test_a_mount_that_is_made_just_before_its_deadline_is_unmounted(
 
     mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
     with pytest.raises(StorageError):
-        mounting.ask(mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs"))
+        mounting.probe(mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs"))
     mounting.release(())
     assert server.mounted == []
 
@@ -213,9 +213,9 @@ async def test_work_is_ended_when_the_server_stops_answering(
     server: FileServer, opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(network, "CHECK_EVERY_S", 0.01)
-    monkeypatch.setattr(network, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(network, "UNRESPONSIVE_TIMEOUT_S", 0.05)
     kind = opened()
-    assert await kind.while_it_answers(asyncio.sleep(0.1, "done")) == "done"
+    assert await kind.run_with_watchdog(asyncio.sleep(0.1, "done")) == "done"
     ended = asyncio.Event()
 
     async def hang() -> None:
@@ -226,7 +226,7 @@ async def test_work_is_ended_when_the_server_stops_answering(
 
     server.answers = False
     with pytest.raises(StorageError, match="does not answer"):
-        await kind.while_it_answers(hang())
+        await kind.run_with_watchdog(hang())
     assert ended.is_set()
 
 
@@ -275,7 +275,7 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
     kind = opened()
     text = "".join(f"\t{key} {value}\n" for key, value in kind.entry.options.items())
     await store.write("storage.cfg", f"nfs: nas\n{text}")
-    half_made = HalfMade(Storages(store, Paths.under(tmp_path), mounting), tmp_path / "half-made")
+    half_made = IncompleteVolumes(Storages(store, Paths.under(tmp_path), mounting), tmp_path / "half-made")
     place = kind.path(VolumeId("nas", "iso/a.iso"))
 
     async def sent(breaks_off: bool) -> AsyncIterator[bytes]:
@@ -286,16 +286,16 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
                 kind.status_blocking()
 
     with pytest.raises(StorageError, match="does not answer"):
-        await Arrival(place, half_made, access=kind.access).take(sent(True))
+        await IncomingFile(place, half_made, access=kind.access).receive(sent(True))
     assert list(place.parent.glob(".arriving-*")) and half_made.left.is_set()
     server.answers = True
     kind.status_blocking()
-    await half_made.settle()
+    await half_made.remove_leftovers()
     assert not list(place.parent.iterdir())
-    arrival = Arrival(place, half_made, access=kind.access)
-    await arrival.take(sent(False))
-    await arrival.settle()
-    assert place.read_bytes() == b"iso" and not await half_made.noted()
+    arrival = IncomingFile(place, half_made, access=kind.access)
+    await arrival.receive(sent(False))
+    await arrival.commit()
+    assert place.read_bytes() == b"iso" and not await half_made.list_leftovers()
 
 
 async def test_a_volume_that_can_not_be_recorded_is_not_made(server: FileServer, opened: Open) -> None:

@@ -187,7 +187,7 @@ async def test_a_disk_in_an_ova_is_imported_where_it_is(
     descriptor = envelope(item(17, 1, HostResource="ovf:/disk/d0"), files=("disk.x",))
     path = archive(place / "import/x.ova", {"x.ovf": descriptor, "disk.x": disk})
     assert ova.read(path).disks == (ApplianceDisk("scsi0", "disk.x"),)
-    source = storages.importable(VolumeId.parse("local:import/x.ova/disk.x"))
+    source = storages.import_source(VolumeId.parse("local:import/x.ova/disk.x"))
     kind = storages.get("local")
     volume = await kind.import_disk(100, source, "qcow2")
     compared = ["qemu-img", "compare", "-f", "raw", "-F", "qcow2", raw, kind.path(volume)]

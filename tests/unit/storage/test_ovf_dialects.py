@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.methods.appliance import wanted
+from kvorum.guests.methods.appliance import appliance_settings
 from kvorum.storage import NotAnAppliance, ova, ovf
 from kvorum.storage.ovf import ApplianceDisk
 
@@ -85,7 +85,7 @@ def test_a_disk_without_a_file_begins_empty(attributes: str, capacity: int) -> N
     before = f"<DiskSection><Disk ovf:diskId='d1' {attributes}/></DiskSection>"
     machine = ovf.parse(envelope(before, _DISK, "<Property ovf:key='size' ovf:value='7'/>"))
     assert machine.disks == (ApplianceDisk("scsi0", "", capacity),)
-    settings = wanted(machine, Path("/x/a.ovf"), "local", None)
+    settings = appliance_settings(machine, Path("/x/a.ovf"), "local", None)
     assert settings["scsi0"] == f"local:{capacity >> 30}"
 
 
@@ -164,7 +164,10 @@ def test_a_disk_is_found_under_any_name_that_a_file_may_have(
     machine = ova.read(manifest)
     assert machine.disks[0].file == there
     place = manifest if packed else tmp_path
-    assert wanted(machine, manifest, "local", None)["scsi0"] == f"local:0,import-from={place}/{there}"
+    assert (
+        appliance_settings(machine, manifest, "local", None)["scsi0"]
+        == f"local:0,import-from={place}/{there}"
+    )
 
 
 @pytest.mark.parametrize(
@@ -226,7 +229,7 @@ def test_cpus_are_divided_into_sockets(count: int, each: int, found: tuple[int, 
 )
 def test_a_network_card_keeps_its_address(address: str, setting: str) -> None:
     machine = ovf.parse(envelope(hardware=item(InstanceID=1, ResourceType=10, Address=address)))
-    assert wanted(machine, Path("/a.ova"), "local", None)["net0"] == setting
+    assert appliance_settings(machine, Path("/a.ova"), "local", None)["net0"] == setting
 
 
 def test_the_disk_with_the_first_address_is_booted_and_notes_are_kept() -> None:

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.storage import Volume
-from kvorum.storage.prune import judge, parse
+from kvorum.storage.prune import mark_backups, parse
 
 MOMENTS = st.lists(st.datetimes(datetime.datetime(2024, 1, 1), datetime.datetime(2027, 1, 1)), max_size=40)
 RULE = st.dictionaries(
@@ -29,7 +29,7 @@ def on(*days: str) -> list[Volume]:
 
 def kept(volumes: list[Volume], rules: str) -> list[str]:
     """Returns the timestamps of the backups that are kept, as written in their names."""
-    return [one.volid[29:48] for one in judge(volumes, parse(rules)) if one.mark == "keep"]
+    return [one.volid[29:48] for one in mark_backups(volumes, parse(rules)) if one.mark == "keep"]
 
 
 NIGHTLY = on(*(f"2026-{month:02}-{day:02} 01:00" for month in range(1, 7) for day in range(1, 29)))
@@ -76,7 +76,7 @@ def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_co
         backup(newest, type="lxc"),
         own_name,
     ]
-    marks = {one.volid.partition("/")[2]: one.mark for one in judge(volumes, parse("keep-last=1"))}
+    marks = {one.volid.partition("/")[2]: one.mark for one in mark_backups(volumes, parse("keep-last=1"))}
     assert marks == {
         "vzdump-qemu-100-2026_05_01-00_00_00.vma.zst": "remove",
         "vzdump-qemu-100-2026_05_02-00_00_00.vma.zst": "keep",
@@ -108,7 +108,7 @@ def test_the_newest_stays_and_no_rule_keeps_more_than_its_count(
     moments: list[datetime.datetime], rules: dict[str, int]
 ) -> None:
     volumes = [backup(at) for at in {at.replace(microsecond=0) for at in moments}]
-    found = judge(volumes, rules)
+    found = mark_backups(volumes, rules)
     assert {one.volid for one in found} == {volume.volid for volume in volumes}
     stay = [one for one in found if one.mark == "keep"]
     total = sum(rules.values())
@@ -121,6 +121,6 @@ def test_the_newest_stays_and_no_rule_keeps_more_than_its_count(
 @given(MOMENTS, RULE)
 def test_pruning_again_removes_nothing_more(moments: list[datetime.datetime], rules: dict[str, int]) -> None:
     volumes = {one.volid: one for one in (backup(at) for at in moments)}
-    stay = [one.volid for one in judge(volumes.values(), rules) if one.mark == "keep"]
-    again = judge([volumes[name] for name in stay], rules)
+    stay = [one.volid for one in mark_backups(volumes.values(), rules) if one.mark == "keep"]
+    again = mark_backups([volumes[name] for name in stay], rules)
     assert [one.volid for one in again if one.mark == "keep"] == stay

@@ -41,21 +41,21 @@ def answers(monkeypatch: pytest.MonkeyPatch, code: int = 0) -> list[int]:
 
 def test_an_empty_file_gets_the_content(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     asked = answers(monkeypatch)
-    assert reflink.share(*pair)
+    assert reflink.try_clone(*pair)
     assert asked == [0x40049409] and pair[1].read_bytes() == DATA
 
 
 def test_a_file_that_is_not_there_is_made(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch)
     pair[1].unlink()
-    assert reflink.share(*pair)
+    assert reflink.try_clone(*pair)
     assert pair[1].read_bytes() == DATA and pair[1].stat().st_mode & 0o777 == 0o600
 
 
 def test_a_larger_file_keeps_its_size(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     answers(monkeypatch)
     os.truncate(pair[1], 1 << 20)
-    assert reflink.share(*pair)
+    assert reflink.try_clone(*pair)
     assert pair[1].read_bytes() == DATA + bytes((1 << 20) - len(DATA))
 
 
@@ -65,7 +65,7 @@ def test_a_file_whose_room_is_reserved_keeps_it(
     asked = answers(monkeypatch)
     with pair[1].open("r+b") as file:
         os.posix_fallocate(file.fileno(), 0, 1 << 20)
-    assert not reflink.share(*pair) and asked == []
+    assert not reflink.try_clone(*pair) and asked == []
 
 
 @pytest.mark.parametrize("code", [errno.EOPNOTSUPP, errno.EXDEV, errno.EINVAL, errno.ENOTTY])

@@ -3,11 +3,11 @@
 import datetime
 import itertools
 
-from kvorum.storage.restic.catalog import Catalog, Listed, Record, catalog_of, data_tags
+from kvorum.storage.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags
 
 
 def listed(id, *tags, day=1):
-    return Listed(id, datetime.datetime(2026, 3, day, tzinfo=datetime.UTC), tags)
+    return SnapshotRow(id, datetime.datetime(2026, 3, day, tzinfo=datetime.UTC), tags)
 
 
 def data(key, day, vmid=100):

@@ -14,7 +14,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError, Verification
 from kvorum.storage.restic import reader, storage
-from kvorum.storage.restic.address import wrong_address
+from kvorum.storage.restic.address import address_error
 from kvorum.storage.restic.catalog import Record, data_tags
 
 pytestmark = needs_restic
@@ -73,9 +73,9 @@ async def test_a_wrong_change_keeps_the_settings_and_the_password(world, kind, c
 
 def test_an_address_runs_no_program_and_has_no_secret():
     for good in ("sftp:me@nas:/a b", "sftp://me@[::1]:22//a", "rest:http://nas:8000", "s3:example.com/a/b"):
-        assert wrong_address(good) is None
+        assert address_error(good) is None
     for bad in ("", "/", "here", "rclone:a:b", "sftp:-oProxyCommand=x:/a", "rest:http://me:cat@nas/"):
-        assert "cat" not in wrong_address(bad).cause
+        assert "cat" not in address_error(bad).cause
 
 
 async def test_a_disk_that_is_not_mounted_gets_no_new_repository(world, kind, tmp_path):
@@ -91,7 +91,7 @@ async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind
     kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), given="data")
     await kind.complete(VOLUME, Record(key="k", size=4))
     await kind.annotate(VOLUME, "--a, b\n€", True)
-    await kind.verified(VOLUME, result := Verification(state="ok", time=1, text="it booted"))
+    await kind.save_verification(VOLUME, result := Verification(state="ok", time=1, text="it booted"))
     with pytest.raises(StorageError, match="is protected"):
         await kind.free(VOLUME)
     with pytest.raises(StorageError, match="shorten them"):
@@ -143,7 +143,7 @@ async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkey
             await world.storages.content("vault")
         kind = world.storages.get("vault")
         with pytest.raises(StorageError, match="does not answer"):
-            await kind.while_it_answers(kind.repository.follow("prune", say=print))
+            await kind.run_with_watchdog(kind.repository.follow("prune", say=print))
 
 
 @pytest.mark.parametrize(

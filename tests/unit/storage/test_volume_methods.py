@@ -18,7 +18,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, Pairs, Router, Services, Upload, Work
 from kvorum.server import packages
-from kvorum.storage import HalfMade, StorageError, Storages
+from kvorum.storage import IncompleteVolumes, StorageError, Storages
 from kvorum.storage.directory import DirectoryStorage
 from kvorum.store.memory import MemoryStore
 
@@ -61,8 +61,8 @@ class World:
         self.place = paths.state / "vz"
         storages = Storages(self.store, paths)
         self.services.add(Storages, storages)
-        self.half_made = HalfMade(storages, paths.state / "half-made")
-        self.services.add(HalfMade, self.half_made)
+        self.half_made = IncompleteVolumes(storages, paths.state / "half-made")
+        self.services.add(IncompleteVolumes, self.half_made)
         self.caller = Caller(self.store, self.services, Allow(), self.tasks)
 
     async def call(

@@ -65,7 +65,7 @@ def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: py
     (say / "answer").write_text(busy)
     with pytest.raises(StorageError, match="busy"):
         zfs.run("destroy", "x")
-    monkeypatch.setattr(zfs, "BUSY_S", 0.1)
+    monkeypatch.setattr(zfs, "BUSY_TIMEOUT_S", 0.1)
     with pytest.raises(StorageError, match="busy"):
         zfs.run("destroy", "x", patient=True)
 
@@ -74,7 +74,7 @@ def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: py
 def test_where_the_kernel_has_zfs_a_disk_is_a_volume_of_whole_blocks(
     say: Path, monkeypatch: pytest.MonkeyPatch, sparse: str, flag: str
 ) -> None:
-    monkeypatch.setattr(zfspool, "KERNEL", say)
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", say)
     monkeypatch.setattr(zvols, "await_device", lambda path: None)
     kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", {**OPTIONS, "sparse": sparse}))
     volume = VolumeId("s1", "vm-100-disk-0")
@@ -90,7 +90,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
 ) -> None:
     """udev makes the links below /dev/zvol some time after ``zfs`` has ended."""
     waited: list[str] = []
-    monkeypatch.setattr(zfspool, "KERNEL", say)
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", say)
     monkeypatch.setattr(zvols, "await_device", lambda path: waited.append(path.name))
     monkeypatch.setattr(zvols, "await_removal", lambda path: waited.append(f"no {path.name}"))
     kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS))
@@ -109,7 +109,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
     async with kind.reading(volume, "one") as source:
         last = source.path.name
     await kind.free(volume)
-    await kind.ready(volume)
+    await kind.wait_until_ready(volume)
     gone = "no vm-100-disk-0"
     assert waited == [gone, "vm-101-disk-0", gone, "base-100-disk-0", last, gone, "vm-100-disk-0"]
 

@@ -8,7 +8,7 @@ import inspect
 import pyfuse3
 import pytest
 
-from kvorum.store.fuse.answers import answer_always
+from kvorum.store.fuse.answers import eio_on_exception
 from kvorum.store.fuse.filesystem import Filesystem
 
 HANDLERS = [name for name, it in vars(pyfuse3.Operations).items() if inspect.iscoroutinefunction(it)]
@@ -23,7 +23,7 @@ async def test_a_handler_that_fails_answers_an_input_output_error(name: str) -> 
         raise pyfuse3.FUSEError(errno.ENOENT)
 
     for handler, number in ((fails, errno.EIO), (refuses, errno.ENOENT)):
-        made = answer_always(type("Handlers", (pyfuse3.Operations,), {name: handler}))()
+        made = eio_on_exception(type("Handlers", (pyfuse3.Operations,), {name: handler}))()
         with pytest.raises(pyfuse3.FUSEError) as raised:
             await getattr(made, name)()
         assert raised.value.errno == number

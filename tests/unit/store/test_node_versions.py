@@ -14,14 +14,21 @@ import pytest
 from msgspec.structs import replace
 
 import kvorum
-from kvorum.core.features import RECORD, Advertised, note, note_path, noted, own
+from kvorum.core.features import (
+    NODE_RECORD_KEY,
+    Advertised,
+    own_advertised,
+    parse_version_file,
+    render_version_file,
+    version_file_path,
+)
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
-from kvorum.store.node_versions import keep_notes, node_versions
+from kvorum.store.node_versions import node_versions, update_version_files
 
 NAMES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"10.0.0.{number}", True) for number, name in enumerate(NAMES, 1))
-HERE = own(kvorum.__version__)
+HERE = own_advertised(kvorum.__version__)
 RELEASED = {"version": "0.1.0", "cpu": 0.5}
 """Part of the record that version 0.1.0 publishes. ``cpu`` stands for the fields that the reader ignores."""
 
@@ -34,7 +41,7 @@ class Cluster(MemoryStore):
         self.told: dict[str, bytes] = {}
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        return self.told if key == RECORD else super().published(key)
+        return self.told if key == NODE_RECORD_KEY else super().published(key)
 
     def tell(self, node: str, **fields: object) -> None:
         """Publishes a record as another node."""
@@ -61,8 +68,8 @@ async def store() -> Cluster:
 
 def texts(store: Cluster) -> dict[str, Advertised]:
     """Returns the stored notes, by node."""
-    files = {node: store.read(note_path(node)) for node in NAMES}
-    return {node: noted(file.text) for node, file in files.items() if file}
+    files = {node: store.read(version_file_path(node)) for node in NAMES}
+    return {node: parse_version_file(file.text) for node, file in files.items() if file}
 
 
 async def test_each_node_counts_with_its_published_record(store: Cluster) -> None:
@@ -74,7 +81,7 @@ async def test_each_node_counts_with_its_published_record(store: Cluster) -> Non
 async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
     store.tell("n2", version="0.3.0", features=["x"])
     store.tell("n3", **RELEASED)
-    await keep_notes(store)
+    await update_version_files(store)
     assert texts(store) == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
     store.switch_off("n2", "n3")
     assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
@@ -83,10 +90,10 @@ async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
 
 async def test_an_online_nodes_record_overrides_its_note(store: Cluster) -> None:
     """A node that was downgraded no longer has the features that the store has noted for it."""
-    await store.write(note_path("n2"), note(Advertised("0.2.0", ("x",))))
+    await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", ("x",))))
     store.tell("n2", **RELEASED)
     assert store.shown()["n2"] == Advertised("0.1.0")
-    await keep_notes(store)
+    await update_version_files(store)
     assert texts(store)["n2"] == Advertised("0.1.0")
 
 
@@ -96,9 +103,9 @@ async def test_an_unreadable_record_is_ignored(store: Cluster) -> None:
 
 
 async def test_nothing_is_written_where_nothing_is_new(store: Cluster) -> None:
-    await keep_notes(store)
+    await update_version_files(store)
     before = store.version
-    await keep_notes(store)
+    await update_version_files(store)
     assert store.version == before
 
 
@@ -107,10 +114,10 @@ async def test_one_node_writes_for_all() -> None:
     await second.write("corosync.conf", "")
     await second.write("nodes/n2/pve-ssl.pem", "")
     second.tell("n1", version="0.2.0", features=[])
-    await keep_notes(second)
+    await update_version_files(second)
     assert texts(second) == {}
     second.tell("n1", **RELEASED)
-    await keep_notes(second)
+    await update_version_files(second)
     assert texts(second) == {"n2": HERE}, "n1 has no folder"
 
 
@@ -125,7 +132,7 @@ async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None
         return await transact(*args, **more)  # type: ignore[arg-type]
 
     store.transact = slower  # type: ignore[assignment, method-assign]
-    await keep_notes(store)
+    await update_version_files(store)
     assert texts(store) == {}
 
 
@@ -135,6 +142,6 @@ async def test_a_node_without_cluster_or_quorum_writes_nothing(quorate: bool) ->
     if not quorate:
         alone.set_membership(Membership("lab", MEMBERS, quorate=False, version=2))
     async with asyncio.timeout(5):
-        await keep_notes(alone)
+        await update_version_files(alone)
     assert alone.version == 0
     assert node_versions(alone).nodes[0].told == HERE

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvorum.store.protocol.acks import PendingAcks, Recipients
-from kvorum.store.protocol.fallback import FALLBACK_MAX, FALLBACK_PLACES, MulticastFallback
+from kvorum.store.protocol.fallback import FALLBACK_LENGTH, FALLBACK_MAX, MulticastFallback
 
 
 def begun(*reached: int) -> PendingAcks:
@@ -60,10 +60,10 @@ def test_a_member_that_asked_again_gets_multicasts_for_a_while() -> None:
     pending_acks.synced(3)
     pending_acks.asked(2, 3, on_disk=3)
     assert pending_acks.synced(3) == Recipients(all=True)
-    pending_acks.waits(2, 3 + FALLBACK_PLACES)
-    assert pending_acks.synced(3 + FALLBACK_PLACES) == Recipients(all=True)
-    pending_acks.waits(2, 4 + FALLBACK_PLACES)
-    assert pending_acks.synced(4 + FALLBACK_PLACES) == Recipients(members=(2,))
+    pending_acks.waits(2, 3 + FALLBACK_LENGTH)
+    assert pending_acks.synced(3 + FALLBACK_LENGTH) == Recipients(all=True)
+    pending_acks.waits(2, 4 + FALLBACK_LENGTH)
+    assert pending_acks.synced(4 + FALLBACK_LENGTH) == Recipients(members=(2,))
 
 
 def test_a_member_that_asks_during_a_sync_gets_a_datagram_as_others_do() -> None:
@@ -79,12 +79,12 @@ def test_the_multicasts_last_longer_each_time_a_datagram_is_lost() -> None:
     for _ in range(12):
         fallback.lost(2, place)
         lost_at = place
-        while not fallback.reaches(2, place + 1):
+        while not fallback.uses_datagrams(2, place + 1):
             place += 1
         spans.append(place - lost_at)
         place += 1
     assert spans == [8, 16, 32, 64, 128, 256, 512, *[FALLBACK_MAX] * 5]
     place += 2 * FALLBACK_MAX
     fallback.lost(2, place)
-    assert fallback.reaches(2, place + FALLBACK_PLACES + 1), "it was reached for long"
-    assert not fallback.reaches(3, place), "never met"
+    assert fallback.uses_datagrams(2, place + FALLBACK_LENGTH + 1), "it was reached for long"
+    assert not fallback.uses_datagrams(3, place), "never met"

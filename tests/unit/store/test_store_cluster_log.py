@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.core.paths import Paths
 from kvorum.store import ClusterLog, Severity, StoreClient, cluster_log, log_entries
-from kvorum.store.cluster_log import KEY, MOST, merged
+from kvorum.store.cluster_log import KEY, MAX_LOG_ENTRIES, merged
 from kvorum.store.daemon import running_store
 from kvorum.store.fuse.virtual_files import VirtualFiles
 from kvorum.store.group.membership import MembershipSource
@@ -88,7 +88,7 @@ async def test_clusterlog_shows_the_last_fifty_newest_first(tmp_path: Path) -> N
         async with StoreClient(paths.store_socket) as client:
             await client.publish(KEY, json.dumps([entry("n1", n, n) for n in range(60)]).encode())
         shown = json.loads(VirtualFiles(host, MembershipSource(None, "n1")).content(".clusterlog"))
-    assert list(shown) == ["data"] and len(shown["data"]) == MOST
+    assert list(shown) == ["data"] and len(shown["data"]) == MAX_LOG_ENTRIES
     assert shown["data"][0] == entry("n1", 59, 59)
     assert cluster_log.KEY == "clusterlog"
 
@@ -100,10 +100,10 @@ def test_a_daemon_leaves_its_entries_to_the_next_also_when_the_store_has_forgott
     first = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
     first.note("root@pam", "one")
     first.note("root@pam", "two")
-    first.keep()
+    first.save()
     second = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
     second.note("root@pam", "three")
-    second.keep()
+    second.save()
     left = json.loads(kept.read_text())["data"]
     assert [(entry["uid"], entry["msg"]) for entry in left] == [(3, "three"), (2, "two"), (1, "one")]
 
@@ -113,7 +113,7 @@ def test_a_file_that_can_not_be_read_leaves_nothing(tmp_path: Path, text: str) -
     kept = tmp_path / "clusterlog.json"
     kept.write_text(text)
     log = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
-    log.keep()
+    log.save()
     assert json.loads(kept.read_text()) == {"data": []}
 
 
@@ -126,5 +126,5 @@ def test_of_the_whole_clusters_log_a_node_takes_its_own_entries(tmp_path: Path) 
     entry = {"uid": 5, "time": 1, "pri": 6, "tag": "pvedaemon", "pid": 1, "user": "root@pam", "msg": "x"}
     kept.write_text(json.dumps({"data": [{**entry, "node": "n2"}, {**entry, "node": "n1"}]}))
     log = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
-    log.keep()
+    log.save()
     assert [one["node"] for one in json.loads(kept.read_text())["data"]] == ["n1"]

@@ -17,7 +17,7 @@ from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.store import Member, Membership, Write
 from kvorum.store.daemon import running_store
-from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING
+from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY
 from kvorum.store.fuse.filesystem import Filesystem
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.protocol import Published
@@ -52,7 +52,7 @@ async def face(
     membership.current = Membership("home", here, True, 1, config_version=1)
     it = Filesystem(host, membership)
     monkeypatch.setattr(host.values, "current", lambda: published)
-    published = {(node, RUNNING): (b"1", 30.0) for node in ("n1", "n2")}
+    published = {(node, RUNNING_VERSION_KEY): (b"1", 30.0) for node in ("n1", "n2")}
     monkeypatch.setattr(
         host, "publish", lambda key, value, ttl: published.update({("n1", key): (value, ttl)})
     )
@@ -164,17 +164,17 @@ async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
 
     def tell(node: str, key: str, value: bytes) -> None:
         host.publish(key, value, 30.0)
-        host._tell(Published(node, key, value, 30.0))
+        host._notify_listeners(Published(node, key, value, 30.0))
 
     with pytest.raises(pyfuse3.FUSEError):
         await written(face, b"corosync.conf", MADE.with_votes("n1", 2).text)
     refusal = host.values.current()["n1", REFUSED][0]
     tell("n1", REFUSED, refusal)
-    tell("n1", RUNNING, b"1")
+    tell("n1", RUNNING_VERSION_KEY, b"1")
     assert host.values.current()["n1", REFUSED][0] == refusal, "the same version still runs"
     await host.transact([Write("corosync.conf", NEW.text.encode())], (), "pvecm", 5)
     assert host.values.current()["n1", REFUSED][0] == refusal, "the next one is not in force yet"
-    tell("n1", RUNNING, b"2")
+    tell("n1", RUNNING_VERSION_KEY, b"2")
     assert host.values.current()["n1", REFUSED][0] == b""
 
 
@@ -185,10 +185,10 @@ async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_a
     given_back = MADE.with_version(3).text.encode()
     await host.transact([Write("corosync.conf", given_back)], (), "pvedaemon", 5)
     host.publish(REFUSED, b"corosync refused version 2", 3600.0)
-    host._tell(Published("n1", REFUSED, b"corosync refused version 2", 3600.0))
+    host._notify_listeners(Published("n1", REFUSED, b"corosync refused version 2", 3600.0))
     for version in (3, 4):
         assert host.values.current()["n1", REFUSED][0] == b"corosync refused version 2"
-        host._tell(Published("n1", RUNNING, b"%d" % version, 30.0))
+        host._notify_listeners(Published("n1", RUNNING_VERSION_KEY, b"%d" % version, 30.0))
     assert host.values.current()["n1", REFUSED][0] == b""
 
 

@@ -41,15 +41,15 @@ async def two_nodes() -> AsyncIterator[tuple[Ear, Ear]]:
 
 
 def introduce(one: Ear, two: Ear) -> None:
-    reach = {1: one.reaches.reach(), 2: two.reaches.reach()}
-    one.reaches.meet(reach)
-    two.reaches.meet(reach)
+    reach = {1: one.reaches.rotate_key(), 2: two.reaches.rotate_key()}
+    one.reaches.set_peers(reach)
+    two.reaches.set_peers(reach)
 
 
 def to(reaches: DatagramTransport) -> socket.socket:
     """Returns a UDP socket that belongs to no member and sends to the transport ``reaches``."""
     stranger = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    reach = msgspec.msgpack.decode(reaches.reach(), type=PeerAddress)
+    reach = msgspec.msgpack.decode(reaches.rotate_key(), type=PeerAddress)
     stranger.connect((reach.address, reach.port))
     return stranger
 
@@ -57,8 +57,8 @@ def to(reaches: DatagramTransport) -> socket.socket:
 def test_a_member_receives_each_message_with_its_sender() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
-            one.reaches.say((2,), b"something")
-            two.reaches.say((1,), b"an answer")
+            one.reaches.send((2,), b"something")
+            two.reaches.send((1,), b"an answer")
             assert await two.next() == (1, b"something")
             assert await one.next() == (2, b"an answer")
 
@@ -70,10 +70,14 @@ def test_a_message_is_encrypted_once_and_received_by_all() -> None:
         async with two_nodes() as (one, two):
             three = Ear(3)
             try:
-                reach = {1: one.reaches.reach(), 2: two.reaches.reach(), 3: three.reaches.reach()}
+                reach = {
+                    1: one.reaches.rotate_key(),
+                    2: two.reaches.rotate_key(),
+                    3: three.reaches.rotate_key(),
+                }
                 for ear in (one, two, three):
-                    ear.reaches.meet(reach)
-                one.reaches.say((2, 3), b"a secret of priv" * 2000)
+                    ear.reaches.set_peers(reach)
+                one.reaches.send((2, 3), b"a secret of priv" * 2000)
                 assert await two.next() == await three.next() == (1, b"a secret of priv" * 2000)
             finally:
                 three.reaches.close()
@@ -91,7 +95,7 @@ def test_a_datagram_that_was_changed_on_its_way_is_dropped(harm: Callable[[bytes
                 introduce(one, two)
                 real = one.reaches._members[2]
                 one.reaches._members[2] = listening.getsockname(), real[1]
-                one.reaches.say((2,), b"said")
+                one.reaches.send((2,), b"said")
                 said = listening.recv(65536)
                 assert b"said" not in said
                 stranger.send(harm(said))
@@ -105,10 +109,10 @@ def test_a_datagram_that_was_changed_on_its_way_is_dropped(harm: Callable[[bytes
 def test_a_sender_with_an_earlier_rings_key_is_ignored() -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
-            two.reaches.reach()  # a new ring, which the first node does not know
-            one.reaches.say((2,), b"of before")
+            two.reaches.rotate_key()  # a new ring, which the first node does not know
+            one.reaches.send((2,), b"of before")
             introduce(one, two)
-            one.reaches.say((2,), b"of now")
+            one.reaches.send((2,), b"of now")
             assert await two.next() == (1, b"of now")
 
     asyncio.run(main())
@@ -121,7 +125,7 @@ def test_a_datagram_that_no_member_encrypted_is_dropped(datagram: bytes) -> None
             with to(two.reaches) as stranger:
                 stranger.send(datagram)
             introduce(one, two)
-            one.reaches.say((2,), b"after it")
+            one.reaches.send((2,), b"after it")
             assert await two.next() == (1, b"after it")
 
     asyncio.run(main())
@@ -136,12 +140,12 @@ def test_a_member_that_sends_nonsense_gets_no_datagrams(
 ) -> None:
     async def main() -> None:
         async with two_nodes() as (one, two):
-            reach = {1: one.reaches.reach(), 2: two.reaches.reach()}
-            one.reaches.meet({**reach, 3: told})
-            two.reaches.meet(reach)
-            one.reaches.say((3,), b"nobody hears it")
-            one.reaches.say((4,), b"nor this")
-            one.reaches.say((2,), b"this is heard")
+            reach = {1: one.reaches.rotate_key(), 2: two.reaches.rotate_key()}
+            one.reaches.set_peers({**reach, 3: told})
+            two.reaches.set_peers(reach)
+            one.reaches.send((3,), b"nobody hears it")
+            one.reaches.send((4,), b"nor this")
+            one.reaches.send((2,), b"this is heard")
             assert await two.next() == (1, b"this is heard")
 
     asyncio.run(main())
@@ -153,8 +157,8 @@ def test_a_node_that_cannot_listen_advertises_no_address() -> None:
         reaches = DatagramTransport(1, lambda *_: None)
         with pytest.raises(OSError):
             reaches.open("198.18.255.254", 0)  # not a local address
-        assert reaches.reach() == b""
-        reaches.say((2,), b"nothing happens")
+        assert reaches.rotate_key() == b""
+        reaches.send((2,), b"nothing happens")
         reaches.close()
 
     asyncio.run(main())
@@ -168,13 +172,13 @@ def test_a_node_listens_at_a_new_address_and_advertises_it() -> None:
         group._listen()
         assert not group.listen_at(first) and not group.listen_at("")
         assert group.listen_at(second)
-        reach = msgspec.msgpack.decode(group._datagrams.reach(), type=PeerAddress)
+        reach = msgspec.msgpack.decode(group._datagrams.rotate_key(), type=PeerAddress)
         assert reach.address == second
         assert group.listen_at("198.18.255.254"), (
             "not ours: nobody can send it datagrams, and all are told so"
         )
-        assert group._datagrams.reach() == b""
-        assert group.listen_at(first) and group._datagrams.reach() != b""
+        assert group._datagrams.rotate_key() == b""
+        assert group.listen_at(first) and group._datagrams.rotate_key() != b""
         group._datagrams.close()
 
     asyncio.run(main())

@@ -94,9 +94,9 @@ async def test_memory_is_given_back_once_after_each_pause(
     load(path)
     given: asyncio.Queue[None] = asyncio.Queue()
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(checkpointer, "REST_SECONDS", 0.01)
+    monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
     monkeypatch.setattr(
-        malloc_trim, "give_back", lambda: loop.call_soon_threadsafe(given.put_nowait, None) and None
+        malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(given.put_nowait, None) and None
     )
     disk = Disk(path, lambda serial: None, failed, failed)
     for serial in (1, 2):
@@ -118,9 +118,11 @@ async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
     path, given, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
     load(path)
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 30)
-    monkeypatch.setattr(checkpointer, "REST_SECONDS", 0.01)
+    monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
     monkeypatch.setattr(checkpointer, "BATCH", 2)
-    monkeypatch.setattr(malloc_trim, "give_back", lambda: loop.call_soon_threadsafe(given.set) and None)
+    monkeypatch.setattr(
+        malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(given.set) and None
+    )
     queue = checkpointer.Checkpointer(path, lambda *_: None, failed, failed)
     for serial in (1, 2):
         queue.put(serial, record(serial, "f", b"x"), at_once=False)
@@ -232,7 +234,7 @@ async def test_a_first_start_on_a_full_disk_waits_for_space(
 
     monkeypatch.setattr(database, "_connect", connect_if_there_is_space)
     for module in (folder, checkpointer):
-        monkeypatch.setattr(module, "refusal", lambda _folder: None if freed.is_set() else full)
+        monkeypatch.setattr(module, "probe_write_error", lambda _folder: None if freed.is_set() else full)
     monkeypatch.setattr(checkpointer, "RETRY_SECONDS", 0.01)
     assert load(path).version == 0
     reports: asyncio.Queue[int | str] = asyncio.Queue()

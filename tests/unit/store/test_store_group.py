@@ -81,7 +81,7 @@ class World:
         self.group._ring_changed(ring, ())
 
     def said(self, quorate: bool, ring: RingId) -> None:
-        self.group._said(quorate, ring, ())
+        self.group._on_quorum_change(quorate, ring, ())
 
     def waits(self) -> bool:
         """Returns whether the QDevice's vote has to be held for the full settling time before it counts."""
@@ -209,7 +209,7 @@ async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
         happened.put_nowait("connects to Corosync")
         await asyncio.Event().wait()
 
-    monkeypatch.setattr("kvorum.store.group.corosync.open_patiently", connect)
+    monkeypatch.setattr("kvorum.store.group.corosync.open_with_retry", connect)
     monkeypatch.setattr(group, "_listen", lambda: None)
     group.withdraw()
     running = asyncio.create_task(group.run(happened.put_nowait))

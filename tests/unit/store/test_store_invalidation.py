@@ -45,7 +45,7 @@ async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.Monk
     await asyncio.sleep(0)
     release.set()
     told = asyncio.Event()
-    queue.when_told(told.set)
+    queue.when_processed(told.set)
     await asyncio.wait_for(told.wait(), 5)
     assert calls == []
     queue.close()
@@ -132,12 +132,12 @@ def hanging() -> Iterator[Holding]:
 
 async def test_waiters_are_called_in_order_once_the_kernel_was_notified(patient: Invalidation) -> None:
     first, second, told, called = Holding(), Holding(), asyncio.Event(), []
-    patient.when_told(lambda: called.append("nothing to tell"))
+    patient.when_processed(lambda: called.append("nothing to tell"))
     assert called == ["nothing to tell"]
     patient.put(first)
-    patient.when_told(lambda: called.append("first"))
+    patient.when_processed(lambda: called.append("first"))
     patient.put(second)
-    patient.when_told(lambda: called.append("second") or told.set())
+    patient.when_processed(lambda: called.append("second") or told.set())
     assert await asyncio.to_thread(first.inside.wait, 5)
     first.let.set()
     assert await asyncio.to_thread(second.inside.wait, 5)
@@ -153,7 +153,7 @@ async def test_nobody_waits_long_for_a_kernel_that_takes_its_time(hanging: Holdi
     told = asyncio.Event()
     queue = Invalidation(lambda: None)
     queue.put(hanging)
-    queue.when_told(told.set)
+    queue.when_processed(told.set)
     await asyncio.wait_for(told.wait(), 5)
     assert not hanging.let.is_set()
     queue.close()
@@ -164,7 +164,7 @@ async def test_a_notification_that_need_not_be_awaited_blocks_no_waiter(
 ) -> None:
     called: list[object] = []
     patient.put(hanging, awaited=False)
-    patient.when_told(lambda: called.append(1))
+    patient.when_processed(lambda: called.append(1))
     assert called == [1]
 
 
@@ -172,13 +172,13 @@ async def test_waiters_skip_notifications_behind_one_that_need_not_be_awaited(pa
     held, called = Holding(), []
     patient.put(held, awaited=False)
     patient.put(lambda: None)
-    patient.when_told(lambda: called.append("behind"))
+    patient.when_processed(lambda: called.append("behind"))
     assert called == ["behind"]
     held.let.set()
     await until_taken(patient, 2)
     later = Holding()
     patient.put(later)
-    patient.when_told(lambda: called.append("later"))
+    patient.when_processed(lambda: called.append("later"))
     assert called == ["behind"]
     later.let.set()
 
@@ -195,18 +195,18 @@ async def test_waiters_are_released_when_a_request_begins_that_waits_for_them(
 ) -> None:
     called: list[object] = []
     patient.put(hanging)
-    patient.when_told(lambda: called.append("before"))
-    patient.wait_no_more()
-    patient.when_told(lambda: called.append("after"))
+    patient.when_processed(lambda: called.append("before"))
+    patient.stop_waiting()
+    patient.when_processed(lambda: called.append("after"))
     patient.put(lambda: None)
-    patient.when_told(lambda: called.append("behind it"))
+    patient.when_processed(lambda: called.append("behind it"))
     assert called == ["before", "after", "behind it"]
 
 
 async def test_a_closed_queue_blocks_no_waiter(patient: Invalidation, hanging: Holding) -> None:
     called: list[object] = []
     patient.put(hanging)
-    patient.when_told(lambda: called.append(1))
+    patient.when_processed(lambda: called.append(1))
     patient.close()
     assert called == [1]
     hanging.let.set()
@@ -217,11 +217,11 @@ async def test_a_later_waiter_is_not_called_before_an_earlier_one(patient: Inval
     """The second waiter arrives after the kernel was notified, but before the first waiter was called."""
     notify, called = Holding(), []
     patient.put(notify)
-    patient.when_told(lambda: called.append("first"))
+    patient.when_processed(lambda: called.append("first"))
     notify.let.set()
     deadline = time.monotonic() + 5
     while not patient._taken:  # the loop is blocked meanwhile
         assert time.monotonic() < deadline
         time.sleep(0.001)
-    patient.when_told(lambda: called.append("second"))
+    patient.when_processed(lambda: called.append("second"))
     assert called == ["first", "second"]

@@ -80,8 +80,8 @@ def test_a_corrupt_acknowledged_record_is_damage(path: Path) -> None:
 def test_both_halves_are_used_in_turn_and_never_before_the_database_has_them(path: Path) -> None:
     written = Journal(path, 1)
     large = b"x" * (HALF_BYTES // 2)
-    assert written.append(1, 0, large) and not written.crowded
-    assert written.append(2, 1, large) and written.crowded
+    assert written.append(1, 0, large) and not written.both_halves_used
+    assert written.append(2, 1, large) and written.both_halves_used
     assert not written.append(3, 2, large)
     written.applied(1)
     assert written.append(3, 2, large)

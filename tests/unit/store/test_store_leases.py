@@ -88,7 +88,7 @@ def test_a_replica_goes_on_with_its_leaders_leases() -> None:
     leader, joining = known(), Leases()
     joining.clock(7.0)
     held(leader, "x")
-    joining.adopt(leader.leases, leader.count, leader.forgotten_for)
+    joining.replace_all(leader.leases, leader.count, leader.forgotten_for)
     assert isinstance(joining.follows("a", "y"), Refusal)
     assert joining.follows("a", "x") == leader.follows("a", "x")
     assert joining.follows("b", "y") == 0
@@ -100,7 +100,7 @@ def test_nobody_gets_a_lease_that_the_lost_nodes_may_have_granted(owner: str) ->
     leases = known()
     held(leases, "x", 10.0)
     leases.clock(200.0)
-    leases.forget()
+    leases.pause_grants()
     assert isinstance(leases.follows("a", owner), Refusal)
     leases.clock(200.0 + SECONDS_MAX + MARGIN_SECONDS)
     assert held(leases, owner)
@@ -109,7 +109,7 @@ def test_nobody_gets_a_lease_that_the_lost_nodes_may_have_granted(owner: str) ->
 def test_only_the_owner_can_release_a_lease_while_granting_is_paused() -> None:
     leases = known()
     held(leases, "x")
-    leases.forget()
+    leases.pause_grants()
     assert isinstance(leases.follows("a", "y", releasing=True), Refusal)
     assert leases.follows("a", "x", releasing=True) == leases.count
 
@@ -148,10 +148,10 @@ async def test_a_lease_is_taken_over_the_socket_and_others_learn_its_owner(
     with pytest.raises(Conflict, match="held by n1/7"):
         await two.hold("crm", "n2/8", 20.0)
     assert one.holder("crm") == two.holder("crm") == "n1/7"
-    await one.let_go("crm", "n1/7")
+    await one.release_lease("crm", "n1/7")
     await two.hold("crm", "n2/8", 20.0)
     assert two.holder("crm") == "n2/8"
-    await one.let_go("crm", "n1/7")
+    await one.release_lease("crm", "n1/7")
     with pytest.raises(Conflict, match="held by n2/8"):
         await one.hold("crm", "n1/7", 20.0)
 

@@ -61,7 +61,7 @@ async def test_only_its_holder_renews_a_lock(host: ReplicaDriver) -> None:
     held = Locks(host)
     clock = Time(held)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    host._tell(Published("n2", "lock:" + LOCK, b"", locks.LOCK_SECONDS))
+    host._notify_listeners(Published("n2", "lock:" + LOCK, b"", locks.LOCK_SECONDS))
     with pytest.raises(Conflict, match="held by n2"):
         held.renew(LOCK)
     clock.now += locks.LOCK_SECONDS
@@ -78,14 +78,14 @@ async def test_a_node_that_has_just_started_breaks_no_lock_early(host: ReplicaDr
 async def test_the_creator_of_a_lock_holds_it(host: ReplicaDriver) -> None:
     held = Locks(host)
     made = (Change(9, LOCK, None, True),)
-    host._tell(Changed(9, made, b"", "n2"))
+    host._notify_listeners(Changed(9, made, b"", "n2"))
     with pytest.raises(Conflict, match="held by n2"):
         held.renew(LOCK)
-    host._tell(Changed(10, (Change(10, LOCK, None),), b"", "n2"))
-    host._tell(Changed(11, made, b"", "n1"))
+    host._notify_listeners(Changed(10, (Change(10, LOCK, None),), b"", "n2"))
+    host._notify_listeners(Changed(11, made, b"", "n1"))
     held.renew(LOCK)
-    host._tell(Changed(12, made, b"", "n2"))
-    host._tell(Changed(13, made, b""))
+    host._notify_listeners(Changed(12, made, b"", "n2"))
+    host._notify_listeners(Changed(13, made, b""))
     held.renew(LOCK)  # the lock came from a resync, so this node does not know its holder
 
 
@@ -107,7 +107,7 @@ async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_l
     held = Locks(host)
     clock = Time(held)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    host._tell(Published("n2", "lock:" + LOCK, b"", 10.0))
+    host._notify_listeners(Published("n2", "lock:" + LOCK, b"", 10.0))
     clock.now += 10
     assert not held.expired(LOCK)
     assert held._held[LOCK].holder == "n1"
@@ -124,10 +124,10 @@ async def test_a_node_that_was_cut_off_breaks_no_lock_early(host: ReplicaDriver,
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     held = Locks(host)
     clock = Time(held)
-    host._tell(StatusChanged(away))
+    host._notify_listeners(StatusChanged(away))
     clock.now += 2 * locks.LOCK_SECONDS
     assert not held.expired(LOCK)
-    host._tell(WRITABLE)
+    host._notify_listeners(WRITABLE)
     clock.now += locks.LOCK_SECONDS - 1
     assert not held.expired(LOCK)
     clock.now += 2
@@ -138,8 +138,8 @@ async def test_a_change_of_the_other_members_does_not_extend_a_lock(host: Replic
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     held = Locks(host)
     Time(held).now += locks.LOCK_SECONDS + 1
-    host._tell(StatusChanged(Status(False, True, "comparing", frozenset({1, 2}))))
-    host._tell(WRITABLE)
+    host._notify_listeners(StatusChanged(Status(False, True, "comparing", frozenset({1, 2}))))
+    host._notify_listeners(WRITABLE)
     assert held.expired(LOCK)
 
 
@@ -148,5 +148,5 @@ async def test_a_node_that_started_without_quorum_breaks_no_lock_early(host: Rep
     host.feed(Left("no quorum"))
     held = Locks(host)
     Time(held).now += 2 * locks.LOCK_SECONDS
-    host._tell(WRITABLE)
+    host._notify_listeners(WRITABLE)
     assert not held.expired(LOCK)

@@ -68,7 +68,7 @@ async def test_a_request_of_a_newer_package_is_refused_and_the_connection_goes_o
     async with running_store(paths, node="n1", fuse=False, corosync=False):
         reader, writer = await asyncio.open_unix_connection(paths.store_socket)
         writer.write(array(99, 7, "new") + array(3, 8, "key", b"value", 9.0, "a new field"))
-        answers = [messages.told.decode(await messages.read_frame(reader)) for _ in range(2)]
+        answers = [messages.server_decoder.decode(await messages.read_frame(reader)) for _ in range(2)]
         writer.close()
     refused, done = answers
     assert refused.id == 7 and refused.error == "error" and "restart pve-cluster" in refused.text
@@ -79,13 +79,13 @@ async def test_a_client_skips_messages_of_a_newer_pve_cluster(tmp_path: Path) ->
     greeted, ended = asyncio.Event(), asyncio.Event()
 
     async def newer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        assert isinstance(messages.asking.decode(await messages.read_frame(reader)), messages.Hello)
+        assert isinstance(messages.client_decoder.decode(await messages.read_frame(reader)), messages.Hello)
         assert not greeted.is_set(), "the connection was begun anew"
         greeted.set()
         members = api.Membership(None, (api.Member("n1", 0, "::1", True),), True, 1)
         writer.write(array(1, "n1", 5, b"", "a new field") + array(42, {"of": "a new kind"}))
         writer.write(messages.frame(messages.Members(members)))
-        request = messages.asking.decode(await messages.read_frame(reader))
+        request = messages.client_decoder.decode(await messages.read_frame(reader))
         assert isinstance(request, messages.Adopt)
         writer.write(array(6, request.id, 0, "an error of a new kind", "no"))
         await reader.read()
@@ -104,6 +104,6 @@ async def test_a_client_skips_messages_of_a_newer_pve_cluster(tmp_path: Path) ->
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x90", b"\x92\x01", b"\x01", b"\x91\xa1x", b"\x92\x02\x05"])
 def test_garbage_is_not_taken_for_a_newer_package(data: bytes) -> None:
-    for read in (messages.read_asking, messages.read_server_message):
+    for read in (messages.read_client_message, messages.read_server_message):
         with pytest.raises(msgspec.MsgspecError):
             read(data)

@@ -232,10 +232,10 @@ def test_checksums_are_those_of_this_wire_version() -> None:
 def test_a_frame_alone_carries_a_whole_message_or_is_refused() -> None:
     for message in (b"", b"short", b"a line of some configuration\n" * 20_000):
         (frame,) = frames.split(message, 3)
-        assert frames.whole(frame) == message
+        assert frames.unwrap_single(frame) == message
     for part in (*frames.split(random.Random(1).randbytes(300_000), 3), b"", b"\x03"):
         with pytest.raises(ValueError, match=r"part of a message|too short"):
-            frames.whole(part)
+            frames.unwrap_single(part)
 
 
 def test_a_message_whose_first_frames_were_missed_is_ignored() -> None:
@@ -299,7 +299,7 @@ def test_a_node_with_another_clusters_configuration_is_named_and_the_rest_stay()
         return replace(state(node, View(4, {}, 0.0, history)), last_view=last_view)
 
     def foreign(states: dict[int, messages.State]) -> dict[int, str]:
-        return views.foreign(states, {node: s.ballot for node, s in states.items()})
+        return views.foreign_cluster_errors(states, {node: s.ballot for node, s in states.items()})
 
     assert foreign({1: member(1, "a"), 2: member(2, "a"), 3: member(3, "", 0)}) == {}
     found = foreign({1: member(1, "b"), 2: member(2, "a"), 3: member(3, "a")})

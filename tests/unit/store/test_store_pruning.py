@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.store import Change, File
 from kvorum.store.disk.database import Database, load
-from kvorum.store.disk.pruning import HISTORY_OF_A_FILE
+from kvorum.store.disk.pruning import REVISIONS_PER_FILE
 from kvorum.store.protocol import Record
 
 
@@ -55,12 +55,12 @@ def past(tmp_path: Path) -> Iterator[Past]:
 def test_a_chatty_file_does_not_push_out_the_history_of_others(past: Past) -> None:
     past.change("quiet")
     past.change("chatty", 250)
-    assert past.kept() == {"chatty": HISTORY_OF_A_FILE, "quiet": 1}
+    assert past.kept() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
     for _ in range(24):
         past.change("chatty")
-    assert past.kept() == {"chatty": HISTORY_OF_A_FILE + 24, "quiet": 1}, "they are not looked at yet"
+    assert past.kept() == {"chatty": REVISIONS_PER_FILE + 24, "quiet": 1}, "they are not looked at yet"
     past.change("chatty")
-    assert past.kept() == {"chatty": HISTORY_OF_A_FILE, "quiet": 1}
+    assert past.kept() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
 
 
 def test_excess_history_is_pruned_at_the_start(tmp_path: Path, past: Past) -> None:
@@ -68,7 +68,7 @@ def test_excess_history_is_pruned_at_the_start(tmp_path: Path, past: Past) -> No
     for _ in range(24):
         past.change("chatty")
     again = Database(tmp_path / "config.db")
-    assert past.reading.execute("SELECT count(*) FROM history").fetchone() == (HISTORY_OF_A_FILE,)
+    assert past.reading.execute("SELECT count(*) FROM history").fetchone() == (REVISIONS_PER_FILE,)
     again.close()
     past.database._pruning.count()
 
@@ -92,7 +92,7 @@ def test_the_oldest_changes_go_where_they_are_too_large(past: Past, monkeypatch:
 def test_changes_of_more_than_seven_days_ago_go(past: Past) -> None:
     past.change("old", 300, days_ago=7.1)
     past.change("new", days_ago=6.9)
-    past.database._pruning._looked_at = 0.0
+    past.database._pruning._age_checked_at = 0.0
     past.change("now")
     assert past.kept() == {"new": 1, "now": 1}
 
@@ -104,7 +104,7 @@ def test_a_commit_that_was_taken_back_counts_for_nothing(past: Past, monkeypatch
         raise sqlite3.OperationalError("database or disk is full")
 
     with monkeypatch.context() as broken:
-        broken.setattr(Database, "_note", full)
+        broken.setattr(Database, "_write_meta", full)
         with pytest.raises(sqlite3.OperationalError):
             past.change("a", 7)
     assert past.kept() == {"a": 3}

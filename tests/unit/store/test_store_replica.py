@@ -85,7 +85,7 @@ class Three:
                 case Multicast(parts):
                     self.sent.append(messages.decode(b"".join(part[2:] for part in parts)))
                 case SendDatagram(to, frame):
-                    self.datagrams.append((to, messages.decode(frames.whole(frame))))
+                    self.datagrams.append((to, messages.decode(frames.unwrap_single(frame))))
                 case Persist(record):
                     self.serial = record.serial
         return effects

@@ -16,7 +16,7 @@ from kvorum.core.paths import Paths
 from kvorum.store import Change, File, StoreClient, Write
 from kvorum.store.daemon import running_store
 from kvorum.store.disk.database import load
-from kvorum.store.fuse.corosync_conf import RUNNING
+from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
 from kvorum.store.group.group import LocalGroup
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages, server
@@ -81,7 +81,7 @@ async def test_a_node_that_leaves_the_list_while_it_is_off_leaves_the_membership
         answering.refresh()
         assert [member.name for member in source.current.members] == ["n1", "n2"]
         config.write_text(text.format(2, node.format(1)))
-        await client.publish(RUNNING, b"2")
+        await client.publish(RUNNING_VERSION_KEY, b"2")
         assert [member.name for member in source.current.members] == ["n1"]
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
@@ -160,7 +160,7 @@ class ServerMessage:
     def change(self, version: int) -> bytes:
         """Passes a change to the server, and returns the frame that readers should get."""
         changes = (Change(version, "f", File("f", b"x", version, 0.0)),)
-        self.server._heard(Changed(version, changes, b"r"))
+        self.server._on_event(Changed(version, changes, b"r"))
         return messages.frame(messages.Changes(version, b"r", changes))
 
 
@@ -174,33 +174,33 @@ async def told(tmp_path: Path) -> AsyncIterator[ServerMessage]:
 def test_readers_are_notified_at_once_and_changes_within_5_ms_are_batched(told: ServerMessage) -> None:
     first = told.change(1)
     assert told.written == []
-    told.server._heard(DiskSynced(1))
+    told.server._on_event(DiskSynced(1))
     assert told.written == [first]
     second = told.change(2)
-    told.server._heard(DiskSynced(2))
+    told.server._on_event(DiskSynced(2))
     told.clock.goes_to(0.004)
     third = told.change(3)
-    told.server._heard(DiskSynced(3))
+    told.server._on_event(DiskSynced(3))
     assert told.written == [first]
     told.clock.goes_to(0.005)
     assert told.written == [first, second + third]
     told.clock.goes_to(1.0)
     assert len(told.written) == 2
     fourth = told.change(4)
-    told.server._heard(DiskSynced(4))
+    told.server._on_event(DiskSynced(4))
     assert told.written == [first, second + third, fourth]
 
 
 def test_readers_are_notified_only_after_the_disk_has_the_change(told: ServerMessage) -> None:
     first = told.change(1)
-    told.server._heard(DiskSynced(1))
+    told.server._on_event(DiskSynced(1))
     second = told.change(2)
-    told.server._heard(DiskSynced(2))
+    told.server._on_event(DiskSynced(2))
     told.clock.goes_to(0.004)
     third = told.change(3)
     told.clock.goes_to(0.006)
     assert told.written == [first], "the disk has only the second"
-    told.server._heard(DiskSynced(3))
+    told.server._on_event(DiskSynced(3))
     assert told.written == [first, second + third]
 
 
@@ -210,9 +210,9 @@ def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: ServerMessage) -
     assert told.written == []
     told.clock.goes_to(0.05)
     assert told.written == [first]
-    told.server._heard(DiskSynced(1))
+    told.server._on_event(DiskSynced(1))
     second = told.change(2)
-    told.server._heard(DiskSynced(2))
+    told.server._on_event(DiskSynced(2))
     assert told.written == [first], "what comes then gathers anew"
     told.clock.goes_to(0.055)
     assert told.written == [first, second]
@@ -222,6 +222,6 @@ def test_the_requester_gets_the_change_with_the_answer(told: ServerMessage) -> N
     change, reply = told.change(1), messages.frame(messages.Reply(1, 1))
     told.reader.send(reply)
     assert told.written == [change + reply]
-    told.server._heard(DiskSynced(1))
+    told.server._on_event(DiskSynced(1))
     told.clock.goes_to(1.0)
     assert told.written == [change + reply]

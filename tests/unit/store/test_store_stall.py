@@ -46,29 +46,29 @@ pytestmark = pytest.mark.slow
 
 def test_a_late_record_is_distinguished_from_a_large_one() -> None:
     watch = StallDetector()
-    assert watch.pause(100.0) == 0.0
-    watch.handed(1)
-    watch.handed(2, stall.TRANSFER_SECONDS)
-    assert watch.pause(105.0) == 5.0 and watch.late() == 0.0
-    watch.pause(105.5)
-    assert watch.late() == 5.5
+    assert watch.advance_clock(100.0) == 0.0
+    watch.mark_submitted(1)
+    watch.mark_submitted(2, stall.TRANSFER_SECONDS)
+    assert watch.advance_clock(105.0) == 5.0 and watch.overdue_seconds() == 0.0
+    watch.advance_clock(105.5)
+    assert watch.overdue_seconds() == 5.5
     watch.synced(1)
-    assert watch.late() == 0.0 and not watch.synced_all
-    watch.pause(131.0)
-    assert watch.late() == 31.0
+    assert watch.overdue_seconds() == 0.0 and not watch.synced_all
+    watch.advance_clock(131.0)
+    assert watch.overdue_seconds() == 31.0
     watch.synced(2)
     assert watch.synced_all
 
 
 def test_a_place_is_on_disk_with_the_last_of_its_records() -> None:
     watch = StallDetector()
-    assert watch.completes(1), "nothing was written for it"
+    assert watch.mark_message_end(1), "nothing was written for it"
     for serial in (1, 2):
-        watch.handed(serial)
-    assert not watch.completes(2)
-    watch.handed(3)
-    assert not watch.completes(3)
-    assert not watch.completes(4), "nothing was written for it, but what was before it is on its way"
+        watch.mark_submitted(serial)
+    assert not watch.mark_message_end(2)
+    watch.mark_submitted(3)
+    assert not watch.mark_message_end(3)
+    assert not watch.mark_message_end(4), "nothing was written for it, but what was before it is on its way"
     assert watch.synced(1) is None
     assert watch.synced(2) == 2 and watch.synced(2) is None
     assert watch.synced(3) == 4
@@ -289,7 +289,7 @@ async def test_the_status_of_a_failed_disk_never_promises_recovery(
     database = Faulty(monkeypatch, None)
     writing = asyncio.ensure_future(client.write("second", b"2"))
     done = await asyncio.wait_for(syncs.get(), 10)
-    monkeypatch.setattr(StallDetector, "late", lambda _self: 6.0)
+    monkeypatch.setattr(StallDetector, "overdue_seconds", lambda _self: 6.0)
     try:
         if hangs_first:
             assert "has not completed a write" in await until(client, False)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.systemd import notify, stay_alive
+from kvorum.systemd import feed_systemd_watchdog, notify
 
 
 @pytest.mark.parametrize("abstract", [False, True])
@@ -38,7 +38,7 @@ async def test_the_watchdog_is_fed_while_the_loop_turns(
         manager.settimeout(5)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         monkeypatch.setenv("WATCHDOG_USEC", "40000")
-        feeding = asyncio.create_task(stay_alive())
+        feeding = asyncio.create_task(feed_systemd_watchdog())
         for _ in range(3):
             assert await asyncio.to_thread(manager.recv, 100) == b"WATCHDOG=1"
         feeding.cancel()
@@ -51,4 +51,4 @@ async def test_without_a_watchdog_of_ours_nothing_is_fed(
     monkeypatch.delenv("WATCHDOG_USEC", raising=False)
     for name, value in setting.items():
         monkeypatch.setenv(name, value)
-    await asyncio.wait_for(stay_alive(), 5)
+    await asyncio.wait_for(feed_systemd_watchdog(), 5)

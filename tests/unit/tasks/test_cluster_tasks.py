@@ -8,7 +8,7 @@ from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive
-from kvorum.tasks.cluster_tasks import TaskNews, cluster_rows
+from kvorum.tasks.cluster_tasks import TaskPublisher, cluster_rows
 
 
 def both(*, online: bool) -> Membership:
@@ -31,7 +31,7 @@ async def test_tasks_of_a_node_are_listed_also_after_it_is_gone_and_none_as_runn
     ended = runner.start(Work("qmstart", "100", fine), "root@pam")
     await runner.wait(ended, 5)
     running = runner.start(Work("qmmigrate", "100", hangs), "root@pam")
-    news = asyncio.create_task(TaskNews(store, runner, changed).run())
+    news = asyncio.create_task(TaskPublisher(store, runner, changed).run())
     async with asyncio.timeout(5):
         while len(cluster_rows(store)) < 2:
             await asyncio.sleep(0)

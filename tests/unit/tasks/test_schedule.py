@@ -11,7 +11,7 @@ from kvorum.core.sections import Section
 from kvorum.store import Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due
-from kvorum.tasks.scheduler import LocalMemory, Scheduler, SharedMemory, shared_runs
+from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler, SharedJobStateStore, shared_runs
 
 NIGHT = datetime.datetime(2026, 3, 13, 21, 0, 0).timestamp()
 HOUR = 3600.0
@@ -44,7 +44,7 @@ def test_a_run_that_is_on_time_starts_although_earlier_ones_were_missed() -> Non
 
 async def test_a_run_is_remembered_although_the_disk_refuses_it(tmp_path: Path) -> None:
     (tmp_path / "folder").touch()
-    memory, state = LocalMemory(tmp_path / "folder/jobs.json"), {"a": JobState(NIGHT, "21:00", NIGHT)}
+    memory, state = LocalJobStateStore(tmp_path / "folder/jobs.json"), {"a": JobState(NIGHT, "21:00", NIGHT)}
     assert await memory.write(state) and await memory.read() == state
 
 
@@ -96,12 +96,12 @@ async def test_the_scheduler_starts_each_run_once_whatever_fails(tmp_path: Path)
         raise KvorumError("no")
 
     memory = tmp_path / "state/backup-jobs.json"
-    await Scheduler(store, "vzdump", LocalMemory(memory), start).look(NIGHT - HOUR)
+    await Scheduler(store, "vzdump", LocalJobStateStore(memory), start).start_due(NIGHT - HOUR)
     for _ in range(2):  # the second time as another daemon
-        await Scheduler(store, "vzdump", LocalMemory(memory), start).look(NIGHT + 1)
+        await Scheduler(store, "vzdump", LocalJobStateStore(memory), start).start_due(NIGHT + 1)
     assert started == ["a", "b"]
     memory.write_text("torn")
-    await Scheduler(store, "vzdump", LocalMemory(memory), start).look(NIGHT + 2)
+    await Scheduler(store, "vzdump", LocalJobStateStore(memory), start).start_due(NIGHT + 2)
     assert started == ["a", "b"]
 
 
@@ -113,7 +113,7 @@ async def test_a_job_that_is_written_is_looked_at_at_once(tmp_path: Path) -> Non
     async def start(job: Section) -> None:
         return
 
-    running = asyncio.create_task(Scheduler(store, "vzdump", LocalMemory(memory), start).run())
+    running = asyncio.create_task(Scheduler(store, "vzdump", LocalJobStateStore(memory), start).run())
     try:
         async with asyncio.timeout(10):
             while not memory.exists():
@@ -136,11 +136,11 @@ async def test_one_node_of_the_cluster_starts_a_shared_run_and_makes_up_for_a_mi
         async def start(job: Section) -> None:
             started.append(name)
 
-        return Scheduler(store, "realm-sync", SharedMemory(store), start, repeat_missed=True)
+        return Scheduler(store, "realm-sync", SharedJobStateStore(store), start, repeat_missed=True)
 
     nodes = [node(name) for name in ("n1", "n2", "n3")]
     for moment, runs in ((NIGHT - HOUR, 0), (NIGHT + 1, 1), (NIGHT + 2, 1), (NIGHT + 30 * HOUR, 2)):
-        await asyncio.gather(*(each.look(moment) for each in nodes))
+        await asyncio.gather(*(each.start_due(moment) for each in nodes))
         assert len(started) == runs, moment
     assert shared_runs(store)["a"].ran == NIGHT + 30 * HOUR
 
@@ -152,14 +152,14 @@ async def test_a_shared_run_waits_for_quorum() -> None:
     async def start(job: Section) -> None:
         started.append(job.id)
 
-    scheduler = Scheduler(store, "realm-sync", SharedMemory(store), start, repeat_missed=True)
-    await scheduler.look(NIGHT - HOUR)
+    scheduler = Scheduler(store, "realm-sync", SharedJobStateStore(store), start, repeat_missed=True)
+    await scheduler.start_due(NIGHT - HOUR)
     whole = store.membership
     store.set_membership(Membership("c", (), False, 2, "no quorum"))
-    await scheduler.look(NIGHT + 1)
+    await scheduler.start_due(NIGHT + 1)
     assert started == []
     store.set_membership(whole)
-    await scheduler.look(NIGHT + HOUR)
+    await scheduler.start_due(NIGHT + HOUR)
     assert started == ["a"]
 
 
@@ -173,7 +173,7 @@ async def test_an_unexpected_error_of_one_job_ends_neither_the_others_nor_the_sc
         started.append(job.id)
         raise OSError("no space left")
 
-    scheduler = Scheduler(store, "vzdump", LocalMemory(tmp_path / "jobs.json"), start)
-    await scheduler.look(NIGHT - HOUR)
-    assert await scheduler.look(NIGHT + 1) == NIGHT + 24 * HOUR
+    scheduler = Scheduler(store, "vzdump", LocalJobStateStore(tmp_path / "jobs.json"), start)
+    await scheduler.start_due(NIGHT - HOUR)
+    assert await scheduler.start_due(NIGHT + 1) == NIGHT + 24 * HOUR
     assert started == ["a", "b"]

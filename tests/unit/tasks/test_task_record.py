@@ -2,7 +2,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvorum.core.ids import Upid
-from kvorum.tasks.record import Filter, TaskRecord, kind, newest_first, one_line, row
+from kvorum.tasks.record import Filter, TaskRecord, first_line, kind, newest_first, row
 
 
 def record(
@@ -61,7 +61,7 @@ def test_filters_pick_by_each_criterion() -> None:
     ]
 
     def picked(wanted: Filter) -> list[int]:
-        return [one.upid.starttime - 1000 for one in records if wanted.fits(one)]
+        return [one.upid.starttime - 1000 for one in records if wanted.matches(one)]
 
     assert picked(Filter()) == [1, 2, 3, 4]
     assert picked(Filter(errors=True)) == [2]
@@ -77,5 +77,5 @@ def test_each_task_is_listed_once_and_its_end_counts() -> None:
 
 
 def test_one_line_is_one_line() -> None:
-    assert one_line("a\x1b[31m\nb") == "a?[31m"
-    assert one_line(" \n ") == ""
+    assert first_line("a\x1b[31m\nb") == "a?[31m"
+    assert first_line(" \n ") == ""

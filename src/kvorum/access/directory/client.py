@@ -53,7 +53,7 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
     # An LDAP bind with an empty password succeeds, but does not authenticate the user (RFC 4513).
     if not password or "\0" in password:
         raise AuthenticationError("authentication failure")
-    with _explained():
+    with _translate_errors():
         if directory.domain:
             dn = f"{user}@{directory.domain}"
         else:
@@ -67,13 +67,13 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
 
 def check_connection(directory: Directory, connection: Any) -> None:
     """Bind as the realm's ``bind_dn``. Raises ``KvorumError`` with the reason if that fails."""
-    with _explained():
+    with _translate_errors():
         _bind(directory, connection)
 
 
 def read(directory: Directory, connection: Any) -> tuple[list[FoundUser], list[FoundGroup]]:
     """Returns all users and groups. Raises ``KvorumError`` if they can't be read completely."""
-    with _explained():
+    with _translate_errors():
         _bind(directory, connection)
         base = directory.base or _default_base(connection)
         wanted = [directory.user_attribute, *directory.properties.values()]
@@ -102,7 +102,7 @@ def normalized(dn: str) -> str:
 
 
 @contextmanager
-def _explained() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     """Convert python-ldap's exceptions to ``Unreachable`` or ``KvorumError``."""
     import ldap
 

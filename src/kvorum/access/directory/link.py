@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from kvorum.access.directory.settings import Directory
 from kvorum.core.errors import KvorumError
 
-CONNECT_S = 5.0
+CONNECT_TIMEOUT_S = 5.0
 START_TLS = "1.3.6.1.4.1.1466.20037"
 """The OID of the StartTLS request (RFC 4511, section 4.14)."""
 _VERSIONS = {
@@ -42,12 +42,12 @@ async def connected(directory: Directory) -> AsyncIterator[Any]:
     import ldap
 
     context = tls_context(directory) if directory.start_tls or directory.urls[0][:5] == "ldaps" else None
-    url, reader, writer = await _first(directory, None if directory.start_tls else context)
+    url, reader, writer = await _connect_first(directory, None if directory.start_tls else context)
     ours, theirs = socket.socketpair()
     from_library, to_library = await asyncio.open_connection(sock=ours)
     carrying = [
-        asyncio.create_task(_carry(reader, to_library)),
-        asyncio.create_task(_carry(from_library, writer)),
+        asyncio.create_task(_copy_stream(reader, to_library)),
+        asyncio.create_task(_copy_stream(from_library, writer)),
     ]
     try:
         connection = ldap.initialize("ldap://", fileno=theirs.detach())  # python-ldap closes this fd
@@ -87,17 +87,17 @@ def tls_context(directory: Directory) -> ssl.SSLContext:
     return context
 
 
-async def _first(
+async def _connect_first(
     directory: Directory, context: ssl.SSLContext | None
 ) -> tuple[str, asyncio.StreamReader, asyncio.StreamWriter]:
     causes = []
     for url in directory.urls:
         server = urlsplit(url)
         try:
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 return url, *await asyncio.open_connection(server.hostname, server.port, ssl=context)
         except TimeoutError:
-            causes.append(f"{url} does not answer within {CONNECT_S:.0f} s")
+            causes.append(f"{url} does not answer within {CONNECT_TIMEOUT_S:.0f} s")
         except OSError as error:
             causes.append(f"{url}: {error}")
     raise Unreachable(f"can't connect to the directory: {'; '.join(causes)}")
@@ -109,16 +109,16 @@ async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.S
     from ldap.extop import ExtendedRequest
 
     try:
-        async with asyncio.timeout(CONNECT_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await asyncio.to_thread(connection.extop_s, ExtendedRequest(START_TLS, None))
             await writer.start_tls(context, server_hostname=urlsplit(url).hostname)
     except TimeoutError:
-        raise Unreachable(f"{url} did not start encryption within {CONNECT_S:.0f} s") from None
+        raise Unreachable(f"{url} did not start encryption within {CONNECT_TIMEOUT_S:.0f} s") from None
     except (ldap.LDAPError, OSError) as error:
         raise Unreachable(f"can't encrypt the connection to {url}: {error}") from None
 
 
-async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Copy from ``reader`` to ``writer`` until EOF or an error, then close ``writer``."""
     try:
         while data := await reader.read(1 << 16):

@@ -20,8 +20,8 @@ from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.realms import Realm
 from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
 
-LOGIN_S = 20.0
-_AT_ONCE = 4
+LOGIN_TIMEOUT_S = 20.0
+_THREADS_PER_REALM = 4
 _log = logging.getLogger(__name__)
 
 T = TypeVar("T")
@@ -40,7 +40,7 @@ class DirectoryRealm(Realm):
 
     async def check(self, user: str, password: str) -> None:
         try:
-            async with asyncio.timeout(LOGIN_S):
+            async with asyncio.timeout(LOGIN_TIMEOUT_S):
                 await self._run(client.check_password, user, password)
         except TimeoutError:
             raise DeadlineExceeded(f"the server of realm '{self.name}' did not answer in time") from None
@@ -72,4 +72,4 @@ class DirectoryRealm(Realm):
 @functools.cache
 def _threads(realm: str) -> ThreadPoolExecutor:
     """Returns the realm's own thread pool."""
-    return ThreadPoolExecutor(_AT_ONCE, thread_name_prefix=f"realm-{realm}")
+    return ThreadPoolExecutor(_THREADS_PER_REALM, thread_name_prefix=f"realm-{realm}")

@@ -54,7 +54,7 @@ class Directory:
         for name in ("server1", "domain") if is_ad else ("server1", "base_dn", "user_attr"):
             if not given.get(name):
                 raise KvorumError(f"the realm has no '{name}'; set it with 'pveum realm modify'")
-        mode = given.get("mode") or ("ldaps" if _on(given, "secure") else "ldap")
+        mode = given.get("mode") or ("ldaps" if _is_enabled(given, "secure") else "ldap")
         scheme, port = ("ldaps", 636) if mode == "ldaps" else ("ldap", 389)
         hosts = [host for name in ("server1", "server2") if (host := given.get(name))]
         urls = [f"{scheme}://{_host(host)}:{given.get('port', port)}" for host in hosts]
@@ -65,7 +65,7 @@ class Directory:
             bind_dn=given.get("bind_dn", ""),
             password=password,
             start_tls=mode == "ldap+starttls",
-            verify=_on(given, "verify"),
+            verify=_is_enabled(given, "verify"),
             certificates=given.get("capath", CERTIFICATES),
             client_certificate=given.get("cert", ""),
             client_key=given.get("certkey", ""),
@@ -93,7 +93,7 @@ def properties(text: str) -> dict[str, str]:
     return found
 
 
-def _on(options: Mapping[str, str], name: str) -> bool:
+def _is_enabled(options: Mapping[str, str], name: str) -> bool:
     return options.get(name, "0").lower() not in ("0", "no", "off", "false")
 
 

@@ -81,13 +81,15 @@ class RealmConfig:
     def parse(cls, text: str) -> RealmConfig:
         """Parse the text of the file. This never fails."""
         file = SectionFile.parse(text)
-        realms = {id: RealmEntry(section.type, section.options) for id, section in _counting(file).items()}
+        realms = {
+            id: RealmEntry(section.type, section.options) for id, section in _effective_sections(file).items()
+        }
         return cls({**realms, **{name: RealmEntry(name) for name in BUILT_IN if name not in realms}}, file)
 
     @property
     def others(self) -> tuple[str, ...]:
         """The lines that don't describe a realm."""
-        counting = {section.line for section in _counting(self.file).values()}
+        counting = {section.line for section in _effective_sections(self.file).values()}
         left = [
             line for section in self.file.sections if section.line not in counting for line in section.body
         ]
@@ -95,7 +97,7 @@ class RealmConfig:
 
     def render(self) -> str:
         """Returns the text of the file."""
-        file, known = self.file, _counting(self.file)
+        file, known = self.file, _effective_sections(self.file)
         for name, section in known.items():
             options = self.realms[name].options if name in self.realms else None
             if options is None:
@@ -146,7 +148,7 @@ def _not_default(realm: RealmEntry) -> RealmEntry:
     return replace(realm, options={key: value for key, value in realm.options.items() if key != "default"})
 
 
-def _counting(file: SectionFile) -> dict[str, Section]:
+def _effective_sections(file: SectionFile) -> dict[str, Section]:
     """Returns the sections that take effect, by realm name.
 
     If a name occurs twice, the first section wins. A section with an invalid name is ignored. So is a section

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from kvorum.core.plain_text import ending
+from kvorum.core.plain_text import line_ending
 
 K = TypeVar("K")
 
@@ -48,14 +48,14 @@ def merged(
             groups.append([line.raw])
         else:
             left = [key for key in line.records if key in records]
-            groups.append([f"{text}{ending(line.raw)}" for text in write(left)])
+            groups.append([f"{text}{line_ending(line.raw)}" for text in write(left)])
         done.update(line.records)
         last.update({kind(key): len(groups) - 1 for key in line.records})
     new: dict[str, list[K]] = {}
     for key in records:
         if key not in done:
             new.setdefault(kind(key), []).append(key)
-    end = ending(kept[0].raw) if kept else "\n"
+    end = line_ending(kept[0].raw) if kept else "\n"
     for name, keys in new.items():
         if name not in last:
             groups.append([end] if groups else [])
@@ -64,9 +64,9 @@ def merged(
         if group and not group[-1].endswith("\n"):
             group[-1] += end
         group += [f"{text}{end}" for text in write(keys)]
-    return "".join(_closed([line for group in groups for line in group], end))
+    return "".join(_with_line_endings([line for group in groups for line in group], end))
 
 
-def _closed(lines: list[str], end: str) -> list[str]:
+def _with_line_endings(lines: list[str], end: str) -> list[str]:
     """Append the line ending ``end`` to each line that lacks one. The last line is left unchanged."""
     return [line if line.endswith("\n") else line + end for line in lines[:-1]] + lines[-1:]

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator
 
-from kvorum.interface import Form, split_list
+from kvorum.interface import SchemaPattern, split_list
 
 MAX_NAME = 64
 MAX_NUMBER = 10**15 - 1
@@ -111,19 +111,19 @@ def _checked(pattern: re.Pattern[str], text: str, kind: str, rule: str) -> str:
     return text
 
 
-UserId = Annotated[str, AfterValidator(user_id), Form(USER)]
-TokenName = Annotated[str, AfterValidator(token_name), Form(_TOKEN.pattern)]
-RealmName = Annotated[str, AfterValidator(realm), Form(_REALM.pattern)]
-GroupName = Annotated[str, AfterValidator(group), Form(NAME)]
-RoleName = Annotated[str, AfterValidator(role), Form(NAME)]
-PoolName = Annotated[str, AfterValidator(pool), Form(f"{NAME}(?:/{NAME}){{0,2}}")]
+UserId = Annotated[str, AfterValidator(user_id), SchemaPattern(USER)]
+TokenName = Annotated[str, AfterValidator(token_name), SchemaPattern(_TOKEN.pattern)]
+RealmName = Annotated[str, AfterValidator(realm), SchemaPattern(_REALM.pattern)]
+GroupName = Annotated[str, AfterValidator(group), SchemaPattern(NAME)]
+RoleName = Annotated[str, AfterValidator(role), SchemaPattern(NAME)]
+PoolName = Annotated[str, AfterValidator(pool), SchemaPattern(f"{NAME}(?:/{NAME}){{0,2}}")]
 
 
-def each(text: str | None) -> tuple[str, ...]:
+def unique_values(text: str | None) -> tuple[str, ...]:
     """Split a list parameter such as ``a,b,c`` into its values, and drop duplicates."""
     return tuple(dict.fromkeys(split_list(text or "")))
 
 
 def fits_in_list(name: str) -> bool:
     """Returns whether a name is free of list separators, so that it can be in a group's member list."""
-    return each(name) == (name,)
+    return unique_values(name) == (name,)

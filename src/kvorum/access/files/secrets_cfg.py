@@ -108,7 +108,7 @@ class TokenSecrets(_SecretFile):
         """Returns the text of the file."""
         return self._render(lambda name: f"{name} {self.secrets[name]}")
 
-    def fits(self, name: str, secret: str) -> bool:
+    def verify_secret(self, name: str, secret: str) -> bool:
         """Returns whether this is the token's secret. Compares in constant time."""
         kept = self.secrets.get(name, "")
         if not kept or not secret:

@@ -81,7 +81,7 @@ class UserFactors:
     more: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
-    def asked_for(self) -> bool:
+    def is_required(self) -> bool:
         """Whether the user needs a second factor to log in.
 
         U2F and Yubico factors count too, although this version can't check them.

@@ -288,22 +288,26 @@ class _Reader:
                 name = f.name(names.user_id)
                 user = User(f.flag(True), f.number(), f.text(), f.text(), f.text(), f.text(), f.text(),
                             more=f.rest())  # fmt: skip
-                return _enter("user", self._users, name, user)
+                return _add_record("user", self._users, name, user)
             case "token":
                 name = f.name(names.token_id)
                 user_name, _, token = name.partition("!")
                 held = self._tokens.setdefault(user_name, {})
-                _enter("token", held, token, Token(f.number(), f.flag(True), f.text(), f.rest()), name)
+                _add_record("token", held, token, Token(f.number(), f.flag(True), f.text(), f.rest()), name)
                 return (("token", name),)
             case "group":
-                return _enter(
+                return _add_record(
                     "group", self._groups, f.name(names.group), Group(f.users(), f.text(), f.rest())
                 )
             case "pool":
                 name = f.name(names.pool)
-                return _enter("pool", self._pools, name, Pool(f.text(), f.vmids(), f.storages(), f.rest()))
+                return _add_record(
+                    "pool", self._pools, name, Pool(f.text(), f.vmids(), f.storages(), f.rest())
+                )
             case "role":
-                return _enter("role", self._roles, f.name(names.role), Role(frozenset(f.words()), f.rest()))
+                return _add_record(
+                    "role", self._roles, f.name(names.role), Role(frozenset(f.words()), f.rest())
+                )
             case "acl":
                 return self._acl(f)
         raise _Broken("a line must start with user, token, group, pool, role or acl")
@@ -347,7 +351,7 @@ class _Fields:
         return readable(unquote(raw, errors="surrogateescape") if "%" in raw else raw)
 
     def words(self) -> tuple[str, ...]:
-        return names.each(stripped(self._take()))
+        return names.unique_values(stripped(self._take()))
 
     def users(self) -> frozenset[str]:
         return frozenset(self.words())
@@ -374,7 +378,7 @@ class _Fields:
         return tuple(self._fields[self._next :])
 
 
-def _enter(kind: str, table: dict[str, T], name: str, value: T, key: str = "") -> tuple[_Key, ...]:
+def _add_record(kind: str, table: dict[str, T], name: str, value: T, key: str = "") -> tuple[_Key, ...]:
     keys = ((kind, key or name),)
     if name in table:
         raise _Again(f"an earlier line has the same {kind}", keys)

@@ -17,28 +17,30 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Form,
     LoggedIn,
     NoParameters,
     Parameters,
     RightsOn,
+    SchemaPattern,
     list_of,
     method,
 )
 
 
 class AclChange(Parameters):
-    path: Annotated[str, Form(names.ACL_PATH)] = Field(
+    path: Annotated[str, SchemaPattern(names.ACL_PATH)] = Field(
         max_length=512, description="The path that the permissions are on."
     )
-    roles: Annotated[str, Form(list_of(names.NAME))] = Field(description="Roles, separated by commas.")
-    users: Annotated[str, Form(list_of(names.USER))] | None = Field(
+    roles: Annotated[str, SchemaPattern(list_of(names.NAME))] = Field(
+        description="Roles, separated by commas."
+    )
+    users: Annotated[str, SchemaPattern(list_of(names.USER))] | None = Field(
         None, description="Users, separated by commas."
     )
-    groups: Annotated[str, Form(list_of(names.NAME))] | None = Field(
+    groups: Annotated[str, SchemaPattern(list_of(names.NAME))] | None = Field(
         None, description="Groups, separated by commas."
     )
-    tokens: Annotated[str, Form(list_of(names.TOKEN))] | None = Field(
+    tokens: Annotated[str, SchemaPattern(list_of(names.TOKEN))] | None = Field(
         None, description="API tokens, separated by commas."
     )
     propagate: Boolean = Field(True, description="Also grant the permissions on all paths below.")
@@ -86,9 +88,9 @@ async def update_acl(ctx: Context, p: AclChange) -> None:
     def edit(draft: Draft) -> None:
         _require_no_more_than_own(ctx, draft.users, path, roles, p)
         if p.delete:
-            draft.users = edits.take(draft.users, path, whos, roles)
+            draft.users = edits.revoke_roles(draft.users, path, whos, roles)
         else:
-            draft.users = edits.give(draft.users, path, whos, roles, propagate=p.propagate)
+            draft.users = edits.grant_roles(draft.users, path, whos, roles, propagate=p.propagate)
 
     await change(ctx.store, edit, who=ctx.identity.name)
 
@@ -106,12 +108,12 @@ def _checked(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
         wrong["path"] = str(error)
     whos: list[str] = []
     for parameter, check in (("users", names.user_id), ("groups", names.group), ("tokens", names.token_id)):
-        for name in names.each(getattr(p, parameter)):
+        for name in names.unique_values(getattr(p, parameter)):
             try:
                 whos.append("@" * (parameter == "groups") + check(name))
             except ValueError as error:
                 wrong[parameter] = str(error)
-    roles = names.each(p.roles)
+    roles = names.unique_values(p.roles)
     if not roles:
         wrong["roles"] = "set at least one role"
     if not whos and not wrong:

@@ -161,7 +161,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     entry = read_realms(ctx.store).get(p.realm)
     if entry.type not in SETTINGS:
         raise KvorumError(f"realms of type '{entry.type}' are not supported; '{p.realm}' can only be removed")
-    deleted, given = names.each(p.delete), p.given(entry.type)
+    deleted, given = names.unique_values(p.delete), p.given(entry.type)
     for name in deleted:
         if name not in SETTINGS[entry.type] and name not in SECRETS:
             raise ParameterError({"delete": f"a realm of type '{entry.type}' has no setting '{name}'"})

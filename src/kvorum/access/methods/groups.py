@@ -66,7 +66,7 @@ async def create_group(ctx: Context, p: GroupSettings) -> None:
 )
 async def read_group(ctx: Context, p: GroupPath) -> dict[str, object]:
     """Get group configuration."""
-    group = edits.the_group(read_users(ctx.store), p.groupid)
+    group = edits.require_group(read_users(ctx.store), p.groupid)
     shown: dict[str, object] = {"members": sorted(group.users)}
     return {**shown, "comment": group.comment} if group.comment else shown
 

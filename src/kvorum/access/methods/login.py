@@ -11,7 +11,7 @@ from pydantic import Field
 from kvorum.access.authentication import Authentication
 from kvorum.access.authority import AccessAuthority, capabilities
 from kvorum.access.changes import read_realms
-from kvorum.access.configured_realms import known_as
+from kvorum.access.configured_realms import canonical_user_id
 from kvorum.access.files import names
 from kvorum.access.files.names import UserId
 from kvorum.access.methods.users import require_root_for_root
@@ -155,7 +155,7 @@ async def login(ctx: Context, p: Login) -> Ticket:
         names.user_id(user)
     except ValueError as error:
         raise ParameterError({"username": str(error)}) from None
-    user = known_as(ctx.store, user, frozenset(ctx.service(AccessAuthority).config.users))
+    user = canonical_user_id(ctx.store, user, frozenset(ctx.service(AccessAuthority).config.users))
     async with ctx.service(Throttle).attempt(ctx.identity.address, user):
         try:
             challenge = await _check(ctx, user, p)
@@ -249,7 +249,7 @@ def _require_active(ctx: Context, user: str) -> None:
 
 
 def _require_all(ctx: Context, identity: Identity, path: str, privileges: str) -> None:
-    if any(not ctx.authority.allowed(identity, path, name) for name in names.each(privileges)):
+    if any(not ctx.authority.allowed(identity, path, name) for name in names.unique_values(privileges)):
         raise PermissionDenied(f"Permission check failed ({path}, {privileges})")
 
 
@@ -280,7 +280,7 @@ _MAY_SET_PASSWORD = AnyOf(
 async def change_password(ctx: Context, p: NewPassword) -> None:
     """Change user password. The user is logged out everywhere."""
     require_root_for_root(ctx, p.userid)
-    await confirm(ctx, p.confirmation_password, "confirmation-password")
+    await confirm_password(ctx, p.confirmation_password, "confirmation-password")
     user, _, realm = p.userid.rpartition("@")
     if ctx.authority.groups(p.userid) is None:
         raise KvorumError(f"no such user ('{p.userid}')")
@@ -302,7 +302,7 @@ async def logout(ctx: Context, p: OneUser) -> None:
     await end_sessions(ctx.store, p.userid, who=ctx.identity.name)
 
 
-async def confirm(ctx: Context, password: str | None, parameter: str = "password") -> None:
+async def confirm_password(ctx: Context, password: str | None, parameter: str = "password") -> None:
     """Confirm a sensitive change with the caller's own password, so that a stolen ticket is not enough.
 
     ``root@pam`` needs no password. Raises ``AuthenticationError`` if the password is wrong, and

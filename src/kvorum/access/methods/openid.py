@@ -16,7 +16,7 @@ from kvorum.access.files.names import RealmName
 from kvorum.access.methods.login import Ticket, logged_in, note_failure, note_success
 from kvorum.access.openid.provider import Provider, Providers
 from kvorum.access.openid.state import Attempt
-from kvorum.access.openid.users import user_of, welcome
+from kvorum.access.openid.users import provision_user, user_of
 from kvorum.access.realm_secrets import secret_of
 from kvorum.access.realms import FAILURE
 from kvorum.access.second_factor import SecondFactor
@@ -84,7 +84,7 @@ async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
             who = user = user_of(attempt.realm, provider.entry, claims)
             await change(
                 ctx.store,
-                lambda draft: welcome(draft, attempt.realm, provider.entry, user, claims),
+                lambda draft: provision_user(draft, attempt.realm, provider.entry, user, claims),
                 who=user,
             )
             if not ctx.service(AccessAuthority).active(user):

@@ -10,7 +10,7 @@ from pydantic import Field
 
 from kvorum.access import edits
 from kvorum.access.changes import Draft, change
-from kvorum.access.edits import the_pool
+from kvorum.access.edits import require_pool
 from kvorum.access.files import names
 from kvorum.access.files.names import PoolName
 from kvorum.access.methods.users import Text
@@ -117,11 +117,11 @@ async def _delete(ctx: Context, p: PoolPath) -> None:
 def _members(p: ChangedPool) -> tuple[tuple[int, ...], tuple[str, ...]]:
     """Returns the given guests and storages. Raises ``ParameterError`` for invalid names."""
     try:
-        vms = tuple(ids.vmid(word) for word in names.each(p.vms))
+        vms = tuple(ids.vmid(word) for word in names.unique_values(p.vms))
     except ValueError as error:
         raise ParameterError({"vms": str(error)}) from None
     try:
-        storages = tuple(ids.storage_name(word) for word in names.each(p.storage))
+        storages = tuple(ids.storage_name(word) for word in names.unique_values(p.storage))
     except ValueError as error:
         raise ParameterError({"storage": str(error)}) from None
     return vms, storages
@@ -135,7 +135,7 @@ def _require_rights_on_members(
     The check is needed because the permissions on a pool also apply to its members. If a guest is in another
     pool, the caller also needs Pool.Allocate on that pool.
     """
-    the_pool(draft.users, pool)
+    require_pool(draft.users, pool)
     wanted = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]
     wanted += [(f"/storage/{storage}", "Datastore.Allocate") for storage in storages]
     for path, instead in wanted:

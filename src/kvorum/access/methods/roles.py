@@ -17,11 +17,11 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Form,
     LoggedIn,
     NoParameters,
     Parameters,
     Privilege,
+    SchemaPattern,
     list_of,
     method,
 )
@@ -34,7 +34,7 @@ class RolePath(Parameters):
 
 
 class NewRole(RolePath):
-    privs: Annotated[str, Form(f"(?:{list_of('|'.join(sorted(PRIVILEGES)))})?")] | None = Field(
+    privs: Annotated[str, SchemaPattern(f"(?:{list_of('|'.join(sorted(PRIVILEGES)))})?")] | None = Field(
         None, description="Privileges, separated by commas."
     )
 
@@ -74,7 +74,7 @@ async def create_role(ctx: Context, p: NewRole) -> None:
     """Create new role."""
 
     def edit(draft: Draft) -> None:
-        draft.users = edits.put_role(draft.users, p.roleid, names.each(p.privs), new=True)
+        draft.users = edits.put_role(draft.users, p.roleid, names.unique_values(p.privs), new=True)
 
     await change(ctx.store, edit, who=ctx.identity.name)
 
@@ -101,7 +101,9 @@ async def update_role(ctx: Context, p: ChangedRole) -> None:
         raise ParameterError({"append": "needs 'privs'"})
 
     def edit(draft: Draft) -> None:
-        draft.users = edits.put_role(draft.users, p.roleid, names.each(p.privs), new=False, append=p.append)
+        draft.users = edits.put_role(
+            draft.users, p.roleid, names.unique_values(p.privs), new=False, append=p.append
+        )
 
     await change(ctx.store, edit, who=ctx.identity.name)
 

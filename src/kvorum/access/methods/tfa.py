@@ -13,11 +13,11 @@ from pydantic import Field
 
 from kvorum.access.authentication import Authentication
 from kvorum.access.changes import Draft, change, read_factors, read_users
-from kvorum.access.edits import the_user
+from kvorum.access.edits import require_user
 from kvorum.access.files.tfa_cfg import SecurityKey, TotpFactor, UserFactors
-from kvorum.access.methods.login import confirm
+from kvorum.access.methods.login import confirm_password
 from kvorum.access.methods.users import Text, UserPath, require_root_for_root
-from kvorum.access.second_factor import make_recovery, matching_count, read_uri
+from kvorum.access.second_factor import make_recovery, matching_time_step, read_uri
 from kvorum.access.sessions import end_sessions
 from kvorum.access.webauthn import MAX_KEYS, RelyingParty, creation_options, new_key
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
@@ -151,7 +151,7 @@ async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
 )
 async def list_factors(ctx: Context, p: UserPath) -> list[Factor]:
     """List TFA configurations of a user."""
-    the_user(read_users(ctx.store), p.userid)
+    require_user(read_users(ctx.store), p.userid)
     return _shown(read_factors(ctx.store).of(p.userid))
 
 
@@ -167,7 +167,7 @@ async def read_factor(ctx: Context, p: FactorPath) -> Factor:
 @method("GET", "/access/users/{userid}/tfa", permission=_SEE, protected=True)
 async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
     """Get user TFA types (Personal and Realm)."""
-    the_user(read_users(ctx.store), p.userid)
+    require_user(read_users(ctx.store), p.userid)
     types = sorted({row["type"] for row in _shown(read_factors(ctx.store).of(p.userid))})
     if p.multiple:
         return {"types": types}
@@ -181,13 +181,13 @@ async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
     A generator must be confirmed with its current code. A security key takes two calls: the first returns a
     challenge, and the second sends the key's answer.
     """
-    the_user(read_users(ctx.store), p.userid)
+    require_user(read_users(ctx.store), p.userid)
     if p.type not in ("totp", _WEBAUTHN, _RECOVERY):
         raise ParameterError(
             {"type": f"factors of type '{p.type}' are not supported; use totp, webauthn or recovery"}
         )
     require_root_for_root(ctx, p.userid)
-    await confirm(ctx, p.password)
+    await confirm_password(ctx, p.password)
     now = time.time()
     if p.type == _RECOVERY:
         recovery, keys = make_recovery(now)
@@ -202,7 +202,7 @@ async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
         return {"id": _RECOVERY, "recovery": list(keys)}
     if p.type == _WEBAUTHN and p.value is None:
         return {"id": "", "challenge": json.dumps(_key_challenge(ctx, p.userid))}
-    factor = _security_key(ctx, p, now) if p.type == _WEBAUTHN else _generator(p, now)
+    factor = _security_key(ctx, p, now) if p.type == _WEBAUTHN else _new_totp_factor(p, now)
 
     def put(draft: Draft) -> None:
         factors = draft.factors.of(p.userid)
@@ -256,7 +256,7 @@ def _require_new(factors: UserFactors, key: SecurityKey) -> None:
         raise Conflict(f"a user can have {MAX_KEYS} security keys: remove one first")
 
 
-def _generator(p: NewFactor, now: float) -> TotpFactor:
+def _new_totp_factor(p: NewFactor, now: float) -> TotpFactor:
     """Verify the code that the user entered for a new TOTP generator, and return the factor."""
     if p.totp is None or p.value is None:
         missing = {"totp": p.totp, "value": p.value}
@@ -268,7 +268,7 @@ def _generator(p: NewFactor, now: float) -> TotpFactor:
     factor = TotpFactor(
         id=secrets.token_hex(16), description=p.description or "", created=int(now), uri=p.totp
     )
-    count = matching_count(factor, p.value, now, 0)
+    count = matching_time_step(factor, p.value, now, 0)
     if count is None:
         raise ParameterError(
             {"value": ("is not the present code of the generator; check whether both clocks are correct")}
@@ -280,7 +280,7 @@ def _generator(p: NewFactor, now: float) -> TotpFactor:
 async def update_factor(ctx: Context, p: ChangedFactor) -> None:
     """Update a TFA entry of a user."""
     require_root_for_root(ctx, p.userid)
-    await confirm(ctx, p.password)
+    await confirm_password(ctx, p.password)
     changes: dict[str, object] = {
         name: value for name in ("description", "enable") if (value := getattr(p, name)) is not None
     }
@@ -313,7 +313,7 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
 async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
     """Delete a TFA entry by ID."""
     require_root_for_root(ctx, p.userid)
-    await confirm(ctx, p.password)
+    await confirm_password(ctx, p.password)
 
     def edit(draft: Draft) -> None:
         factors = draft.factors.of(p.userid)
@@ -345,7 +345,7 @@ async def unlock(ctx: Context, p: UserPath) -> bool:
     require_root_for_root(ctx, p.userid)
 
     def edit(draft: Draft) -> bool:
-        the_user(draft.users, p.userid)
+        require_user(draft.users, p.userid)
         factors = draft.factors.of(p.userid)
         if factors.locked:
             draft.factors = draft.factors.put(p.userid, replace(factors, locked=False))

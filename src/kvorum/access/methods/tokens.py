@@ -59,14 +59,14 @@ class ChangedToken(NewToken):
 )
 async def list_tokens(ctx: Context, p: UserPath) -> list[TokenRow]:
     """Get user API tokens."""
-    user = edits.the_user(read_users(ctx.store), p.userid)
+    user = edits.require_user(read_users(ctx.store), p.userid)
     return [token_row(name, token) for name, token in sorted(user.tokens.items())]
 
 
 @method("GET", "/access/users/{userid}/token/{tokenid}", permission=_PERMISSION)
 async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
     """Get specific API token information."""
-    return _info(edits.the_token(read_users(ctx.store), p.userid, p.tokenid))
+    return _info(edits.require_token(read_users(ctx.store), p.userid, p.tokenid))
 
 
 @method(
@@ -83,7 +83,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     name, secret = f"{p.userid}!{p.tokenid}", str(uuid.uuid4())
 
     def edit(draft: Draft) -> Token:
-        if p.tokenid in edits.the_user(draft.users, p.userid).tokens:
+        if p.tokenid in edits.require_user(draft.users, p.userid).tokens:
             raise Conflict(f"token '{p.tokenid}' of user '{p.userid}' already exists")
         token = replace(Token(), **p.given())  # type: ignore[arg-type]  # the keys are Token's fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, token)
@@ -105,7 +105,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     """Update API token for a specific user."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
-    deleted, given = names.each(p.delete), p.given()
+    deleted, given = names.unique_values(p.delete), p.given()
     for name in deleted:
         if name not in ("comment", "expire", "privsep"):
             raise ParameterError({"delete": f"a token has no setting '{name}'"})
@@ -114,7 +114,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     defaults = {name: getattr(Token(), name) for name in deleted}
 
     def edit(draft: Draft) -> Token:
-        token = edits.the_token(draft.users, p.userid, p.tokenid)
+        token = edits.require_token(draft.users, p.userid, p.tokenid)
         changed = replace(token, **defaults, **given)  # type: ignore[arg-type]  # the keys are fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, changed)
         return changed

@@ -22,26 +22,26 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Form,
     GroupsGiven,
     LoggedIn,
     Parameters,
     RealmPrivilege,
+    SchemaPattern,
     UserPrivilege,
     method,
 )
 
-Email = Annotated[str, AfterValidator(names.email), Form(f"(?:{names.EMAIL})?")]
+Email = Annotated[str, AfterValidator(names.email), SchemaPattern(f"(?:{names.EMAIL})?")]
 
 
-def one_line(text: str) -> str:
+def check_no_control_chars(text: str) -> str:
     """Returns ``text``. Raises ``ValueError`` if it has control characters other than tabs and newlines."""
     if any(ord(c) < 32 and c not in "\n\t" for c in text):
         raise ValueError("must not contain control characters")
     return text
 
 
-Text = Annotated[str, AfterValidator(one_line)]
+Text = Annotated[str, AfterValidator(check_no_control_chars)]
 
 
 class UserPath(Parameters):
@@ -200,7 +200,7 @@ async def create_user(ctx: Context, p: NewUser) -> None:
 
     def edit(draft: Draft) -> None:
         user = replace(User(), **p.given())  # type: ignore[arg-type]  # the keys are User's fields
-        draft.users = edits.add_user(draft.users, p.userid, user, names.each(p.groups))
+        draft.users = edits.add_user(draft.users, p.userid, user, names.unique_values(p.groups))
         if kept is not None:
             draft.passwords = draft.passwords.put(name, kept)
 
@@ -211,7 +211,7 @@ async def create_user(ctx: Context, p: NewUser) -> None:
 async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
     """Get user configuration."""
     config = read_users(ctx.store)
-    user = edits.the_user(config, p.userid)
+    user = edits.require_user(config, p.userid)
     tokens = {
         name: {key: value for key, value in token_row(name, token).items() if key != "tokenid"}
         for name, token in sorted(user.tokens.items())
@@ -237,7 +237,9 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
         users = edits.update_user(draft.users, p.userid, p.given())
         if p.groups is not None:
             kept = [group for group in users.groups_of(p.userid) if not _manages(ctx, group)]
-            users = edits.set_groups(users, p.userid, [*names.each(p.groups), *kept], append=p.append)
+            users = edits.set_groups(
+                users, p.userid, [*names.unique_values(p.groups), *kept], append=p.append
+            )
         draft.users = users
 
     await change(ctx.store, edit, who=ctx.identity.name)

@@ -17,12 +17,12 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 """The accepted signature algorithms. All are asymmetric, so only the provider can sign."""
-CLOCKS_S = 120
+CLOCK_SKEW_S = 120
 """The tolerated clock skew, in seconds."""
-KNOWN_S = 300.0
+DISCOVERY_CACHE_S = 300.0
 """Seconds for which a provider's discovery document is cached."""
-_LIMIT = aiohttp.ClientTimeout(total=15, connect=5)
-_LARGEST = 1 << 20
+_HTTP_TIMEOUT = aiohttp.ClientTimeout(total=15, connect=5)
+_MAX_RESPONSE_BYTES = 1 << 20
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -39,9 +39,9 @@ class Providers:
     async def describe(self, issuer: str) -> dict[str, Any]:
         """Returns the provider's discovery document (OpenID Connect Discovery 1.0)."""
         now = time.monotonic()
-        if issuer in self.known and now - self.known[issuer][1] < KNOWN_S:
+        if issuer in self.known and now - self.known[issuer][1] < DISCOVERY_CACHE_S:
             return self.known[issuer][0]
-        found = await _ask("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration")
+        found = await _fetch_json("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration")
         if str(found.get("issuer", "")).rstrip("/") != issuer.rstrip("/"):
             raise KvorumError(f"the provider has the issuer '{found.get('issuer')}'; correct 'issuer-url'")
         for name in ("authorization_endpoint", "token_endpoint", "jwks_uri"):
@@ -96,8 +96,10 @@ class Provider:
             )
         elif self.secret:
             form["client_secret"] = self.secret
-        answer = await _ask("POST", str(self.description["token_endpoint"]), data=form, headers=headers)
-        keys = await _ask("GET", str(self.description["jwks_uri"]))
+        answer = await _fetch_json(
+            "POST", str(self.description["token_endpoint"]), data=form, headers=headers
+        )
+        keys = await _fetch_json("GET", str(self.description["jwks_uri"]))
         claims = verified(
             str(answer.get("id_token", "")), keys, str(self.description["issuer"]), client, attempt.nonce
         )
@@ -105,7 +107,7 @@ class Provider:
         if url and self.entry.flag("query-userinfo", True):
             require_safe(url)
             headers = {"Authorization": f"Bearer {answer.get('access_token', '')}"}
-            more = await _ask("GET", url, headers=headers)
+            more = await _fetch_json("GET", url, headers=headers)
             if more.get("sub") != claims["sub"]:
                 raise AuthenticationError("the provider's answer is about another user")
             claims = {**more, **claims}
@@ -134,7 +136,7 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonc
     from joserfc.jwk import import_key
 
     rules = jwt.JWTClaimsRegistry(
-        leeway=CLOCKS_S,
+        leeway=CLOCK_SKEW_S,
         iss={"essential": True, "value": issuer},
         aud={"essential": True, "value": client},
         sub={"essential": True},
@@ -160,16 +162,18 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonc
     raise AuthenticationError(f"the provider's answer has no valid signature: {cause}")
 
 
-async def _ask(verb: str, url: str, **more: Any) -> dict[str, Any]:
+async def _fetch_json(verb: str, url: str, **more: Any) -> dict[str, Any]:
     """Returns the JSON object at ``url``. Redirects are not followed."""
     require_safe(url)
     try:
         async with (
-            aiohttp.ClientSession(timeout=_LIMIT) as session,
+            aiohttp.ClientSession(timeout=_HTTP_TIMEOUT) as session,
             session.request(verb, url, allow_redirects=False, **more) as answer,
         ):
             data = b""
-            while len(data) < _LARGEST and (part := await answer.content.read(_LARGEST - len(data))):
+            while len(data) < _MAX_RESPONSE_BYTES and (
+                part := await answer.content.read(_MAX_RESPONSE_BYTES - len(data))
+            ):
                 data += part
             if answer.status == 200:
                 return msgspec.json.decode(data, type=dict[str, Any])

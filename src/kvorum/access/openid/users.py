@@ -38,7 +38,7 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
         raise AuthenticationError(str(error)) from None
 
 
-def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapping[str, Any]) -> None:
+def provision_user(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapping[str, Any]) -> None:
     """Update user.cfg for a user who has logged in at the provider.
 
     An unknown user is created if the realm has ``autocreate``, and refused otherwise. The user's group
@@ -60,10 +60,10 @@ def welcome(draft: Draft, realm: str, entry: RealmEntry, user: str, claims: Mapp
     # Many providers omit the claim for a user who is in no group.
     told = [] if claims.get(claim) is None else claims[claim]
     if isinstance(told, list) and names.fits_in_list(user):
-        _join(draft, entry, user, {f"{name}-{realm}" for name in told if isinstance(name, str)})
+        _sync_groups(draft, entry, user, {f"{name}-{realm}" for name in told if isinstance(name, str)})
 
 
-def _join(draft: Draft, entry: RealmEntry, user: str, wanted: set[str]) -> None:
+def _sync_groups(draft: Draft, entry: RealmEntry, user: str, wanted: set[str]) -> None:
     groups = dict(draft.users.groups)
     for name in sorted(wanted - groups.keys()):
         if entry.flag("groups-autocreate") and _is_group(name):

@@ -31,8 +31,8 @@ Privileges = Mapping[str, bool]
 NOTHING: Privileges = MappingProxyType({})
 EVERYTHING: Privileges = MappingProxyType(dict.fromkeys(sorted(PRIVILEGES), True))
 
-_REMEMBERED_PATHS = 50_000
-_REMEMBERED_PRINCIPALS = 1_000
+_MAX_CACHED_PATHS = 50_000
+_MAX_CACHED_PRINCIPALS = 1_000
 
 
 class Permissions:
@@ -50,7 +50,7 @@ class Permissions:
             return Principal()
         known = self._principals.get(name)
         if known is None:
-            if len(self._principals) >= _REMEMBERED_PRINCIPALS:
+            if len(self._principals) >= _MAX_CACHED_PRINCIPALS:
                 self._principals.clear()
             known = self._principals[name] = self._principal(name)
         return known
@@ -85,7 +85,7 @@ class _Level:
     own: list[Grant] = field(default_factory=list)
     groups: list[Grant] = field(default_factory=list)
 
-    def counting(self, *, inherited: bool) -> list[Grant]:
+    def effective_grants(self, *, inherited: bool) -> list[Grant]:
         for grants in (self.own, self.groups):
             if found := [grant for grant in grants if grant.propagate or not inherited]:
                 return found
@@ -132,7 +132,7 @@ class Principal:
             return NOTHING
         known = self._known.get(path)
         if known is None:
-            if len(self._known) >= _REMEMBERED_PATHS:
+            if len(self._known) >= _MAX_CACHED_PATHS:
                 self._known.clear()
                 self._inherited.clear()
             known = self._known[path] = self._limited(path)
@@ -172,7 +172,7 @@ class Principal:
 
     def _at(self, path: str) -> _Found:
         level = self._levels.get(path)
-        if level is not None and (grants := level.counting(inherited=False)):
+        if level is not None and (grants := level.effective_grants(inherited=False)):
             return self._sum(grants)
         return self._from_above(_parent(path)) if path != "/" else _Found()
 
@@ -181,7 +181,7 @@ class Principal:
         known = self._inherited.get(path)
         if known is None:
             level = self._levels.get(path)
-            grants = level.counting(inherited=True) if level is not None else []
+            grants = level.effective_grants(inherited=True) if level is not None else []
             if grants:
                 known = self._sum(grants)
             elif path == "/":
@@ -205,15 +205,15 @@ def active(config: UserConfig, name: str, now: float) -> bool:
     """Returns whether a user or token exists, is enabled and has not expired at ``now`` (Unix seconds)."""
     user, mark, token = name.partition("!")
     found = config.users.get(user)
-    if found is None or not (user == ROOT or (_alive(found, now) and found.enable)):
+    if found is None or not (user == ROOT or (_is_unexpired(found, now) and found.enable)):
         return False
     if not mark:
         return True
     held = found.tokens.get(token)
-    return held is not None and _alive(held, now)
+    return held is not None and _is_unexpired(held, now)
 
 
-def _alive(holder: User | Token, now: float) -> bool:
+def _is_unexpired(holder: User | Token, now: float) -> bool:
     return not holder.expire or holder.expire > now
 
 

@@ -19,14 +19,14 @@ BLOCK_BYTES = 4096
 BLOCKS = 16
 """The number of blocks in a cluster."""
 CLUSTER_BYTES = BLOCK_BYTES * BLOCKS
-MOST_CLUSTERS = 59
+MAX_CLUSTERS = 59
 
 _START = struct.Struct(">4sHH16s16s")
 _MD5 = slice(24, 40)
 _ENTRY = struct.Struct(">HBBI")
 _ZERO_CLUSTER = bytes(CLUSTER_BYTES)
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
-_WHOLE = (1 << BLOCKS) - 1
+_FULL_MASK = (1 << BLOCKS) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class ExtentWriter:
             mask = self._add_blocks(data)
         self.zero_bytes += (BLOCKS - mask.bit_count()) * BLOCK_BYTES
         self._entries.append(_ENTRY.pack(mask, 0, device, index))
-        return self.finish() if len(self._entries) == MOST_CLUSTERS else None
+        return self.finish() if len(self._entries) == MAX_CLUSTERS else None
 
     def finish(self) -> bytes | None:
         """Encode the clusters that were added since the last extent, and return them as a new extent.
@@ -115,7 +115,7 @@ class ExtentHead:
             raise DamagedArchive("is damaged: a part has a wrong checksum")
         if own != uuid:
             raise DamagedArchive("is damaged: it contains a part of another archive")
-        read = _ENTRY.iter_unpack(head[_START.size : _START.size + MOST_CLUSTERS * _ENTRY.size])
+        read = _ENTRY.iter_unpack(head[_START.size : _START.size + MAX_CLUSTERS * _ENTRY.size])
         entries = [(mask, device, index) for mask, _, device, index in read if device]
         if sum(mask.bit_count() for mask, _, _ in entries) != blocks:
             raise DamagedArchive("is damaged: a part lists other blocks than it contains")
@@ -139,7 +139,7 @@ class ExtentHead:
 
 def _ones(mask: int) -> Iterator[tuple[int, int]]:
     """Yield (start, end) for each run of set bits. For example, ``0b0110`` gives (1, 3)."""
-    if mask == _WHOLE:
+    if mask == _FULL_MASK:
         yield 0, BLOCKS
         return
     number = 0

@@ -17,15 +17,15 @@ from kvorum.backup.errors import BackupError, DamagedArchive
 MAGIC = b"VMA\0"
 FIXED_BYTES = 12288
 """The size of the header's fixed part, which comes before the blob buffer."""
-MOST_CONFIGS = 256
-MOST_DEVICES = 255
-MOST_BLOB_BYTES = 65535
-MOST_BLOBS_BYTES = 32 << 20
+MAX_CONFIGS = 256
+MAX_DEVICES = 255
+MAX_BLOB_BYTES = 65535
+MAX_BLOBS_BYTES = 32 << 20
 """The size limit of the blob buffer. Even 256 configuration files of 64 KiB each fill only half of it."""
 
 _START = struct.Struct(">4sI16sQ16sIII")
 _MD5 = slice(32, 48)
-_OFFSETS = struct.Struct(f">{MOST_CONFIGS}I")
+_OFFSETS = struct.Struct(f">{MAX_CONFIGS}I")
 _NAMES_AT, _CONTENTS_AT, _DEVICES_AT = 2044, 3068, 4096
 _DEVICE = struct.Struct(">IIQ16x")
 _LENGTH = struct.Struct("<H")
@@ -54,18 +54,18 @@ class Header:
 
 def render(header: Header) -> bytes:
     """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow."""
-    if len(header.configs) > MOST_CONFIGS or len(header.devices) > MOST_DEVICES:
-        raise BackupError(f"a VMA archive has at most {MOST_CONFIGS} files and {MOST_DEVICES} disks")
+    if len(header.configs) > MAX_CONFIGS or len(header.devices) > MAX_DEVICES:
+        raise BackupError(f"a VMA archive has at most {MAX_CONFIGS} files and {MAX_DEVICES} disks")
     blobs = bytearray(1)
 
     def add(content: bytes, what: str) -> int:
-        if len(content) > MOST_BLOB_BYTES:
-            raise BackupError(f"{what} has {len(content)} bytes; a VMA archive allows {MOST_BLOB_BYTES}")
+        if len(content) > MAX_BLOB_BYTES:
+            raise BackupError(f"{what} has {len(content)} bytes; a VMA archive allows {MAX_BLOB_BYTES}")
         at = len(blobs)
         blobs.extend(_LENGTH.pack(len(content)) + content)
         return at
 
-    names, contents = [0] * MOST_CONFIGS, [0] * MOST_CONFIGS
+    names, contents = [0] * MAX_CONFIGS, [0] * MAX_CONFIGS
     for index, (name, content) in enumerate(header.configs.items()):
         names[index] = add(_name(name), f"the name '{name[:80]}'")
         contents[index] = add(content, f"'{name}'")
@@ -96,7 +96,7 @@ def whole_bytes(fixed: bytes) -> int:
     _, version, _, _, _, blobs_at, blobs_bytes, size = _START.unpack_from(fixed)
     if version != 1:
         raise DamagedArchive(f"is a VMA archive of version {version}; only version 1 is supported")
-    if (blobs_at, size) != (FIXED_BYTES, FIXED_BYTES + blobs_bytes) or blobs_bytes > MOST_BLOBS_BYTES:
+    if (blobs_at, size) != (FIXED_BYTES, FIXED_BYTES + blobs_bytes) or blobs_bytes > MAX_BLOBS_BYTES:
         raise DamagedArchive("is damaged: the sizes in its header contradict each other")
     return int(size)
 
@@ -116,7 +116,7 @@ def parse(whole: bytes) -> Header:
     )
     configs = {_text(blobs, name): _blob(blobs, content) for name, content in offsets if name}
     devices = []
-    for number in range(1, MOST_DEVICES + 1):
+    for number in range(1, MAX_DEVICES + 1):
         name, _, size = _DEVICE.unpack_from(whole, _DEVICES_AT + number * _DEVICE.size)
         if name:
             devices.append(Device(number, _text(blobs, name), size))

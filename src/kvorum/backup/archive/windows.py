@@ -19,15 +19,15 @@ from typing import BinaryIO, NamedTuple
 import zstandard
 
 from kvorum.backup.archive import header, seek_table, zstd
-from kvorum.backup.archive.extents import BLOCK_BYTES, CLUSTER_BYTES, HEAD_BYTES, MOST_CLUSTERS, ExtentHead
+from kvorum.backup.archive.extents import BLOCK_BYTES, CLUSTER_BYTES, HEAD_BYTES, MAX_CLUSTERS, ExtentHead
 from kvorum.backup.errors import BackupError, DamagedArchive
 
-WINDOW_BYTES = MOST_CLUSTERS * CLUSTER_BYTES
+WINDOW_BYTES = MAX_CLUSTERS * CLUSTER_BYTES
 NO_RANDOM_ACCESS = (
     "can't be restored live, because a VM can't read single parts of it: this works with Kvorum's own "
     "backups that are compressed with zstd or not at all; restore it without --live-restore"
 )
-_KEPT = 12
+_MAX_CACHED_WINDOWS = 12
 """The number of windows that are kept in memory."""
 
 
@@ -87,13 +87,13 @@ class ArchiveWindows:
     def read(self, device: int, offset: int, length: int) -> bytes:
         """Returns a range of a device. Raises ``BackupError``."""
         parts = []
-        for window, start, end in self._within(device, offset, length):
+        for window, start, end in self._overlapping_windows(device, offset, length):
             parts.append(window.data[start:end] if window.data else bytes(end - start))
         return b"".join(parts)
 
     def ranges(self, device: int, offset: int, length: int) -> Iterator[Range]:
         """Split a range of a device into parts with data and parts of zeros. Raises ``BackupError``."""
-        for window, at, end in self._within(device, offset, length):
+        for window, at, end in self._overlapping_windows(device, offset, length):
             for first, after in window.runs:
                 if after <= at:
                     continue
@@ -107,7 +107,9 @@ class ArchiveWindows:
             if at < end:
                 yield Range(end - at, False)
 
-    def _within(self, device: int, offset: int, length: int) -> Iterator[tuple[_Window, int, int]]:
+    def _overlapping_windows(
+        self, device: int, offset: int, length: int
+    ) -> Iterator[tuple[_Window, int, int]]:
         """Yield (window, start, end) for each window that overlaps a range of a device.
 
         ``start`` and ``end`` are the offsets of the overlap within the window.
@@ -128,7 +130,7 @@ class ArchiveWindows:
                 if each not in self._windows and each < len(self._starts) - 2:
                     self._windows[each] = self._pool.submit(self._unpack, each)
             self._windows.move_to_end(number)
-            while len(self._windows) > _KEPT:
+            while len(self._windows) > _MAX_CACHED_WINDOWS:
                 self._windows.popitem(last=False)
             work = self._windows[number]
         return work.result()
@@ -138,10 +140,10 @@ class ArchiveWindows:
         head = ExtentHead.parse(extent[:HEAD_BYTES], self.header.uuid)
         if len(extent) != HEAD_BYTES + head.blocks * BLOCK_BYTES:
             raise DamagedArchive("is damaged: a part of it has another size than it says")
-        self._check_places(number, head)
+        self._check_cluster_order(number, head)
         if not head.blocks:
             return _Window(b"", ())
-        first = number * MOST_CLUSTERS
+        first = number * MAX_CLUSTERS
         data, runs = bytearray(WINDOW_BYTES), []
         for run in head.runs(extent[HEAD_BYTES:]):
             start = (self._firsts[run.device] - first) * CLUSTER_BYTES + run.offset
@@ -156,7 +158,7 @@ class ArchiveWindows:
                 self._find_frames(file)
             else:
                 self._find_plain_extents()
-        if len(self._starts) - 2 != -(-self._count // MOST_CLUSTERS):
+        if len(self._starts) - 2 != -(-self._count // MAX_CLUSTERS):
             raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_frames(self, file: BinaryIO) -> None:
@@ -179,12 +181,12 @@ class ArchiveWindows:
             self._firsts[device.number] = self._count
             self._count += -(-device.size_bytes // CLUSTER_BYTES)
 
-    def _check_places(self, number: int, head: ExtentHead) -> None:
+    def _check_cluster_order(self, number: int, head: ExtentHead) -> None:
         """Check that an extent lists its clusters in the order in which Kvorum writes them.
 
         Extent 0 must list clusters 0 to 58, extent 1 clusters 59 to 117, and so on. Raises ``BackupError``.
         """
-        for place, (_, device, index) in enumerate(head.entries, number * MOST_CLUSTERS):
+        for place, (_, device, index) in enumerate(head.entries, number * MAX_CLUSTERS):
             if self._firsts.get(device, -1) + index != place:
                 raise BackupError(NO_RANDOM_ACCESS)
 
@@ -198,7 +200,7 @@ class ArchiveWindows:
         self._starts = array("Q", [0, whole])
         while data := os.pread(self._file, HEAD_BYTES, self._starts[-1]):
             head = ExtentHead.parse(data, self.header.uuid)
-            self._check_places(len(self._starts) - 2, head)
+            self._check_cluster_order(len(self._starts) - 2, head)
             self._starts.append(self._starts[-1] + HEAD_BYTES + head.blocks * BLOCK_BYTES)
 
     def _part(self, number: int) -> bytes:

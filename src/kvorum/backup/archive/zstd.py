@@ -24,15 +24,15 @@ _LEVEL = 1
 """The compression level. Level 1 is twice as fast as zstd's default of 3, and its output is 10 % larger."""
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
-_MOST_BLOCKS = 32
+_MAX_BLOCKS = 32
 """The number of blocks in each piece of a long frame. A long frame is decompressed piece by piece.
 
-A frame is not split if its header declares a decompressed size of at most ``_MOST_BYTES``.
+A frame is not split if its header declares a decompressed size of at most ``_MAX_BYTES``.
 """
-_MOST_BYTES = _MOST_BLOCKS * _BLOCK_BYTES
+_MAX_BYTES = _MAX_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
 _SIZE_BYTES, _DICTIONARY_BYTES = (0, 2, 4, 8), (0, 1, 2, 4)
-_REPEATED = 1
+_RLE_BLOCK = 1
 
 
 class _Piece(NamedTuple):
@@ -69,10 +69,10 @@ class ZstdReader:
     ) -> None:
         self._pieces = _pieces(file)
         self._pool = pool
-        self._alone = alone
-        self._most = most
+        self._serial_pool = alone
+        self._max_pending = most
         self._waiting: deque[Future[bytes]] = deque()
-        self._long = zstandard.ZstdDecompressor().decompressobj()
+        self._long_frame_decompressor = zstandard.ZstdDecompressor().decompressobj()
         self._ready = memoryview(b"")
 
     def read(self, size: int, /) -> memoryview:
@@ -82,7 +82,7 @@ class ZstdReader:
         ``OSError`` if the file can't be read.
         """
         while not self._ready:
-            while len(self._waiting) < self._most and (ahead := self._next()):
+            while len(self._waiting) < self._max_pending and (ahead := self._next()):
                 self._waiting.append(ahead)
             if not self._waiting:
                 break
@@ -112,46 +112,46 @@ class ZstdReader:
         if piece.first and piece.last:
             return self._pool.submit(unpack_frame, piece.packed)
         if piece.first:
-            self._long = zstandard.ZstdDecompressor().decompressobj()
-        return self._alone.submit(self._long.decompress, piece.packed)
+            self._long_frame_decompressor = zstandard.ZstdDecompressor().decompressobj()
+        return self._serial_pool.submit(self._long_frame_decompressor.decompress, piece.packed)
 
 
 def _pieces(file: BinaryIO) -> Iterator[_Piece]:
     """Split a file's frames into pieces. Raises ``EOFError`` if the file ends within a frame."""
     while start := file.read(1):
-        magic = start + _exactly(file, len(MAGIC) - 1)
+        magic = start + _read_exactly(file, len(MAGIC) - 1)
         if magic[1:] == _SKIPPABLE and start[0] >> 4 == 5:
-            left = int.from_bytes(_exactly(file, 4), "little")
+            left = int.from_bytes(_read_exactly(file, 4), "little")
             while left:
-                left -= len(_exactly(file, min(left, _BLOCK_BYTES)))
+                left -= len(_read_exactly(file, min(left, _BLOCK_BYTES)))
             continue
         if magic != MAGIC:
             raise zstandard.ZstdError("the data after a frame is not a frame")
-        descriptor = _exactly(file, 1)
+        descriptor = _read_exactly(file, 1)
         flags = descriptor[0]
         in_one = flags >> 5 & 1
         sizes = _SIZE_BYTES[flags >> 6] or in_one
-        parts = [magic, descriptor, _exactly(file, 1 - in_one + _DICTIONARY_BYTES[flags & 3] + sizes)]
-        is_short = 0 <= zstandard.frame_content_size(b"".join(parts)) <= _MOST_BYTES
+        parts = [magic, descriptor, _read_exactly(file, 1 - in_one + _DICTIONARY_BYTES[flags & 3] + sizes)]
+        is_short = 0 <= zstandard.frame_content_size(b"".join(parts)) <= _MAX_BYTES
         first, last, count, held = True, False, 0, 0
         while not last:
-            head = _exactly(file, 3)
+            head = _read_exactly(file, 3)
             fields = int.from_bytes(head, "little")
             last, kind, size = bool(fields & 1), fields >> 1 & 3, fields >> 3
             if size > _BLOCK_BYTES:
                 raise zstandard.ZstdError("a block is too large")
-            parts += [head, _exactly(file, 1 if kind == _REPEATED else size)]
+            parts += [head, _read_exactly(file, 1 if kind == _RLE_BLOCK else size)]
             count, held = count + 1, held + len(head) + size
             if last:
-                parts.append(_exactly(file, 4 * (flags >> 2 & 1)))
-            if last or (count == _MOST_BLOCKS and not is_short):
+                parts.append(_read_exactly(file, 4 * (flags >> 2 & 1)))
+            if last or (count == _MAX_BLOCKS and not is_short):
                 yield _Piece(b"".join(parts), first, last)
                 parts, first, count = [], False, 0
-            elif is_short and held > _MOST_BYTES:
+            elif is_short and held > _MAX_BYTES:
                 raise zstandard.ZstdError("a frame is larger than its header says")
 
 
-def _exactly(file: BinaryIO, size: int) -> bytes:
+def _read_exactly(file: BinaryIO, size: int) -> bytes:
     data = file.read(size)
     if len(data) < size:
         raise EOFError
@@ -200,14 +200,14 @@ class ZstdWriter:
     def __init__(self, file: BinaryIO, pool: ThreadPoolExecutor, most: int) -> None:
         self._file = file
         self._pool = pool
-        self._most = most
+        self._max_pending = most
         self._waiting: deque[tuple[int, Future[bytes]]] = deque()
         self._table = SeekTable()
 
     def write(self, part: bytes, /) -> None:
         """Compress a part in the background. Waits while too many parts are in progress."""
         self._waiting.append((len(part), self._pool.submit(_pack, part)))
-        while len(self._waiting) > self._most:
+        while len(self._waiting) > self._max_pending:
             self._write_next()
 
     def finish(self) -> None:

@@ -35,7 +35,7 @@ def covered(
     return found
 
 
-def reached(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
+def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
     """Returns the ids of the guests that the enabled jobs actually back up.
 
     Unlike ``covered``, this takes into account where a job runs. Suppose that a job runs only on node A and

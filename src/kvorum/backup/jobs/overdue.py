@@ -33,7 +33,7 @@ LONGEST_RUN_S = 12 * 3600.0
 _RUNS_COMPARED = 8
 
 
-class Saved(msgspec.Struct, frozen=True):
+class BackupState(msgspec.Struct, frozen=True):
     """The recorded state of a guest's backups. This is a stored format, so never rename or remove a field."""
 
     since: float = 0.0
@@ -42,22 +42,22 @@ class Saved(msgspec.Struct, frozen=True):
     """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
 
 
-def decode(data: bytes) -> dict[int, Saved]:
+def decode(data: bytes) -> dict[int, BackupState]:
     """Parses backup-state.json into a mapping from guest id to state. An invalid file counts as empty."""
     try:
-        return msgspec.json.decode(data, type=dict[int, Saved])
+        return msgspec.json.decode(data, type=dict[int, BackupState])
     except msgspec.MsgspecError:
         return {}
 
 
-def encode(saved: Mapping[int, Saved]) -> bytes:
+def encode(saved: Mapping[int, BackupState]) -> bytes:
     """Encodes the guests' states as the content of backup-state.json."""
     return msgspec.json.encode({str(vmid): saved[vmid] for vmid in sorted(saved)})
 
 
-def known(
-    saved: Mapping[int, Saved], covered: Collection[int], exist: Iterable[int], now: float
-) -> dict[int, Saved]:
+def updated_states(
+    saved: Mapping[int, BackupState], covered: Collection[int], exist: Iterable[int], now: float
+) -> dict[int, BackupState]:
     """Returns a copy of ``saved`` that is updated to the current guests and jobs.
 
     ``exist`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
@@ -66,15 +66,19 @@ def known(
     """
     found = {}
     for vmid in exist:
-        before = saved.get(vmid, Saved())
-        each = Saved((before.since or now) if vmid in covered else 0.0, before.good)
-        if each != Saved():
+        before = saved.get(vmid, BackupState())
+        each = BackupState((before.since or now) if vmid in covered else 0.0, before.good)
+        if each != BackupState():
             found[vmid] = each
     return found
 
 
 def overdue(
-    jobs: Iterable[Section], owners: Mapping[int, str], users: str, saved: Mapping[int, Saved], now: float
+    jobs: Iterable[Section],
+    owners: Mapping[int, str],
+    users: str,
+    saved: Mapping[int, BackupState],
+    now: float,
 ) -> set[int]:
     """Returns the ids of the guests whose backup is overdue.
 
@@ -92,7 +96,7 @@ def overdue(
     return found
 
 
-def _is_overdue(event: CalendarEvent, saved: Saved, now: float) -> bool:
+def _is_overdue(event: CalendarEvent, saved: BackupState, now: float) -> bool:
     last = max(saved.good, saved.since)
     run = event.next_after(datetime.datetime.fromtimestamp(last))
     following = event.next_after(run) if run is not None else None

@@ -9,7 +9,7 @@ from kvorum.backup.jobs import JOB_TYPE
 from kvorum.backup.jobs.coverage import selections
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.backup_jobs import GuestBackupJobs
-from kvorum.store import Expect, Operation, Store, Write, revise
+from kvorum.store import Expect, Operation, Store, Write, transact_with_retry
 from kvorum.tasks.scheduler import FILE
 
 
@@ -31,7 +31,7 @@ class JobsOfGuests(GuestBackupJobs):
             writes = [] if after is before else [Write.of(FILE, after.render())]
             return writes, [Expect.as_read(FILE, file)], None
 
-        await revise(self._store, plan, who=who)
+        await transact_with_retry(self._store, plan, who=who)
 
 
 def _without(job: Section, vmid: int) -> Section | None:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Sequence
 
 from kvorum.backup.jobs import backup_jobs, coverage
-from kvorum.backup.jobs.overdue import FILE, Saved, decode, encode, known, overdue
+from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
 from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
 from kvorum.notifications import Event
@@ -14,7 +14,7 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.store import Expect, Store, Write
 
 
-def last_backups(store: Store) -> dict[int, Saved]:
+def last_backups(store: Store) -> dict[int, BackupState]:
     """Returns the content of backup-state.json: a mapping from guest id to the state of its backups."""
     file = store.read(FILE)
     return decode(file.data) if file is not None else {}
@@ -27,7 +27,7 @@ def overdue_now(store: Store, now: float) -> set[int]:
     return overdue(jobs, owners(store.guests()), text, last_backups(store), now)
 
 
-def saves_here(store: Store, job: Section) -> bool:
+def covers_local_guests(store: Store, job: Section) -> bool:
     """Returns whether a job covers guests of this node."""
     owner_of, users = owners(store.guests()), store.read("user.cfg")
     covered = coverage.covered([job], owner_of, users.text if users else "")
@@ -49,7 +49,7 @@ async def _update(store: Store, now: float) -> None:
     owner_of, users, file = owners(store.guests()), store.read("user.cfg"), store.read(FILE)
     covered = coverage.covered(backup_jobs(store).values(), owner_of, users.text if users else "")
     before = decode(file.data) if file is not None else {}
-    if (found := known(before, covered, owner_of, now)) != before:
+    if (found := updated_states(before, covered, owner_of, now)) != before:
         await store.transact([Write(FILE, encode(found))], [Expect.as_read(FILE, file)], who="root@pam")
 
 
@@ -58,7 +58,7 @@ def _event(store: Store, vmids: Sequence[str]) -> Event:
     names = {guest.vmid: guest.name for guests in read_records(store).values() for guest in guests}
     guests = []
     for vmid in map(int, vmids):
-        good = saved.get(vmid, Saved()).good
+        good = saved.get(vmid, BackupState()).good
         last = time.strftime("%Y-%m-%d %H:%M", time.localtime(good)) if good else ""
         guests.append({"vmid": vmid, "name": names.get(vmid) or "", "node": owner_of.get(vmid), "last": last})
     return Event("backup-overdue", "warning", {}, {"guests": guests})

@@ -67,7 +67,7 @@ class JobParameters(BackupParameters):
             raise ParameterError({"dow": f"'{days}' needs 'starttime'; set both, or use 'schedule'"})
         if start is not None:
             given.setdefault("schedule", f"{days} {start}" if days else start)
-        return {name: _written(value) for name, value in given.items()}
+        return {name: _format_value(value) for name, value in given.items()}
 
 
 class CreateParameters(JobParameters):
@@ -162,7 +162,9 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Row]:
     owner_of = owners(ctx.store.guests())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     users = ctx.store.read("user.cfg")
-    covered = coverage.reached(backup_jobs(ctx.store).values(), owner_of, users.text if users else "")
+    covered = coverage.actually_backed_up(
+        backup_jobs(ctx.store).values(), owner_of, users.text if users else ""
+    )
     return [
         {"vmid": vmid, "type": "qemu"} | ({"name": names[vmid]} if names.get(vmid) else {})
         for vmid in sorted(owner_of.keys() - covered)
@@ -243,7 +245,7 @@ def _check_selection(settings: Mapping[str, str]) -> None:
         )
 
 
-def _written(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, bool):
         return str(int(value))
     return ",".join(value) if isinstance(value, tuple) else str(value)

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 from kvorum.backup.vzdump.options import check_template
 from kvorum.core import ids
 from kvorum.core.ids import vmid
-from kvorum.interface import Boolean, Form, NodeName, Parameters, StorageName, list_of
+from kvorum.interface import Boolean, NodeName, Parameters, SchemaPattern, StorageName, list_of
 from kvorum.interface.formats import TextList
 from kvorum.storage import prune
 
@@ -28,7 +28,7 @@ def _rules(text: str) -> str:
     return text
 
 
-Vmids = Annotated[TextList, AfterValidator(_vmids), Form(list_of(ids.VMID))]
+Vmids = Annotated[TextList, AfterValidator(_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: it applies only to containers."
 
 
@@ -79,7 +79,7 @@ class BackupParameters(Parameters):
         description="The backups' notes. {{cluster}}, {{guestname}}, {{node}} and {{vmid}} are filled in.",
     )  # fmt: skip
     protected: Boolean | None = Field(None, description="Protect the backups from being removed.")
-    prune_backups: Annotated[str, AfterValidator(_rules), Form(prune.FORM)] | None = Field(
+    prune_backups: Annotated[str, AfterValidator(_rules), SchemaPattern(prune.FORM)] | None = Field(
         None, alias="prune-backups", description="Use these retention options instead of the storage's."
     )
     remove: Boolean | None = Field(None, description="Remove older backups according to 'prune-backups'.")

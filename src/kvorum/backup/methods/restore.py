@@ -17,16 +17,16 @@ from kvorum.guests import GuestManager
 from kvorum.guests.config.drives import content
 from kvorum.guests.high_availability import high_availability
 from kvorum.guests.methods.cluster_options import mac_prefix
-from kvorum.guests.methods.configuration import check_place
+from kvorum.guests.methods.configuration import check_may_create
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.rate import rate_kib_s
-from kvorum.guests.methods.setting_rights import check_change, check_given, is_root
+from kvorum.guests.methods.setting_rights import check_change, check_host_resources, is_root
 from kvorum.guests.methods.settings import LIVE_RESTORE
 from kvorum.guests.methods.volume_rights import check_drive_rights
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Storages
-from kvorum.storage.prune import named
+from kvorum.storage.prune import parse_backup_name
 from kvorum.storage.restic.storage import ResticStorage
 
 
@@ -104,7 +104,7 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
         raise ParameterError({"archive": str(error)}) from None
     if content(volume) != "backup":
         raise ParameterError({"archive": f"'{volume}' is not a backup; write STORAGE:backup/FILE"})
-    place, owner = f"/storage/{volume.storage}", named(str(volume))
+    place, owner = f"/storage/{volume.storage}", parse_backup_name(str(volume))
     if not ctx.allowed(place, "Datastore.Allocate"):
         ctx.require(place, "Datastore.AllocateSpace")
         if owner is None or not ctx.allowed(f"/vms/{owner[1]}", "VM.Backup"):
@@ -132,9 +132,9 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
         if options.start and not (ctx.allowed(path, "VM.Allocate") or ctx.allowed(path, "VM.PowerMgmt")):
             raise PermissionDenied(f"Permission check failed ({path}, VM.PowerMgmt)")
     else:
-        check_place(ctx, options.vmid, options.pool or None)
+        check_may_create(ctx, options.vmid, options.pool or None)
         if there and options.force:
-            check_place(ctx, options.vmid, None)  # a privilege on the pool allows only new VMs
+            check_may_create(ctx, options.vmid, None)  # a privilege on the pool allows only new VMs
 
 
 def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
@@ -145,7 +145,7 @@ def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
     """
     registry = ctx.service(GuestManager).registry
     present = registry.config(vmid) if registry.exists(vmid) else None
-    check_given(ctx, prepared.plan.settings, present)
+    check_host_resources(ctx, prepared.plan.settings, present)
     check_drive_rights(ctx, vmid, prepared.plan.settings, present)
     for storage in sorted(prepared.storages):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")

@@ -26,7 +26,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
-from kvorum.storage.prune import named
+from kvorum.storage.prune import parse_backup_name
 from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
     archive = await find_archive(ctx, p.volume)
     volume, tests = VolumeId.parse(p.volume), ctx.service(RestoreTests)
     prepared = await tests.prepare(archive, p.storage or "")
-    told = named(str(volume))
+    told = parse_backup_name(str(volume))
     vmid = told[1] if told is not None else prepared.options.vmid
     check_content(ctx, prepared, vmid)
     rate = rate_kib_s(ctx, "restore", None, prepared.storages)

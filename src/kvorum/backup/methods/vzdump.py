@@ -46,11 +46,11 @@ from kvorum.storage import Storages
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
-_NOT_TOLD = frozenset({"vmid", "node", "stop"})
+_UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options that are not logged as ``--name value`` when the task log shows the ``vzdump`` command."""
 _FOR_ROOT = ("dumpdir", "script", "tmpdir", "job-id")
 _FOR_ADMINS = ("bwlimit", "ionice", "performance")
-_OF_THE_NODE = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
+_SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
 """The default options that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
 
@@ -69,7 +69,7 @@ class VzdumpParameters(BackupParameters):
     )
 
 
-class DefaultsQuestion(Parameters):
+class DefaultsParameters(Parameters):
     node: NodeName
     storage: StorageName | None = Field(None, description="Show the defaults for backups to this storage.")
 
@@ -97,7 +97,9 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     vmids = _selected(ctx, p)
     if not vmids:
         return "OK"
-    told = " ".join(f"--{name} {_told(value)}" for name, value in given.items() if name not in _NOT_TOLD)
+    told = " ".join(
+        f"--{name} {_format_value(value)}" for name, value in given.items() if name not in _UNLOGGED_OPTIONS
+    )
     job = BackupJob(vmids, options, told, Recipients.of(merged))
     jobs = ctx.service(BackupJobs)
     if p.restore_test and not options.storage:
@@ -130,13 +132,13 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
 
 
 @method("GET", "/nodes/{node}/vzdump/defaults", permission=LoggedIn(), where=Where.NODE, protected=True)
-async def defaults(ctx: Context, p: DefaultsQuestion) -> BackupDefaults:
+async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
     """Get the currently configured vzdump defaults."""
     found = await merged_options(ctx, {"storage": p.storage} if p.storage else {})
     place = f"/storage/{found['storage']}"
     ctx.require(place, "Datastore.Audit", "Datastore.AllocateSpace")
     if not ctx.allowed(f"/nodes/{p.node}", "Sys.Audit"):
-        found = {name: value for name, value in found.items() if name not in _OF_THE_NODE}
+        found = {name: value for name, value in found.items() if name not in _SENSITIVE_DEFAULTS}
     return cast(BackupDefaults, found)
 
 
@@ -144,7 +146,7 @@ async def defaults(ctx: Context, p: DefaultsQuestion) -> BackupDefaults:
         commands=(Command("pvesm extractconfig", "volume", output="text"),))  # fmt: skip
 async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     """Extract configuration from vzdump backup archive."""
-    content = await client.look(await find_archive(ctx, p.volume))
+    content = await client.inspect_backup(await find_archive(ctx, p.volume))
     return content.configs.get(CONFIG, "")
 
 
@@ -216,7 +218,7 @@ async def _stop(ctx: Context) -> str:
     return "OK"
 
 
-def _told(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, bool):
         return str(int(value))
     return ",".join(value) if isinstance(value, tuple) else str(value)

@@ -115,7 +115,7 @@ class _Versioned(msgspec.Struct):
     version: int
 
 
-def following(
+def next_manifest(
     base: Manifest | None, disks: Mapping[str, DiskState], configs: Mapping[str, str], created: int
 ) -> Manifest:
     """Returns the manifest of a new backup. ``base`` is the manifest of the previous backup, if it is usable.

@@ -22,11 +22,11 @@ from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.restic import manifest
 from kvorum.backup.restic.manifest import EMPTY, PIECE_BYTES, Manifest, Piece
 from kvorum.backup.worker import nbd_server
-from kvorum.backup.worker.archives import Pace, Say, new_disks
+from kvorum.backup.worker.archives import Pace, SendReport, new_disks
 from kvorum.backup.worker.jobs import Content, Extract, Extracted, Notice, Serve, Serving
 from kvorum.backup.worker.serving import serve_disks
 from kvorum.storage.restic.repository import (
-    END_S,
+    EXIT_TIMEOUT_S,
     LOCK_RETRY_S,
     LOCK_WAIT_S,
     Repository,
@@ -39,14 +39,14 @@ READERS = 4
 _ZEROS = bytes(CLUSTER_BYTES)
 
 
-def look(snapshot: Snapshot) -> Content:
+def inspect_backup(snapshot: Snapshot) -> Content:
     """Read the configuration of a backup, and the sizes of its disks. Raises ``KvorumError``."""
     found = manifest_of(snapshot)
     devices = {name: disk.size for name, disk in found.disks.items()}
     return Content(configs=found.configs, devices=devices, created=found.created, random_access=True)
 
 
-def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
+def extract(job: Extract, snapshot: Snapshot, say: SendReport) -> Extracted:
     """Restore the disks of a backup to the target disks in ``job``. Raises ``KvorumError``."""
     with opened(snapshot, say) as backup, new_disks(job) as disks:
         pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
@@ -59,7 +59,7 @@ def extract(job: Extract, snapshot: Snapshot, say: Say) -> Extracted:
     return Extracted(total=pace.total, zero=pace.zero, missing={})
 
 
-def serve(job: Serve, snapshot: Snapshot, say: Say) -> Serving:
+def serve(job: Serve, snapshot: Snapshot, say: SendReport) -> Serving:
     """Serve the disks of a backup until the process is ended. Raises ``KvorumError``."""
     with opened(snapshot, say) as backup:
         return serve_disks(job, {name: _ServedDisk(backup, name) for name in backup.manifest.disks}, say)
@@ -116,7 +116,7 @@ class MountedBackup:
 
 
 @contextlib.contextmanager
-def opened(snapshot: Snapshot, say: Say) -> Iterator[MountedBackup]:
+def opened(snapshot: Snapshot, say: SendReport) -> Iterator[MountedBackup]:
     """Mount a backup while the context is open. Raises ``KvorumError``."""
     repository = snapshot.repository
     place, waiting = mount_point(repository), LockWait(repository, say)
@@ -152,9 +152,9 @@ def mount_point(repository: Repository) -> Path:
 class LockWait:
     """Waits before a restic command is retried, after the command has found the repository locked."""
 
-    def __init__(self, repository: Repository, say: Say) -> None:
+    def __init__(self, repository: Repository, say: SendReport) -> None:
         self._repository = repository
-        self._say = say
+        self._report = say
         self._deadline = time.monotonic() + LOCK_WAIT_S
         self._tries = 0
 
@@ -166,7 +166,9 @@ class LockWait:
         if time.monotonic() > self._deadline:
             raise error
         if self._tries == 1:
-            self._say(Notice(text=f"waiting while another restic locks storage '{self._repository.storage}'"))
+            self._report(
+                Notice(text=f"waiting while another restic locks storage '{self._repository.storage}'")
+            )
         time.sleep(min(self._tries, LOCK_RETRY_S))
         self._tries += 1
         self._repository.remove_stale_locks()
@@ -190,7 +192,7 @@ def _mounted(repository: Repository, place: Path, *options: str) -> Iterator[Non
             restic.send_signal(signal.SIGINT)  # restic then removes its lock
             # If restic does not exit in time, it is killed later together with the worker.
             with contextlib.suppress(subprocess.TimeoutExpired):
-                restic.communicate(timeout=END_S)
+                restic.communicate(timeout=EXIT_TIMEOUT_S)
 
 
 class _ServedDisk(nbd_server.ReadOnlyDisk):

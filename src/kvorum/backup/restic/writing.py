@@ -23,13 +23,19 @@ import msgspec
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restic import reading
 from kvorum.backup.restic.filesystem import BackupFiles, mounted
-from kvorum.backup.restic.manifest import EMPTY, FILE, PIECE_BYTES, DiskState, Manifest, Piece, following
-from kvorum.backup.worker.archives import Pace, Say
+from kvorum.backup.restic.manifest import EMPTY, FILE, PIECE_BYTES, DiskState, Manifest, Piece, next_manifest
+from kvorum.backup.worker.archives import Pace, SendReport
 from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.core.errors import KvorumError
 from kvorum.guests.nbd import NbdClient
-from kvorum.storage.restic.repository import END_S, Repository, RepositoryLocked, Snapshot, is_failed_upload
+from kvorum.storage.restic.repository import (
+    EXIT_TIMEOUT_S,
+    Repository,
+    RepositoryLocked,
+    Snapshot,
+    is_failed_upload,
+)
 
 _UNREAD = -1
 _WARNED = 3
@@ -53,7 +59,7 @@ class _Summary(msgspec.Struct):
     warned: bool = False
 
 
-def save(job: Save, say: Say) -> Packed:
+def save(job: Save, say: SendReport) -> Packed:
     """Back up the disks as a restic snapshot, and read it back to check it. Raises ``KvorumError``."""
     yield_to_guests(job.ionice)
     base = _base(job, say)
@@ -65,7 +71,7 @@ def save(job: Save, say: Say) -> Packed:
             if disk.bitmap:
                 changed = stack.enter_context(disk.open(disk.bitmap)).extents()
             states[disk.device] = DiskState(client.size, client.extents(), changed)
-        manifest = following(base, states, job.configs, int(time.time()))
+        manifest = next_manifest(base, states, job.configs, int(time.time()))
         zero = manifest.empty_bytes
         reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)
         pace = Pace(manifest.size, job.rate_bytes_s, say)
@@ -115,12 +121,12 @@ class _Source:
         self._pace.step(piece.size, 0)
         return data
 
-    def had(self, piece: Piece, data: bytes) -> bool:
+    def matches_checksum(self, piece: Piece, data: bytes) -> bool:
         """Returns whether ``data`` matches the checksum that ``fetch`` recorded for the piece."""
         return self._checksums[piece.device][piece.number] == zlib.crc32(data)
 
 
-def _base(job: Save, say: Say) -> Manifest | None:
+def _base(job: Save, say: SendReport) -> Manifest | None:
     """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
 
     The base backup is the guest's previous backup. The dirty bitmaps show what has changed since then.
@@ -134,7 +140,7 @@ def _base(job: Save, say: Say) -> Manifest | None:
         return None
 
 
-async def _upload(job: Save, source: _Source, parent: str, say: Say) -> _Summary:
+async def _upload(job: Save, source: _Source, parent: str, say: SendReport) -> _Summary:
     files, place = BackupFiles(source.manifest, source.fetch), reading.mount_point(job.repository)
     waiting = reading.LockWait(job.repository, say)
     async with mounted(files, place):
@@ -163,7 +169,7 @@ async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -
     if files.failure.done():
         with contextlib.suppress(ProcessLookupError):
             restic.send_signal(signal.SIGINT)
-        await asyncio.wait((ending,), timeout=END_S)
+        await asyncio.wait((ending,), timeout=EXIT_TIMEOUT_S)
         raise files.failure.result()
     output, errors = ending.result()
     if restic.returncode not in (0, _WARNED):
@@ -189,7 +195,7 @@ async def _outputs(
     return await output, "".join(errors)
 
 
-def _read_back(job: Save, summary: _Summary, source: _Source, say: Say) -> None:
+def _read_back(job: Save, summary: _Summary, source: _Source, say: SendReport) -> None:
     snapshot = Snapshot(repository=job.repository, id=summary.snapshot_id, volume=job.volume)
     manifest = source.manifest
     pieces = manifest.pieces if summary.warned else manifest.to_read_back
@@ -199,5 +205,5 @@ def _read_back(job: Save, summary: _Summary, source: _Source, say: Say) -> None:
         if backup.manifest != manifest:
             raise backup.damaged(FILE, "it differs from what was written")
         for piece, data in backup.read_all(pieces()):
-            if piece.generation == manifest.generation and not source.had(piece, data):
+            if piece.generation == manifest.generation and not source.matches_checksum(piece, data):
                 raise backup.damaged(piece.path, "it differs from the disk")

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from urllib.parse import quote
 
-from kvorum.backup.restore.plan import Place
+from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.guests import GuestConfig, GuestManager
@@ -30,9 +30,9 @@ from kvorum.guests.lifecycle import hooks, next_start
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.nbd import NbdClient
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.volumes.settling import to_its_end
+from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, convert, images, make_last
+from kvorum.storage import Storages, convert, images, make_durable
 
 _COPY_BYTES = 4 << 20
 
@@ -54,7 +54,7 @@ class LiveRestore:
         self._log = log
         self._socket = manager.starter.files.path(config.vmid, "archive")
 
-    async def run(self, archive: Archive, places: Sequence[Place], rate_kib_s: int, who: str) -> None:
+    async def run(self, archive: Archive, places: Sequence[ArchiveDisk], rate_kib_s: int, who: str) -> None:
         """Start the VM, and return when it no longer needs the archive. Raises ``KvorumError``.
 
         After an error, the caller removes the VM.
@@ -69,8 +69,8 @@ class LiveRestore:
             for place in live:
                 disk = self._config.disks[place.key]
                 await mirror_to(self._manager.starter, guest, place.key, disk, self._log, rate_kib_s)
-            await to_its_end(self._complete(guest, live, who))
-        await hooks.run_gently(self._storages, self._config, Phase.POST_START, self._log.line)
+            await run_to_completion(self._complete(guest, live, who))
+        await hooks.run_or_warn(self._storages, self._config, Phase.POST_START, self._log.line)
 
     @contextlib.asynccontextmanager
     async def _served(self, archive: Archive) -> AsyncIterator[None]:
@@ -80,12 +80,12 @@ class LiveRestore:
         self._socket.unlink(missing_ok=True)
         try:
             async with client.served(Serve(archive=archive, socket=str(self._socket))):
-                await asyncio.to_thread(resources.own, self._config.vmid, self._socket)
+                await asyncio.to_thread(resources.chown_to_guest, self._config.vmid, self._socket)
                 yield
         finally:
             self._socket.unlink(missing_ok=True)
 
-    async def _copy(self, place: Place) -> None:
+    async def _copy(self, place: ArchiveDisk) -> None:
         """Restore a disk completely before the VM starts. This is for disks that QEMU can't mirror.
 
         QEMU can't mirror read-only disks, or the small disks with the EFI variables and the TPM's state.
@@ -97,9 +97,9 @@ class LiveRestore:
             await asyncio.to_thread(_read, self._socket, place.device, Path(file.name))
             target = ("-n", "--target-is-zero", "-O", kind.format(volume), str(kind.path(volume)))
             await convert(Path(file.name), "raw", target)
-        await asyncio.to_thread(make_last, kind.path(volume))
+        await asyncio.to_thread(make_durable, kind.path(volume))
 
-    async def _start(self, places: Sequence[Place]) -> RunningGuest:
+    async def _start(self, places: Sequence[ArchiveDisk]) -> RunningGuest:
         registry, say = self._manager.registry, self._log.line
         config = await next_start.applied(registry, self._storages, self._config, say)
         await hooks.run(self._storages, config, Phase.PRE_START, say)
@@ -124,7 +124,7 @@ class LiveRestore:
         say(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")
         return guest
 
-    async def _complete(self, guest: RunningGuest, places: Sequence[Place], who: str) -> None:
+    async def _complete(self, guest: RunningGuest, places: Sequence[ArchiveDisk], who: str) -> None:
         """Remove the lock ``create`` from the configuration, and switch QEMU over to the new volumes."""
         unlocked = self._config.edit({}, frozenset({"lock"}))
         await self._manager.registry.replace(self._config, unlocked, who=who)

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from kvorum.backup.errors import BackupError
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
-from kvorum.guests.qemu.firmware import seen_bytes
-from kvorum.guests.volumes.creation import MAC_PREFIX, generated
+from kvorum.guests.qemu.firmware import guest_visible_bytes
+from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 
 CONFIG, FIREWALL = "qemu-server.conf", "qemu-server.fw"
 _MAP = re.compile(r"qmdump#map:([a-z]+\d+):([^:\s]+):([^:\s]*):([^:\s]*):")
@@ -28,7 +28,7 @@ _LEFT_OUT = frozenset({
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ArchiveDisk:
     """A disk of the archive, with the drive and the storage that it had in the original guest."""
 
     key: str
@@ -47,7 +47,7 @@ class Plan:
 
     settings: Mapping[str, str]
     """The guest's settings, without the drives for which the restore allocates new volumes."""
-    places: tuple[Place, ...]
+    places: tuple[ArchiveDisk, ...]
     cloudinit: Mapping[str, Disk]
     """The cloud-init drives. A restore generates them instead of reading them from the archive."""
     firewall: str = ""
@@ -83,7 +83,7 @@ def plan_of(
         raise BackupError(f"the archive has no '{CONFIG}', so it is not the backup of a VM")
     config = GuestConfig.parse(vmid, configs[CONFIG], CONFIG)
     remarks = [f"in the backup, {fault}" for fault in map(str, config.faults)]
-    places = _places(config, devices)
+    places = _archive_disks(config, devices)
     keys = {place.key for place in places}
     settings, cloudinit = {}, {}
     for key, value in config.settings.items():
@@ -114,7 +114,7 @@ def plan_of(
     return Plan(settings, places, cloudinit, configs.get(FIREWALL, ""), tuple(remarks))
 
 
-def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...]:
+def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[ArchiveDisk, ...]:
     """Returns the original drive, storage and format of each disk in the archive.
 
     This information comes from the ``qmdump#map`` comments in the configuration. If a disk has no such
@@ -135,7 +135,7 @@ def _places(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Place, ...
         storage = storage or (volume.storage if volume is not None else "")
         format = format or (volume.name.rpartition(".")[2] if volume is not None else "")
         if not is_cloudinit(disk):
-            found.append(Place(key, device, seen_bytes(key, size), storage, format, disk))
+            found.append(ArchiveDisk(key, device, guest_visible_bytes(key, size), storage, format, disk))
     return tuple(found)
 
 
@@ -174,7 +174,7 @@ def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefi
     """
     cards = {key: nic for key, nic in config.nics.items() if settings.get(key) == config.settings[key]}
     fresh = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}
-    return generated(config.vmid, fresh, prefix)
+    return with_generated_values(config.vmid, fresh, prefix)
 
 
 def _bridges(vmid: int, config: GuestConfig, here: NodeResources) -> list[str]:

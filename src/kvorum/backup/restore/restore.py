@@ -19,7 +19,7 @@ from kvorum.access import put_in_pool, read_users
 from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.live import LiveRestore
-from kvorum.backup.restore.plan import NodeResources, Place, Plan, plan_of
+from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Extract, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
@@ -29,7 +29,7 @@ from kvorum.guests import GuestConfig, GuestError, GuestManager
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key, is_own
-from kvorum.guests.high_availability import HighAvailability, Wanted
+from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.restoring import RestoreOptions
@@ -37,7 +37,7 @@ from kvorum.guests.volumes.creation import MAC_PREFIX
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Source, StorageError, StorageKind, Storages, make_last
+from kvorum.storage import Source, StorageError, StorageKind, Storages, make_durable
 from kvorum.store import Delete, Write
 
 
@@ -78,8 +78,8 @@ class Restores:
         self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
     ) -> Prepared:
         """Read the archive, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
-        await self._check_place(options)
-        content = await client.look(archive)
+        await self._check_target_vmid(options)
+        content = await client.inspect_backup(archive)
         if options.live and not content.random_access:
             raise BackupError(f"'{archive}' {NO_RANDOM_ACCESS}")
         here = NodeResources(self._has_storage, self._manager.starter.resources.bridge_exists)
@@ -108,7 +108,7 @@ class Restores:
         for remark in prepared.plan.remarks:
             log.warn(remark)
         async with self._manager.exclusive(vmid, "restore"):
-            present = await self._check_place(options)
+            present = await self._check_target_vmid(options)
             doomed = own_volumes(present) if present is not None else []
             async with self._unfinished.operation(
                 vmid, "restore", volumes=doomed, created=present is None, log=log
@@ -135,12 +135,12 @@ class Restores:
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
-            if ha is not None and (request := ha.work(Wanted("start", vmid, who))) is not None:
+            if ha is not None and (request := ha.work(HaRequest("start", vmid, who))) is not None:
                 await request.run(log)
             else:
                 await self._manager.start(vmid, say=log.line)
 
-    async def _check_place(self, options: RestoreOptions) -> GuestConfig | None:
+    async def _check_target_vmid(self, options: RestoreOptions) -> GuestConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
 
         Returns the configuration of the guest that will be overwritten, or ``None`` if the id is free.
@@ -170,7 +170,7 @@ class Restores:
     def _source(self, archive: Archive) -> StorageKind | None:
         """Returns the storage that holds a backup, or ``None`` for a file outside all storages."""
         if isinstance(archive, str):
-            return self._storages.holding(Path(archive))
+            return self._storages.find_by_path(Path(archive))
         return self._storages.get(archive.repository.storage)
 
     def _has_storage(self, name: str) -> bool:
@@ -232,7 +232,7 @@ class Restores:
         work = restore.run(prepared.archive, prepared.plan.places, rate, who)
         source = self._source(prepared.archive)
         try:
-            await (source.while_it_answers(work) if source is not None else work)
+            await (source.run_with_watchdog(work) if source is not None else work)
         except KvorumError as error:
             raise BackupError(
                 f"the live restore of VM {after.vmid} failed: {error}; the VM is removed, with what it has "
@@ -278,13 +278,13 @@ class Restores:
             job = Extract(archive=archive, disks=disks, rate_bytes_s=rate_kib_s * 1024)
             source = self._source(archive)
             reading = client.extract(job, said)
-            done = await (source.while_it_answers(reading) if source is not None else reading)
+            done = await (source.run_with_watchdog(reading) if source is not None else reading)
         share = 100 * done.zero / (done.total or 1)
         log.line(f"total bytes read {done.total}, sparse bytes {done.zero} ({share:.3g}%)")
         for device, size in done.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
         for path in paths:
-            await asyncio.to_thread(make_last, path)
+            await asyncio.to_thread(make_durable, path)
 
 
 @contextlib.asynccontextmanager
@@ -306,7 +306,7 @@ def _cloudinit_storage(options: RestoreOptions, disk: Disk) -> str:
     return options.storage or disk.volume.storage
 
 
-def _disk(place: Place, volume: VolumeId) -> Disk:
+def _disk(place: ArchiveDisk, volume: VolumeId) -> Disk:
     return place.disk.with_volume(volume, place.size_bytes)
 
 

@@ -32,7 +32,7 @@ LEAST_READ_BYTES = 4 << 20
 
 A boot loader that finds no operating system reads less than this, and every kernel is larger.
 """
-_LOOK_EVERY_S = 1.0
+_POLL_EVERY_S = 1.0
 
 
 def free_memory() -> int:
@@ -72,7 +72,7 @@ class TestVms:
             try:
                 await make()
                 await self._manager.start(vmid, say=log.line)
-                return await observe(self._manager, vmid)
+                return await wait_for_boot(self._manager, vmid)
             finally:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))
 
@@ -88,7 +88,7 @@ class TestVms:
         await self._removal.destroy(record.vmid, skiplock=True, who="root@pam", log=DaemonLog())
 
 
-async def observe(manager: GuestManager, vmid: int) -> str:
+async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
     """Wait until a newly started VM has booted, and return a message that says how the boot was detected.
 
     Raises ``BackupError`` if the VM does not boot.
@@ -103,15 +103,15 @@ async def observe(manager: GuestManager, vmid: int) -> str:
                     f"the VM started, but its guest agent did not answer within {AGENT_DEADLINE_S:g} s; "
                     "if the VM has no agent, set agent to 0"
                 )
-            await asyncio.sleep(_LOOK_EVERY_S)
+            await asyncio.sleep(_POLL_EVERY_S)
         return f"the guest agent answered {time.monotonic() - began:.0f} s after the start"
     while await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
         _check_reads(manager, vmid, began)
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_EVERY_S)
     settled = time.monotonic() + SETTLE_S
     while time.monotonic() < settled:
         _check(manager, vmid, began)
-        await asyncio.sleep(min(_LOOK_EVERY_S, SETTLE_S))
+        await asyncio.sleep(min(_POLL_EVERY_S, SETTLE_S))
     read, passed = await _read_bytes(manager, vmid), _check(manager, vmid, began)
     return (
         f"the VM read {read >> 20} MiB from its disks and was still running after {passed:.0f} s; it has "
@@ -138,7 +138,7 @@ def _check(manager: GuestManager, vmid: int, began: float) -> float:
     if guest is None or guest.process.ended.is_set():
         raise BackupError(f"the VM stopped by itself {passed:.0f} s after its start")
     if guest.status != "running":
-        why = guest.trouble or guest.status
+        why = guest.io_error_message or guest.status
         raise BackupError(f"the VM did not keep running: {why}")
     return passed
 

@@ -18,20 +18,20 @@ FIRST_ID, IDS = 999_990_000, 10_000
 """The range of VM ids for test VMs, as its first id and its length. Users rarely choose ids this high."""
 RESERVE_BYTES = 1 << 30
 """The space that a test leaves free in the node's memory and on each storage."""
-_OUTSIDE = re.compile(
+_EXTERNAL_KEYS = re.compile(
     r"(net|hostpci|usb|parallel|virtiofs)\d+|args|hookscript|ivshmem|onboot|protection|startup|tags"
 )
 _LEFT_OUT = frozenset({"bootdisk", "hugepages", "keephugepages"})
 _EMPTY_DRIVE = "none,media=cdrom"
 
 
-def is_outside(key: str, value: str) -> bool:
+def has_external_effects(key: str, value: str) -> bool:
     """Returns whether a setting has effects outside the VM, so that a test VM must not have it.
 
     Such a setting gives access to the host or the network (``hostpci0``, ``net0``), or changes how the node
     treats the VM (``onboot``, ``protection``).
     """
-    return bool(_OUTSIDE.fullmatch(key)) or (key.startswith("serial") and value != "socket")
+    return bool(_EXTERNAL_KEYS.fullmatch(key)) or (key.startswith("serial") and value != "socket")
 
 
 def isolated(plan: Plan, name: str) -> Plan:
@@ -40,7 +40,9 @@ def isolated(plan: Plan, name: str) -> Plan:
     The test VM has no network cards, no devices or folders of the host, no CDs, and no hook script.
     """
     settings = {
-        key: value for key, value in plan.settings.items() if not (key in _LEFT_OUT or is_outside(key, value))
+        key: value
+        for key, value in plan.settings.items()
+        if not (key in _LEFT_OUT or has_external_effects(key, value))
     }
     for key, value in settings.items():
         if re.fullmatch(r"(ide|sata|scsi)\d+", key) and "media=cdrom" in value:
@@ -60,7 +62,7 @@ def is_test_vm(vmid: int) -> bool:
     return FIRST_ID <= vmid < FIRST_ID + IDS
 
 
-def lacking_memory(config: GuestConfig, free: int) -> str:
+def memory_shortage(config: GuestConfig, free: int) -> str:
     """Returns an error message if ``free`` bytes of memory are not enough for a test VM.
 
     Returns an empty string if they are enough.
@@ -73,13 +75,13 @@ def lacking_memory(config: GuestConfig, free: int) -> str:
     )
 
 
-def lacking(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
+def resource_shortage(plan: Plan, storages: Mapping[str, str], free: Mapping[str, int], memory: int) -> str:
     """Returns an error message if the node lacks memory or disk space for a test VM, else an empty string.
 
     ``storages`` maps each drive key to its storage, and ``free`` maps each storage to its free bytes.
     ``memory`` is the node's free memory in bytes.
     """
-    if why := lacking_memory(GuestConfig.parse(100, "").edit(plan.settings), memory):
+    if why := memory_shortage(GuestConfig.parse(100, "").edit(plan.settings), memory):
         return why
     sizes: dict[str, int] = {}
     for place in plan.places:
@@ -102,18 +104,18 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
     newest: dict[int, Volume] = {}
     tested: dict[int, int] = {}
     for volume in volumes:
-        told = prune.named(volume.volid)
+        told = prune.parse_backup_name(volume.volid)
         if told is None or told[0] != "qemu" or told[1] not in vmids:
             continue
         vmid = told[1]
-        if vmid not in newest or _made(newest[vmid]) < _made(volume):
+        if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):
             newest[vmid] = volume
         if volume.verification is not None:
             tested[vmid] = max(tested.get(vmid, 0), volume.verification.time)
     return newest[min(newest, key=lambda vmid: (tested.get(vmid, 0), vmid))] if newest else None
 
 
-def _made(volume: Volume) -> tuple[int, str]:
+def _age_key(volume: Volume) -> tuple[int, str]:
     """Returns a key that sorts backups by age. Backups made in the same second are sorted by name."""
     return volume.ctime or 0, volume.volid
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot
-from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, lacking
+from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, resource_shortage
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
@@ -40,7 +40,7 @@ class RestoreTests:
         self._storages = storages
         self._restores = restores
         self._free_memory = free_memory
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._vms = boot.TestVms(manager, removal, directory)
         self.left = self._vms.left
 
@@ -57,10 +57,10 @@ class RestoreTests:
 
         Raises ``KvorumError`` if the test fails.
         """
-        if self._turn.locked():
+        if self._lock.locked():
             log.line("another restore test is running on this node; waiting until it has ended")
-        async with self._turn:
-            await self._check_room(prepared)
+        async with self._lock:
+            await self._check_resources(prepared)
             failed = False
             try:
                 text = await self._boot(prepared, rate_kib_s, who, log)
@@ -68,7 +68,7 @@ class RestoreTests:
                 failed, text = True, str(error)
             result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
             try:
-                await self._storages.of(volume).verified(volume, result)
+                await self._storages.of(volume).save_verification(volume, result)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:
@@ -79,14 +79,14 @@ class RestoreTests:
         """Remove the test VMs that are left over from a crash of the daemon or from a failed removal."""
         await self._vms.finish()
 
-    async def _check_room(self, prepared: Prepared) -> None:
+    async def _check_resources(self, prepared: Prepared) -> None:
         storages = {key: kind.id for key, (kind, _) in prepared.targets.items()}
         free = {}
         for entry in self._storages.config().entries:
             if entry.id in storages.values():
                 state = await self._storages.state(entry)
                 free[entry.id] = state.status.avail if state.status is not None else 0
-        if why := lacking(prepared.plan, storages, free, self._free_memory()):
+        if why := resource_shortage(prepared.plan, storages, free, self._free_memory()):
             raise BackupError(f"not enough resources for a restore test: {why}")
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:

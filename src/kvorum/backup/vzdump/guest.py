@@ -42,7 +42,7 @@ class GuestBackups:
         self._points = points
         self._holds = holds
 
-    def place(self, options: BackupOptions) -> dict[str, str]:
+    def hook_environment(self, options: BackupOptions) -> dict[str, str]:
         """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment. Raises ``KvorumError``."""
         return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
 
@@ -57,7 +57,7 @@ class GuestBackups:
         config = self._manager.registry.config(vmid)
         log.line(f"status = {'running' if running else 'stopped'}")
         log.line(f"VM Name: {config.name}")
-        _tell_disks(config, log)
+        _log_disks(config, log)
         log.line(f"backup mode: {options.mode if running else 'stop'}")
         log.line(f"ionice priority: {options.ionice}")
         words = options.mode, str(vmid)
@@ -67,7 +67,7 @@ class GuestBackups:
             stopped = running and options.mode == "stop"
             if stopped:
                 log.line("stopping virtual guest")
-                await hold.has_to_start(True)
+                await hold.set_needs_start(True)
                 await self._manager.shutdown(vmid, timeout=options.stopwait_s, skiplock=True, say=log.line)
             log.line(f"creating vzdump archive '{target.name}'")
             await hook.run("pre-restart", *words)
@@ -78,7 +78,7 @@ class GuestBackups:
             ) as point:
                 log.line(f"started backup task '{uuid.uuid4()}'")
                 if stopped:
-                    await self._let_go_on(vmid, hold)
+                    await self._resume_guest(vmid, hold)
                 if running:
                     pause = (
                         f" after {time.monotonic() - began:.0f} seconds" if options.mode != "snapshot" else ""
@@ -101,7 +101,7 @@ class GuestBackups:
         log.line(f"prune older backups with retention: {told}")
         kind, removed = self._storages.get(options.storage), 0
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
-        for backup in prune.judge(volumes, options.rules):
+        for backup in prune.mark_backups(volumes, options.rules):
             if (backup.type, backup.vmid, backup.mark) == ("qemu", vmid, "remove"):
                 log.line(f"removing backup '{backup.volid}'")
                 await kind.free(VolumeId.parse(backup.volid))
@@ -130,7 +130,7 @@ class GuestBackups:
         """Write the backup, and abort if its storage stops answering. Raises ``KvorumError``."""
         storage, packing = target.options.storage, self._run_worker(point, target, lines)
         try:
-            return await (self._storages.get(storage).while_it_answers(packing) if storage else packing)
+            return await (self._storages.get(storage).run_with_watchdog(packing) if storage else packing)
         except KvorumError as error:
             await target.failed(error, lines.log)
             raise
@@ -140,12 +140,12 @@ class GuestBackups:
         throttle, regulating = Throttle(), list[asyncio.Task[None]]()
 
         async def started(pid: int) -> None:
-            await self._put_behind_guests(pid)
+            await self._lower_priority(pid)
             if job.ionice >= _LOW_PRIORITY and (guest := self._manager.running(point.vmid)) is not None:
                 regulating.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
 
         try:
-            return await client.pack(job, lines.said, started)
+            return await client.pack(job, lines.on_report, started)
         finally:
             for task in regulating:
                 task.cancel()
@@ -153,16 +153,16 @@ class GuestBackups:
                 paused = duration(throttle.paused_s)
                 lines.log.line(f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this")
 
-    async def _put_behind_guests(self, pid: int) -> None:
+    async def _lower_priority(self, pid: int) -> None:
         """Give a worker a lower priority than the guests. A failure is only logged."""
         try:
-            await self._manager.starter.resources.put_behind_guests(pid, "backup")
+            await self._manager.starter.resources.lower_priority(pid, "backup")
         except KvorumError as error:
             log.warning("a backup may slow down guests: %s", error)
 
-    async def _let_go_on(self, vmid: int, hold: Hold) -> None:
+    async def _resume_guest(self, vmid: int, hold: Hold) -> None:
         await self._manager.resume(vmid, skiplock=True)
-        await hold.has_to_start(False)
+        await hold.set_needs_start(False)
 
     def _content(self, point: PointInTime) -> tuple[dict[str, str], list[PackedDisk]]:
         """Returns the configuration files and the disks that go into a backup.
@@ -202,7 +202,7 @@ def _is_included(key: str, disk: Disk) -> bool:
     return disk.flag("backup", True)
 
 
-def _tell_disks(config: GuestConfig, log: InfoLog) -> None:
+def _log_disks(config: GuestConfig, log: InfoLog) -> None:
     for key, disk in config.disks.items():
         if disk.is_cdrom or is_cloudinit(disk) or disk.file == "none":
             continue

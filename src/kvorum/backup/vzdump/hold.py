@@ -44,7 +44,7 @@ class Hold:
     def __init__(self, intent: Intent[Record]) -> None:
         self._intent = intent
 
-    async def has_to_start(self, start: bool) -> None:
+    async def set_needs_start(self, start: bool) -> None:
         """Record whether the guest has to be started again."""
         record = self._intent.record
         assert record is not None, "it is written before the guest is held"

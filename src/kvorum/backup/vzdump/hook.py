@@ -20,7 +20,7 @@ class HookScript:
 
     def __init__(self, path: str, say: Callable[[str], None], environment: Mapping[str, str]) -> None:
         self._path = path
-        self._say = say
+        self._log_line = say
         self._environment = environment
 
     async def run(self, *words: str, **more: str) -> None:
@@ -33,7 +33,7 @@ class HookScript:
         try:
             await scripts.run(
                 self._path, *words,
-                say=self._say, deadline_s=DEADLINE_S, environment={**self._environment, **more},
+                say=self._log_line, deadline_s=DEADLINE_S, environment={**self._environment, **more},
             )  # fmt: skip
         except scripts.ScriptFailed as error:
             raise BackupError(f"hook script '{self._path}' {words[0]}: {error}") from error

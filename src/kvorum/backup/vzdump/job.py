@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
-from kvorum.backup.vzdump.news import BackupNews
+from kvorum.backup.vzdump.news import BackupReporter
 from kvorum.backup.vzdump.notice import Recipients, Result
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
@@ -25,7 +25,7 @@ from kvorum.storage.network import programs
 LOG_DEADLINE_S = 10.0
 
 
-NOTED = Recipients()
+DEFAULT_RECIPIENTS = Recipients()
 """The default recipients. They have no ``mailto``, so the notification matchers decide who is notified."""
 
 
@@ -37,17 +37,19 @@ class BackupJob:
     options: BackupOptions
     told: str
     """The options that the caller gave, formatted as command-line arguments for the log."""
-    recipients: Recipients = NOTED
+    recipients: Recipients = DEFAULT_RECIPIENTS
 
 
 class BackupJobs:
     """Runs the backup jobs of this node."""
 
-    def __init__(self, manager: GuestManager, backups: GuestBackups, news: BackupNews | None = None) -> None:
+    def __init__(
+        self, manager: GuestManager, backups: GuestBackups, news: BackupReporter | None = None
+    ) -> None:
         self._manager = manager
         self._backups = backups
-        self._news = news
-        self._turn = asyncio.Lock()
+        self._reporter = news
+        self._lock = asyncio.Lock()
 
     async def run(self, job: BackupJob, task_log: TaskLog, who: str) -> None:
         """Back up the guests, and notify the recipients.
@@ -57,37 +59,37 @@ class BackupJobs:
         command = " ".join(["vzdump", *map(str, job.vmids), job.told]).rstrip()
         results: list[Result] = []
         try:
-            await self._all(job, command, task_log, who, results)
+            await self._back_up_all(job, command, task_log, who, results)
         except asyncio.CancelledError:
-            await asyncio.shield(self._ended(job, results, command, "interrupted by signal"))
+            await asyncio.shield(self._notify_ended(job, results, command, "interrupted by signal"))
             raise
         except KvorumError as error:
-            await self._ended(job, results, command, str(error))
+            await self._notify_ended(job, results, command, str(error))
             raise
-        await self._ended(job, results, command)
+        await self._notify_ended(job, results, command)
         if not all(each.file for each in results):
             raise BackupError("job errors")
 
-    async def _ended(self, job: BackupJob, results: list[Result], command: str, why: str = "") -> None:
-        if self._news is not None:
+    async def _notify_ended(self, job: BackupJob, results: list[Result], command: str, why: str = "") -> None:
+        if self._reporter is not None:
             try:
-                await self._news.ended(job.recipients, results, command, why)
+                await self._reporter.notify_ended(job.recipients, results, command, why)
             except Exception:
                 logging.getLogger(__name__).exception("the backup's notification")
 
-    async def _all(
+    async def _back_up_all(
         self, job: BackupJob, command: str, task_log: TaskLog, who: str, results: list[Result]
     ) -> None:
         """Back up one guest after the other, and add each result to ``results``."""
         log, options = InfoLog(task_log), job.options
         log.line(f"starting new backup job: {command}")
-        hook = HookScript(options.script, log.line, self._backups.place(options))
+        hook = HookScript(options.script, log.line, self._backups.hook_environment(options))
         await hook.run("job-init")
         async with self._one_at_a_time(options, log):
             try:
                 await hook.run("job-start")
                 for vmid in job.vmids:
-                    results.append(await self._one(vmid, options, task_log, who))
+                    results.append(await self._back_up_one(vmid, options, task_log, who))
                 if any(each.file for each in results):
                     await self._backups.reclaim(options, log)
                 await hook.run("job-end")
@@ -100,11 +102,11 @@ class BackupJobs:
 
     @contextlib.asynccontextmanager
     async def _one_at_a_time(self, options: BackupOptions, log: InfoLog) -> AsyncIterator[None]:
-        if self._turn.locked():
+        if self._lock.locked():
             log.line("another backup job is running on this node; waiting until it has ended")
         try:
             async with asyncio.timeout(options.lockwait_s):
-                await self._turn.acquire()
+                await self._lock.acquire()
         except TimeoutError:
             minutes = options.lockwait_s / 60
             raise BackupError(
@@ -113,9 +115,9 @@ class BackupJobs:
         try:
             yield
         finally:
-            self._turn.release()
+            self._lock.release()
 
-    async def _one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
+    async def _back_up_one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
         """Back up one guest, and return the result.
 
         A ``KvorumError`` is not raised. It is logged, and the result shows that the backup failed.
@@ -129,13 +131,15 @@ class BackupJobs:
         try:
             config = self._manager.registry.config(vmid)
             name = config.name
-            place = {**self._backups.place(options), "HOSTNAME": config.name}
+            place = {**self._backups.hook_environment(options), "HOSTNAME": config.name}
             hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **place})
             await hook.run("backup-start", *words)
             target = await self._backups.target(vmid, options)
             size = await self._backups.make(vmid, target, hook, log, who)
-            if self._news is not None:
-                await self._news.saved(vmid, at)  # the backup is good, even if a later step fails
+            if self._reporter is not None:
+                await self._reporter.record_success(
+                    vmid, at
+                )  # the backup is good, even if a later step fails
             await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *words, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - began)})")

@@ -8,18 +8,18 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from kvorum.backup.jobs.overdue import FILE, Saved, decode, encode
+from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, event
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.notifications.notifier import Notifier
-from kvorum.store import Expect, Operation, Store, Write, revise
+from kvorum.store import Expect, Operation, Store, Write, transact_with_retry
 
 log = logging.getLogger(__name__)
 
 
-class BackupNews:
+class BackupReporter:
     """Records the results of this node's backups, and sends notifications about them.
 
     A backup does not fail just because its result can't be recorded or sent.
@@ -30,7 +30,7 @@ class BackupNews:
         self._notifier = notifier
         self._defaults = defaults
 
-    async def saved(self, vmid: int, began: float) -> None:
+    async def record_success(self, vmid: int, began: float) -> None:
         """Record a guest's successful backup in backup-state.json.
 
         ``began`` is the time at which the backup started, in Unix seconds.
@@ -39,15 +39,15 @@ class BackupNews:
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
             known = decode(file.data) if file is not None else {}
-            known[vmid] = replace(known.get(vmid, Saved()), good=began)
+            known[vmid] = replace(known.get(vmid, BackupState()), good=began)
             return [Write(FILE, encode(known))], [Expect.as_read(FILE, file)], None
 
         try:
-            await revise(self._store, plan, who="root@pam")
+            await transact_with_retry(self._store, plan, who="root@pam")
         except KvorumError as error:
             log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
 
-    async def not_started(self, job: Section, why: str) -> None:
+    async def notify_not_started(self, job: Section, why: str) -> None:
         """Notify the recipients of a backup job that the job could not start.
 
         ``why`` is the error message.
@@ -57,17 +57,19 @@ class BackupNews:
         except KvorumError:  # an invalid vzdump.conf may be the reason why the job could not start
             defaults = {}
         recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
-        await self.ended(recipients, [], f"vzdump --job-id {job.id}", why)
+        await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", why)
 
-    async def ended(self, recipients: Recipients, results: Sequence[Result], command: str, why: str) -> None:
+    async def notify_ended(
+        self, recipients: Recipients, results: Sequence[Result], command: str, why: str
+    ) -> None:
         """Notify the recipients that a job has ended.
 
         ``why`` is the error message if the job as a whole failed, else empty. The failures of individual
         guests are in ``results``.
         """
         told = event(results, command, self._store.node, recipients.job_id, why)
-        way = recipients.way(told.severity == "error")
+        way = recipients.delivery_method(told.severity == "error")
         if way == "mail":
             await self._notifier.mail(told, recipients.mailto)
         elif way == "matchers":
-            await self._notifier.tell(told)
+            await self._notifier.notify(told)

@@ -9,12 +9,12 @@ from typing import Literal
 from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
-MOST_LINES = 4000
+MAX_LINES = 4000
 """The limit for the log lines in a notification.
 
 The guests of a job share this limit equally, but each guest may have at least 20 lines.
 """
-Way = Literal["mail", "matchers", "nowhere"]
+DeliveryMethod = Literal["mail", "matchers", "nowhere"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Recipients:
         mode = str(merged.get("notification-mode") or "auto")
         return cls(tuple(mailto), only_failures, mode, str(merged.get("job-id") or ""))
 
-    def way(self, failed: bool) -> Way:
+    def delivery_method(self, failed: bool) -> DeliveryMethod:
         """Returns how to send the notification: by mail to ``mailto``, through the matchers, or not at all.
 
         With ``mailnotification: failure``, a successful job sends no mail to ``mailto``. That option does not
@@ -65,7 +65,7 @@ class Recipients:
 def event(results: Sequence[Result], command: str, hostname: str, job_id: str, error: str = "") -> Event:
     """Returns the notification for a job that has ended. ``error`` is set if the job as a whole failed."""
     failed = bool(error) or any(not each.file for each in results)
-    most = max(20, MOST_LINES // max(1, len(results)))
+    most = max(20, MAX_LINES // max(1, len(results)))
     logs = "\n\n".join(
         "\n".join(f"{each.vmid}: {line}" for line in _shortened(each.lines, most)) for each in results
     )

@@ -10,7 +10,7 @@ from kvorum.backup.worker.jobs import Notice, Packed, Progress
 from kvorum.interface import TaskLog
 
 _GIB, _MIB = 1 << 30, 1 << 20
-SAY_EVERY_S = 10.0
+LOG_EVERY_S = 10.0
 
 
 class InfoLog:
@@ -25,11 +25,11 @@ class InfoLog:
 
     def line(self, text: str) -> None:
         """Append a line of information."""
-        self._say(f"INFO: {text}")
+        self._append(f"INFO: {text}")
 
     def error(self, text: str) -> None:
         """Append a line about a failure."""
-        self._say(f"ERROR: {text}")
+        self._append(f"ERROR: {text}")
 
     def warn(self, text: str) -> None:
         """Append a line and count a warning."""
@@ -40,7 +40,7 @@ class InfoLog:
         """Report the progress from 0 to 1."""
         self._log.progress(fraction, text)
 
-    def _say(self, text: str) -> None:
+    def _append(self, text: str) -> None:
         self.kept.append(f"{_now()} {text}")
         self._log.line(text)
 
@@ -63,17 +63,17 @@ class ProgressLines:
     def __post_init__(self) -> None:
         self._began = self._last = self.clock()
 
-    def said(self, progress: Progress | Notice) -> None:
+    def on_report(self, progress: Progress | Notice) -> None:
         """Handle a report from the worker.
 
         A notice is logged at once. A progress report updates the task's progress, and is logged at most every
-        ``SAY_EVERY_S`` seconds.
+        ``LOG_EVERY_S`` seconds.
         """
         if isinstance(progress, Notice):
             self.log.line(progress.text)
             return
         self.log.progress(progress.done / (progress.total or 1))
-        if self.clock() - self._last >= SAY_EVERY_S:
+        if self.clock() - self._last >= LOG_EVERY_S:
             self._line(progress)
 
     def end(self, packed: Packed) -> None:

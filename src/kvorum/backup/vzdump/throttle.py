@@ -36,15 +36,15 @@ PROBE_EVERY = 25
 The trial pause measures how fast the guest writes without the backup. Only periods in which the guest is busy
 are counted.
 """
-MOST_PAUSED_S = 1800.0
-MOST_SCRATCH_BYTES = 1 << 30
+MAX_PAUSED_S = 1800.0
+MAX_SCRATCH_BYTES = 1 << 30
 """The size of the scratch files at which the backup stops pausing.
 
 The scratch files hold the old content of blocks that the guest has overwritten during the backup. The backup
-also stops pausing once its pauses add up to ``MOST_PAUSED_S``. Beyond either limit, finishing the backup
+also stops pausing once its pauses add up to ``MAX_PAUSED_S``. Beyond either limit, finishing the backup
 matters more than the guest's speed.
 """
-_MEMORY = 0.8
+_DECAY_FACTOR = 0.8
 """The factor by which earlier measurements of the write rate are multiplied when a new one is added."""
 
 
@@ -59,12 +59,12 @@ class Writes(NamedTuple):
 class Throttle:
     """Decides how long to pause the backup's worker.
 
-    Call ``pause_s`` after each work period, and ``paused`` after each pause.
+    Call ``pause_s`` after each work period, and ``record_pause`` after each pause.
     """
 
     def __init__(self) -> None:
         self.paused_s = 0.0
-        self._beside = self._alone = 0.0
+        self._rate_with_backup = self._rate_without_backup = 0.0
         self._unprobed = PROBE_EVERY
 
     def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
@@ -72,20 +72,20 @@ class Throttle:
 
         ``beside`` describes the guest's writes during the work period that has just ended.
         """
-        is_urgent = self.paused_s >= MOST_PAUSED_S or scratch_bytes >= MOST_SCRATCH_BYTES
+        is_urgent = self.paused_s >= MAX_PAUSED_S or scratch_bytes >= MAX_SCRATCH_BYTES
         if is_urgent or beside.busy_s < BUSY * beside.seconds:
             return 0.0
-        loss = 1 - self._beside / self._alone if self._alone else 0.0
+        loss = 1 - self._rate_with_backup / self._rate_without_backup if self._rate_without_backup else 0.0
         if loss > ALLOWED_LOSS:
             return min(beside.seconds * max(loss / ALLOWED_LOSS - 1, 0.25), LONGEST_PAUSE_S)
         self._unprobed += 1
         return WORK_S if self._unprobed >= PROBE_EVERY else 0.0
 
-    def paused(self, beside: Writes, alone: Writes) -> None:
+    def record_pause(self, beside: Writes, alone: Writes) -> None:
         """Record the guest's writes while the worker ran (``beside``) and while it was paused (``alone``)."""
         self.paused_s += alone.seconds
-        self._beside = _MEMORY * self._beside + beside.size / beside.seconds
-        self._alone = _MEMORY * self._alone + alone.size / alone.seconds
+        self._rate_with_backup = _DECAY_FACTOR * self._rate_with_backup + beside.size / beside.seconds
+        self._rate_without_backup = _DECAY_FACTOR * self._rate_without_backup + alone.size / alone.seconds
         self._unprobed = 0
 
 
@@ -100,7 +100,7 @@ async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: Poi
             if pause_s := throttle.pause_s(beside, point.scratch_bytes):
                 os.killpg(worker, signal.SIGSTOP)
                 try:
-                    throttle.paused(beside, await _writes(monitor, pause_s))
+                    throttle.record_pause(beside, await _writes(monitor, pause_s))
                 finally:
                     os.killpg(worker, signal.SIGCONT)
 

@@ -25,9 +25,9 @@ def main() -> int:
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=Job)
     threading.Thread(target=_end_with_parent, daemon=True).start()
     try:
-        _say(_do(job))
+        _send_report(_do(job))
     except KvorumError as error:
-        _say(Failed(cause=str(error), disk=isinstance(error, NbdError)))
+        _send_report(Failed(cause=str(error), disk=isinstance(error, NbdError)))
         return 1
     return 0
 
@@ -35,24 +35,28 @@ def main() -> int:
 def _do(job: Job) -> Report:
     match job:
         case Inspect(archive=archive):
-            return archives.look(archive) if isinstance(archive, str) else reading.look(archive)
+            return (
+                archives.inspect_backup(archive)
+                if isinstance(archive, str)
+                else reading.inspect_backup(archive)
+            )
         case Extract(archive=archive):
             if isinstance(archive, str):
-                return archives.extract(job, archive, _say)
-            return reading.extract(job, archive, _say)
+                return archives.extract(job, archive, _send_report)
+            return reading.extract(job, archive, _send_report)
         case Serve(archive=archive):
             if isinstance(archive, str):
-                return serving.serve(job, archive, _say)
-            return reading.serve(job, archive, _say)
+                return serving.serve(job, archive, _send_report)
+            return reading.serve(job, archive, _send_report)
         case Pack():
-            return packing.pack(job, _say)
+            return packing.pack(job, _send_report)
         case Save():
             from kvorum.backup.restic import writing  # imported late, because pyfuse3 is slow to load
 
-            return writing.save(job, _say)
+            return writing.save(job, _send_report)
 
 
-def _say(report: Report) -> None:
+def _send_report(report: Report) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(report) + b"\n")
     sys.stdout.buffer.flush()
 

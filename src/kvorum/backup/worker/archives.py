@@ -19,11 +19,11 @@ from kvorum.backup.worker.raw_disk import RawWriter
 from kvorum.backup.worker.writeback import Writeback
 from kvorum.guests.nbd import NbdClient, NbdError
 
-SAY_EVERY_S = 1.0
-Say = Callable[[Progress | Notice | Serving], None]
+REPORT_EVERY_S = 1.0
+SendReport = Callable[[Progress | Notice | Serving], None]
 
 
-def look(path: str) -> Content:
+def inspect_backup(path: str) -> Content:
     """Read an archive's header."""
     with opened(path) as archive:
         header = archive.header
@@ -35,7 +35,7 @@ def look(path: str) -> Content:
     )
 
 
-def extract(job: Extract, path: str, say: Say) -> Extracted:
+def extract(job: Extract, path: str, say: SendReport) -> Extracted:
     """Restore an archive's disks to the target disks in ``job``."""
     with opened(path) as archive, new_disks(job) as clients:
         devices = archive.header.devices
@@ -117,15 +117,15 @@ def named_errors(path: str) -> Iterator[None]:
 class Pace:
     """Limits the data rate of a backup or restore, and reports its progress at intervals."""
 
-    def __init__(self, total: int, rate_bytes_s: int, say: Say) -> None:
+    def __init__(self, total: int, rate_bytes_s: int, say: SendReport) -> None:
         self.total = total
         self.zero = 0
         self._done = 0
         self._data = 0
         self._reused = 0
         self._rate = rate_bytes_s
-        self._say = say
-        self._began = self._said = time.monotonic()
+        self._report = say
+        self._began = self._last_report_at = time.monotonic()
 
     def skip(self, *, zero: int, reused: int = 0) -> None:
         """Count bytes as done without reading them, because they are zeros or unchanged (``reused``)."""
@@ -142,7 +142,7 @@ class Pace:
         now = time.monotonic()
         if self._rate and (ahead := self._data / self._rate - (now - self._began)) > 0:
             time.sleep(ahead)
-        if now - self._said >= SAY_EVERY_S:
-            self._said = now
+        if now - self._last_report_at >= REPORT_EVERY_S:
+            self._last_report_at = now
             done = min(self._done, self.total)
-            self._say(Progress(done=done, total=self.total, zero=self.zero, reused=self._reused))
+            self._report(Progress(done=done, total=self.total, zero=self.zero, reused=self._reused))

@@ -32,8 +32,8 @@ from kvorum.backup.worker.jobs import (
 )
 from kvorum.guests.nbd import NbdError
 
-LOOK_DEADLINE_S = 30.0
-END_S = 5.0
+INSPECT_DEADLINE_S = 30.0
+EXIT_TIMEOUT_S = 5.0
 _ENVIRONMENT = {
     "LC_ALL": "C",
     # Make glibc keep freed memory, and reuse it for the next extent of an archive. By default, glibc returns
@@ -41,20 +41,20 @@ _ENVIRONMENT = {
     "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
 }
-_MOST_LINE_BYTES = 64 << 20
+_MAX_LINE_BYTES = 64 << 20
 """The size limit for a line from the worker. One line may hold all configuration files of an archive."""
 OnReport = Callable[[Progress | Notice], None]
 R = TypeVar("R", Content, Extracted, Packed, Serving)
 
 
-async def look(archive: Archive) -> Content:
+async def inspect_backup(archive: Archive) -> Content:
     """Read a backup's configuration files and disk sizes. Raises ``BackupError``, also on a timeout."""
     try:
-        async with asyncio.timeout(LOOK_DEADLINE_S):
+        async with asyncio.timeout(INSPECT_DEADLINE_S):
             return await _run(Inspect(archive=archive), Content, lambda progress: None)
     except TimeoutError:
         raise BackupError(
-            f"can't read '{archive}' within {LOOK_DEADLINE_S:g} s; check whether its storage answers"
+            f"can't read '{archive}' within {INSPECT_DEADLINE_S:g} s; check whether its storage answers"
         ) from None
 
 
@@ -116,7 +116,7 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         start_new_session=True,
-        limit=_MOST_LINE_BYTES,
+        limit=_MAX_LINE_BYTES,
         env={**os.environ, **_ENVIRONMENT},
     )
     try:
@@ -126,7 +126,7 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
             os.killpg(process.pid, signal.SIGKILL)
         with contextlib.suppress(TimeoutError):
             # Limit the wait: a process that hangs on a storage can't exit until the storage answers again.
-            async with asyncio.timeout(END_S):
+            async with asyncio.timeout(EXIT_TIMEOUT_S):
                 await process.wait()
 
 

@@ -28,8 +28,8 @@ _FIXED_NEWSTYLE, _NO_ZEROES = 1, 2
 _HAS_FLAGS, _READ_ONLY, _MULTI_CONN = 1, 2, 1 << 8
 _CONTEXT, _CONTEXT_ID = b"base:allocation", 1
 _HOLE_AND_ZERO = 3
-_MOST_OPTION_BYTES = 64 << 10
-_MOST_READ_BYTES = 32 << 20
+_MAX_OPTION_BYTES = 64 << 10
+_MAX_READ_BYTES = 32 << 20
 
 
 class ReadOnlyDisk(ABC):
@@ -82,7 +82,7 @@ class _Session:
         self._receive(4)
         while True:
             magic, option, length = struct.unpack(">QII", self._receive(16))
-            if magic != _OPTION_MAGIC or length > _MOST_OPTION_BYTES:
+            if magic != _OPTION_MAGIC or length > _MAX_OPTION_BYTES:
                 raise _Refused
             data = self._receive(length)
             if option == _ABORT:
@@ -116,7 +116,7 @@ class _Session:
                 return
             if command not in (_READ, _BLOCK_STATUS):
                 self._fail(cookie, errno.EPERM)
-            elif not 0 < length <= disk.size - offset or (command == _READ and length > _MOST_READ_BYTES):
+            elif not 0 < length <= disk.size - offset or (command == _READ and length > _MAX_READ_BYTES):
                 self._fail(cookie, errno.EINVAL)
             else:
                 try:

@@ -19,7 +19,7 @@ from kvorum.backup.archive.compression import PartWriter, writer_of
 from kvorum.backup.archive.extents import CLUSTER_BYTES, ExtentWriter
 from kvorum.backup.archive.header import Device, Header
 from kvorum.backup.errors import BackupError
-from kvorum.backup.worker.archives import Pace, Say, opened
+from kvorum.backup.worker.archives import Pace, SendReport, opened
 from kvorum.backup.worker.jobs import Pack, Packed
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
@@ -29,7 +29,7 @@ from kvorum.guests.nbd import NbdClient
 _READ_BYTES = 16 * CLUSTER_BYTES
 
 
-def pack(job: Pack, say: Say) -> Packed:
+def pack(job: Pack, say: SendReport) -> Packed:
     """Write the archive, and read it back to check it.
 
     After a failure, this removes the partial file, and raises ``BackupError`` or ``NbdError``.
@@ -39,7 +39,7 @@ def pack(job: Pack, say: Say) -> Packed:
     try:
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(each.open()) for each in job.disks]
-            with _private(unfinished) as file:
+            with _create_private_file(unfinished) as file:
                 pace = _write(job, clients, file, say)
                 file.flush()
                 os.fsync(file.fileno())
@@ -58,7 +58,7 @@ def pack(job: Pack, say: Say) -> Packed:
     return Packed(total=pace.total, zero=min(pace.zero, pace.total), file_bytes=size)
 
 
-def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: Say) -> Pace:
+def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: SendReport) -> Pace:
     devices = tuple(
         Device(number, disk.device, client.size)
         for number, (disk, client) in enumerate(zip(job.disks, clients, strict=True), 1)
@@ -150,6 +150,6 @@ def _read_back(path: Path) -> None:
             raise BackupError(f"'{path}' was written, but data of {', '.join(missing)} is missing")
 
 
-def _private(path: Path) -> BinaryIO:
+def _create_private_file(path: Path) -> BinaryIO:
     """Open a new file that only root can read, because a backup contains the guest's secrets."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")

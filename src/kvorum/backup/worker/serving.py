@@ -9,7 +9,7 @@ from pathlib import Path
 from kvorum.backup.archive.header import Device
 from kvorum.backup.archive.windows import WINDOW_BYTES, ArchiveWindows, Range
 from kvorum.backup.worker import nbd_server
-from kvorum.backup.worker.archives import Say, named_errors
+from kvorum.backup.worker.archives import SendReport, named_errors
 from kvorum.backup.worker.jobs import Serve, Serving
 
 
@@ -33,7 +33,7 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 
 
-def serve(job: Serve, path: str, say: Say) -> Serving:
+def serve(job: Serve, path: str, say: SendReport) -> Serving:
     """Serve the archive's disks until the process is ended. Raises ``BackupError``."""
     with named_errors(path):
         archive = ArchiveWindows(Path(path))
@@ -41,7 +41,7 @@ def serve(job: Serve, path: str, say: Say) -> Serving:
     return serve_disks(job, disks, say)
 
 
-def serve_disks(job: Serve, disks: Mapping[str, nbd_server.ReadOnlyDisk], say: Say) -> Serving:
+def serve_disks(job: Serve, disks: Mapping[str, nbd_server.ReadOnlyDisk], say: SendReport) -> Serving:
     """Serve disks at the job's socket until the process is ended."""
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(job.socket)

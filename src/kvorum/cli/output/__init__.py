@@ -86,7 +86,7 @@ def known(output: str) -> bool:
     return output in ("", CONSOLE) or output.replace("_", " ").replace("-", " ") in _PRINTERS
 
 
-def remarks(entry: Entry, answer: object) -> list[str]:
+def result_warnings(entry: Entry, answer: object) -> list[str]:
     """Returns the warnings to print after a command's result.
 
     They report problems with guests and HA rules. After ``ha-manager add``, they say what HA can't do for the
@@ -98,10 +98,12 @@ def remarks(entry: Entry, answer: object) -> list[str]:
     rows = [row for row in (answer if isinstance(answer, list) else [answer]) if isinstance(row, dict)]
     troubled = [row for row in rows if "kvorum-trouble" in row]
     if (entry.program, entry.name) == ("ha-manager", "status"):
-        from kvorum.cli.output.ha import trouble, went_on
+        from kvorum.cli.output.ha import failover_message, problem_message
 
-        return [trouble(row) for row in troubled] + [
-            went_on(str(row.get("sid")), row["kvorum-failover"]) for row in rows if "kvorum-failover" in row
+        return [problem_message(row) for row in troubled] + [
+            failover_message(str(row.get("sid")), row["kvorum-failover"])
+            for row in rows
+            if "kvorum-failover" in row
         ]
     if entry.program == "ha-manager":
         return [f"Rule '{row.get('rule')}' has no effect: {row['kvorum-trouble']}" for row in troubled]

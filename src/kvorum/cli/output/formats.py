@@ -6,7 +6,7 @@ import json
 import re
 
 _PLAIN = re.compile(r"[A-Za-z_/][A-Za-z0-9_./@ +-]*[A-Za-z0-9_./@+-]|[A-Za-z_]")
-_WORDS_WITH_MEANING = frozenset(("null", "true", "false", "yes", "no", "on", "off", "y", "n"))
+_YAML_KEYWORDS = frozenset(("null", "true", "false", "yes", "no", "on", "off", "y", "n"))
 
 
 def encode(value: object, form: str) -> str:
@@ -26,14 +26,14 @@ def _yaml(value: object) -> list[str]:
     if isinstance(value, dict) and value:
         lines = []
         for key, item in sorted(value.items(), key=lambda pair: str(pair[0])):
-            lines += _under(f"{_scalar(str(key))}:", item)
+            lines += _labeled_lines(f"{_scalar(str(key))}:", item)
         return lines
     if isinstance(value, list) and value:
         return [line for item in value for line in _entry(item)]
     return [_scalar(value)]
 
 
-def _under(label: str, item: object) -> list[str]:
+def _labeled_lines(label: str, item: object) -> list[str]:
     if isinstance(item, dict | list) and item:
         return [label, *(f"  {line}" for line in _yaml(item))]
     return [f"{label} {_scalar(item)}"]
@@ -47,6 +47,6 @@ def _entry(item: object) -> list[str]:
 def _scalar(value: object) -> str:
     """Returns a YAML scalar. Ambiguous strings are quoted as in JSON, which is valid YAML."""
     if isinstance(value, str):
-        plain = _PLAIN.fullmatch(value) and value.lower() not in _WORDS_WITH_MEANING
+        plain = _PLAIN.fullmatch(value) and value.lower() not in _YAML_KEYWORDS
         return value if plain else json.dumps(value, ensure_ascii=False)
     return json.dumps(value)

@@ -29,7 +29,7 @@ def status(value: object, shown: Presentation) -> str:
     return text
 
 
-_THEN = {
+_OUTCOME_TEXTS = {
     "recover": "its HA guests start on other nodes",
     "wait": "its HA guests wait until it is back",
     "move": "its HA guests move to other nodes first",
@@ -48,7 +48,8 @@ def outlook(value: object, shown: Presentation) -> str:
             text += f"\t{guest['vmid']} {where}{reason}\n"
         if not row["guests"]:
             text += "\tno guest is running there\n"
-        text += f"\tat a shutdown: {_THEN[row['shutdown']]}\n\tat a reboot: {_THEN[row['reboot']]}\n"
+        text += f"\tat a shutdown: {_OUTCOME_TEXTS[row['shutdown']]}\n"
+        text += f"\tat a reboot: {_OUTCOME_TEXTS[row['reboot']]}\n"
     return text
 
 
@@ -93,7 +94,7 @@ def move(value: object, shown: Presentation) -> str:
     return "".join(f"{each} moves to {node} too.\n" for each in row.get("comigrated-resources", ()))
 
 
-def trouble(row: Mapping[str, object]) -> str:
+def problem_message(row: Mapping[str, object]) -> str:
     """Returns the problem message from a row of the HA status.
 
     The resource id is prepended if the message does not contain it.
@@ -102,7 +103,7 @@ def trouble(row: Mapping[str, object]) -> str:
     return sentence if sid in sentence else f"{sid}: {sentence}"
 
 
-def went_on(sid: str, how: Mapping[str, object]) -> str:
+def failover_message(sid: str, how: Mapping[str, object]) -> str:
     """Returns the message for a guest that failed over to a replica.
 
     The message says how many seconds of the guest's writes were lost.

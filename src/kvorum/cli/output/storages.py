@@ -51,13 +51,16 @@ def content(value: object, shown: Presentation) -> str:
     cells = [["Volid", "Format", "Type", "Size", "VMID"]]
     for row in sorted(rows, key=lambda r: str(r.get("volid"))):
         cells.append([str(row.get(key, "") or "") for key in ("volid", "format", "content", "size", "vmid")])
-    tests = [_test(row.get("verification")) for row in sorted(rows, key=lambda r: str(r.get("volid")))]
+    tests = [
+        _restore_test_summary(row.get("verification"))
+        for row in sorted(rows, key=lambda r: str(r.get("volid")))
+    ]
     if any(tests):
         cells = [[*row, test] for row, test in zip(cells, ["Restore test", *tests], strict=True)]
     return _columns(cells[0 if shown.header else 1 :], left=3)
 
 
-def _test(result: object) -> str:
+def _restore_test_summary(result: object) -> str:
     """Returns the result and the age of a restore test, such as ``ok, 3 days ago``."""
     if not isinstance(result, dict):
         return ""

@@ -53,7 +53,7 @@ async def _ask(
         return None  # an unreachable node or a malformed answer proves nothing
 
 
-def sentence(removed: Removed, cluster: str) -> str:
+def removal_message(removed: Removed, cluster: str) -> str:
     """Returns the message that tells the admin of a removed node what happened and what to do."""
     when = datetime.fromtimestamp(removed.time, UTC).strftime("%Y-%m-%d %H:%M UTC")
     return (

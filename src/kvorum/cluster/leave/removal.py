@@ -15,7 +15,7 @@ from kvorum.cluster.leave import removed
 from kvorum.cluster.leave.node_references import FILES, Names, cleaned
 from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.links import pending_change
-from kvorum.cluster.qdevice.device import misfit
+from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration
 from kvorum.replication import failover
@@ -66,15 +66,15 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
             if path == STORAGES:
                 operations += _secrets_dropped(store, found.text, text, notes)
     if new is not None:
-        operations += _remembered(store, node, who, now, expect)
+        operations += _record_removal(store, node, who, now, expect)
         operations += _tokens_forgotten(store, node, expect)
-        operations += _not_awaited(store, node, expect)
+        operations += _cancel_readdress(store, node, expect)
         operations += _records_dropped(store, node, expect)
-        operations += _emptied(store, f"nodes/{node}")
+        operations += _delete_tree(store, f"nodes/{node}")
         lock = f"priv/lock/ha_agent_{node}_lock"
         if lock.rpartition("/")[2] in store.names("priv/lock"):
             operations.append(Delete(lock))
-    if new is not None and (sentence := misfit(new)):
+    if new is not None and (sentence := mismatch_warning(new)):
         notes.append(sentence)
     return Removal(new, tuple(operations), tuple(expect), tuple(notes))
 
@@ -168,7 +168,7 @@ def _records_dropped(store: Store, node: str, expect: list[Expect]) -> list[Oper
     return [Delete(file.path) for file in files]
 
 
-def _remembered(store: Store, node: str, who: str, now: float, expect: list[Expect]) -> list[Operation]:
+def _record_removal(store: Store, node: str, who: str, now: float, expect: list[Expect]) -> list[Operation]:
     known = own_fingerprint(store, node)
     if not known:
         return []  # the node's join never finished, so it can't come back with an old state
@@ -195,14 +195,14 @@ def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Ope
     return [Write(join_token.FILE, after.text().encode())]
 
 
-def _not_awaited(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
+def _cancel_readdress(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that cancel a pending change of the node's address on link 0.
 
     That change would otherwise add the node to corosync.conf again.
     """
     file = store.read(pending_change.FILE)
     try:
-        aside = pending_change.UnderWay.read(file.text).change.aside if file is not None else ""
+        aside = pending_change.PendingLinkChange.read(file.text).change.aside if file is not None else ""
     except ValueError:
         return []
     if file is None or aside != node:
@@ -211,12 +211,12 @@ def _not_awaited(store: Store, node: str, expect: list[Expect]) -> list[Operatio
     return [Delete(pending_change.FILE)]
 
 
-def _emptied(store: Store, path: str) -> list[Operation]:
+def _delete_tree(store: Store, path: str) -> list[Operation]:
     """Returns the operations that delete a directory and everything in it, the deepest first."""
     operations: list[Operation] = []
     for name in store.names(path):
         below = f"{path}/{name}"
-        operations += [Delete(below)] if store.read(below) is not None else _emptied(store, below)
+        operations += [Delete(below)] if store.read(below) is not None else _delete_tree(store, below)
     if path.rpartition("/")[2] in store.names(path.rpartition("/")[0]):
         operations.append(Delete(path))
     return operations

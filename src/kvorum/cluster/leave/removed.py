@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from kvorum.store import File
 
 FILE = "removed-nodes.json"
-KEPT = 100
+MAX_ENTRIES = 100
 """The maximum number of nodes in the list. Beyond that, the oldest entries are dropped."""
 
 
@@ -38,7 +38,7 @@ def read(text: str) -> tuple[Removed, ...]:
 
 def added(text: str, removed: Removed) -> str:
     """Returns the list's text with one more node."""
-    rows = [*read(text), removed][-KEPT:]
+    rows = [*read(text), removed][-MAX_ENTRIES:]
     return json.dumps([asdict(row) for row in rows], indent=1) + "\n"
 
 

@@ -10,7 +10,7 @@ import asyncio
 import logging
 
 from kvorum.cluster.create_join import Cluster
-from kvorum.cluster.leave.ask import ask_if_removed, sentence
+from kvorum.cluster.leave.ask import ask_if_removed, removal_message
 
 AGAIN_S = 15.0
 _logger = logging.getLogger(__name__)
@@ -31,11 +31,11 @@ async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
             membership = store.membership
             if membership.cluster is None or membership.quorate or host.removed.exists():
                 continue
-            if cluster.journal.there():
+            if cluster.journal.has_unfinished():
                 continue  # a create, join or leave is in progress
             removed = await ask_if_removed(store)
             if removed is not None:
-                told = sentence(removed, membership.cluster)
+                told = removal_message(removed, membership.cluster)
                 _logger.warning("%s", told)
                 host.mark_removed(told)
                 await host.stop_corosync()

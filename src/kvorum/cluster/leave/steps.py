@@ -19,7 +19,7 @@ from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
 
 OUTCOME_WAIT_S = 40.0
-_LOOK_EVERY_S = 1.0
+_POLL_S = 1.0
 _LOCAL_WAIT_S = 60.0
 
 
@@ -132,7 +132,7 @@ async def _outcome(cluster: Cluster) -> None:
             if store.read("corosync.conf") is None:
                 return  # this node was the last one in the cluster
             raise Conflict("the cluster changed at the same time, and this node is still in it; try again")
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_S)
     raise DeadlineExceeded(
         f"no node of the cluster confirmed within {OUTCOME_WAIT_S:g} s that this node was removed; if it "
         "was, this node learns it as soon as it reaches another node"

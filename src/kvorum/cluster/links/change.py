@@ -76,7 +76,7 @@ class Change:
             )
         return now.with_link(self.link, self.after, self.after_options).bumped()
 
-    def said(self, new: Configuration) -> str:
+    def describe_version(self, new: Configuration) -> str:
         """Returns a log line that describes a new version."""
         return f"link {self.link}: {'added' if self.link in new.links else 'removed'}"
 
@@ -96,7 +96,7 @@ def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
     return {n.name: n.addresses[link] for n in configuration.nodes if link in n.addresses}
 
 
-def ending(now: Configuration, change: Change) -> Change:
+def recovery_change(now: Configuration, change: Change) -> Change:
     """Returns the change that cleans up after an interrupted ``change``.
 
     If all of its versions were written, this is ``change`` itself. If not, it is the reverse change.

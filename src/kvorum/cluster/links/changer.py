@@ -16,9 +16,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from kvorum.cluster.create_join import CONFIGURATION, Log
 from kvorum.cluster.expected_votes import expect_votes, wait_quorate
 from kvorum.cluster.links import readdress
-from kvorum.cluster.links.change import Change, ending, refusals
-from kvorum.cluster.links.pending_change import FILE, UnderWay
-from kvorum.cluster.links.reach import look_from_here
+from kvorum.cluster.links.change import Change, recovery_change, refusals
+from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
+from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.core.recovery import Recovery
@@ -28,15 +28,15 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 CONNECT_S = 15.0
 """Seconds in which all nodes have to connect over the new addresses."""
-ASIDE_TIMES = 3
+READDRESS_TIMEOUT_FACTOR = 3
 """The multiplier for ``CONNECT_S`` when an address on link 0 changes, which restarts a node's Corosync."""
-_LOOK_S = 0.3
+_POLL_S = 0.3
 _ATTEMPTS = 10
 CHECK = "/kvorum/nodes/{node}/links/check"
 ADDRESSES = "/kvorum/nodes/{node}/links/addresses"
 CONNECTED = "/kvorum/nodes/{node}/links/connected"
 
-Followed = Callable[[int], Awaitable[list[str]]]
+WaitUntilApplied = Callable[[int], Awaitable[list[str]]]
 """A function that waits until all online nodes run a config_version, and returns the nodes that don't."""
 
 
@@ -47,17 +47,19 @@ class Relinker:
         self,
         store: Store,
         peers: Peers,
-        followed: Followed,
+        followed: WaitUntilApplied,
         connect_s: float = CONNECT_S,
         expect: Callable[[int], None] = expect_votes,
-        reach: Callable[[Store, str, Mapping[str, str]], Awaitable[list[str]]] = look_from_here,
+        reach: Callable[[Store, str, Mapping[str, str]], Awaitable[list[str]]] = probe_addresses,
     ) -> None:
         self._reach = reach
         self._store, self._peers, self._followed, self._expect = store, peers, followed, expect
         self._connect_s = connect_s
-        self._alone = asyncio.Lock()
-        self._left = asyncio.Event()
-        """Wakes ``tend``. Set when a link change on this node has ended, or the membership has changed."""
+        self._lock = asyncio.Lock()
+        self._wake_recovery = asyncio.Event()
+        """Wakes ``run_recovery``. Set when a link change on this node has ended, or the membership has
+        changed.
+        """
 
     # Checks before a change
 
@@ -67,7 +69,7 @@ class Relinker:
         online, ids = self._online(), set(self._ids_online().values())
         there: set[str] = set()
         if isinstance(change, Readdress):
-            there = await self._there_already(change)
+            there = await self._probe_new_address(change)
             if there:
                 ids.add(change.listed.nodeid)
             found = refusals(now, change, online | {change.aside}, force=force)
@@ -76,15 +78,15 @@ class Relinker:
             found = refusals(now, change, online, force=force)
         if found:
             raise Conflict("\n".join(found))
-        self._nobody_else()
+        self._check_no_pending_change()
         if change.after:
             found = await self._unreached(change, online, there)
         else:
-            found = await self._cut_off(now, change.link, online)
+            found = await self._last_link_refusals(now, change.link, online)
         if found:
             raise Conflict("\n".join(found))
 
-    async def _there_already(self, change: Readdress) -> set[str]:
+    async def _probe_new_address(self, change: Readdress) -> set[str]:
         """Check whether the node whose address changes already answers at its new address.
 
         Returns a set with that node's name if it answers, else an empty set. A node that answers at its new
@@ -123,7 +125,7 @@ class Relinker:
         found = await asyncio.gather(*(ask(node) for node in sorted(online & set(change.after))))
         return [line for lines in found for line in lines]
 
-    async def _cut_off(self, now: Configuration, link: int, online: set[str]) -> list[str]:
+    async def _last_link_refusals(self, now: Configuration, link: int, online: set[str]) -> list[str]:
         """Returns a refusal for each pair of nodes whose only working link is ``link``."""
         found = []
         for node, connected in (await self._connections(online)).items():
@@ -140,59 +142,61 @@ class Relinker:
     async def carry_out(self, change: Change, who: str, log: Log) -> None:
         """Make the change. If it fails, undo it and raise ``KvorumError`` with the reason."""
         try:
-            async with self._alone:
+            async with self._lock:
                 await self._carry_out(change, who, log)
         finally:
-            self._left.set()
+            self._wake_recovery.set()
 
     async def _carry_out(self, change: Change, who: str, log: Log) -> None:
-        self._nobody_else()
+        self._check_no_pending_change()
         try:
-            await self._go(change, who, log, begins=True)
-            await self._connected(change)
+            await self._apply_versions(change, who, log, begins=True)
+            await self._wait_connected(change)
         except (KvorumError, ValueError, asyncio.CancelledError) as error:
-            await asyncio.shield(self._back(change, who, log, error))
+            await asyncio.shield(self._undo(change, who, log, error))
             if isinstance(error, asyncio.CancelledError):
                 raise
             raise KvorumError(f"{error}; all changes were reverted") from None
         await self._end(who)
 
-    async def _back(self, change: Change, who: str, log: Log, error: BaseException) -> None:
-        """Undo a failed change. If the cluster has no quorum now, ``tend`` finishes or undoes it later."""
+    async def _undo(self, change: Change, who: str, log: Log, error: BaseException) -> None:
+        """Undo a failed change. If the cluster has no quorum now, ``run_recovery`` finishes or undoes it
+        later.
+        """
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
-        under = self.under_way()
+        under = self.read_pending()
         if under is None or under.node != self._store.node or under.change != change:
             return  # the first version was not written
         log(f"{str(error) or 'stopped by the user'}; reverting the change")
-        await self._go(change.back, who, log, back=True)
+        await self._apply_versions(change.back, who, log, back=True)
         await self._end(who)
 
-    async def tend(self, log: Log) -> None:
+    async def run_recovery(self, log: Log) -> None:
         """Finish or undo interrupted link changes in the background, until cancelled.
 
         This covers the changes that this node began, and those of nodes that are offline.
         """
         recovery = Recovery(self._store.watch_membership)
-        recovery.register("an interrupted change of links", lambda: self._finish(log), self._left)
+        recovery.register("an interrupted change of links", lambda: self._finish(log), self._wake_recovery)
         async with asyncio.TaskGroup() as group:
             group.create_task(recovery.run())
             async for _ in self._store.watch_membership():
-                self._left.set()
+                self._wake_recovery.set()
 
     async def _finish(self, log: Log) -> None:
         """Finish or undo an interrupted change. Does nothing while this node is making a link change.
 
-        When the running change ends, it sets ``_left``, so this method is called again.
+        When the running change ends, it sets ``_wake_recovery``, so this method is called again.
         """
-        if self._store.membership.cluster is None or self._alone.locked():
+        if self._store.membership.cluster is None or self._lock.locked():
             return
-        async with self._alone:
-            under = self.under_way()
-            if under is not None and self._ends(under):
+        async with self._lock:
+            under = self.read_pending()
+            if under is not None and self._is_responsible(under):
                 await self._recover(under, log)
 
-    def _ends(self, under: UnderWay) -> bool:
+    def _is_responsible(self, under: PendingLinkChange) -> bool:
         """Returns whether this node has to finish the change.
 
         The node that began a change finishes it. If that node is offline, the online node whose name sorts
@@ -203,44 +207,44 @@ class Relinker:
             under.node not in online and self._store.node == min(online, default="")
         )
 
-    def under_way(self) -> UnderWay | None:
+    def read_pending(self) -> PendingLinkChange | None:
         """Returns the pending change, or ``None``. Raises ``KvorumError`` if its record can't be read."""
         file = self._store.read(FILE)
         try:
-            return UnderWay.read(file.text) if file is not None else None
+            return PendingLinkChange.read(file.text) if file is not None else None
         except ValueError as error:
             raise KvorumError(str(error)) from None
 
     async def take_over(self, log: Log) -> None:
         """Finish or undo a pending change if the node that began it is offline or has left the cluster."""
-        async with self._alone:
-            under = self.under_way()
+        async with self._lock:
+            under = self.read_pending()
             if under is not None and under.node not in self._online():
                 await self._recover(under, log)
 
-    async def _recover(self, under: UnderWay, log: Log) -> None:
+    async def _recover(self, under: PendingLinkChange, log: Log) -> None:
         _, now = self._configured()
         names = {node.name for node in now.nodes}
         change = under.change
         for gone in sorted((set(change.before) | set(change.after)) - names - {change.aside}):
             change = change.without(gone)
-        way = ending(now, change)
+        way = recovery_change(now, change)
         what = "it was completed" if way is change else "reverting it"
         log(f"found an unfinished change of link {change.link}; {what}")
         try:
-            await self._go(way, "pvecm link", log, back=True)
+            await self._apply_versions(way, "pvecm link", log, back=True)
         except ValueError as error:
             log(str(error))
         await self._end("pvecm link")
 
-    def _nobody_else(self) -> None:
-        under = self.under_way()
+    def _check_no_pending_change(self) -> None:
+        under = self.read_pending()
         if under is not None and under.node in self._online():
             raise Conflict(
                 f"node '{under.node}' is changing link {under.change.link}; try again when this has ended"
             )
 
-    async def _go(
+    async def _apply_versions(
         self, change: Change, who: str, log: Log, *, begins: bool = False, back: bool = False
     ) -> None:
         """Write each version of corosync.conf for the change, and wait until all online nodes run it.
@@ -253,9 +257,9 @@ class Relinker:
             new = change.next_version(now)
             if new is None:
                 return
-            log(f"{change.said(new)} (version {new.config_version})")
+            log(f"{change.describe_version(new)} (version {new.config_version})")
             if back:
-                await self._quorate_without(change, now)
+                await self._regain_quorum(change, now)
             await self._write(file, now, new, change, who, begins=begins)
             begins = False
             if late := await self._followed(new.config_version):
@@ -277,7 +281,7 @@ class Relinker:
         operations: list[Operation] = [Write(CONFIGURATION, new.text.encode())]
         expect = [Expect.of(file)]
         if begins:
-            operations.append(Write(FILE, UnderWay(change, self._store.node).text().encode()))
+            operations.append(Write(FILE, PendingLinkChange(change, self._store.node).text().encode()))
             expect.append(Expect(FILE, None))
         try:
             await self._store.transact(operations, expect, who=who)
@@ -291,12 +295,12 @@ class Relinker:
             with contextlib.suppress(Conflict):  # the record is already deleted
                 await self._store.transact([Delete(FILE)], who=who)
 
-    async def _connected(self, change: Change) -> None:
+    async def _wait_connected(self, change: Change) -> None:
         """Wait until all online nodes are connected over the link. Raises ``KvorumError`` on timeout."""
         if not change.after:
             return
         loop = asyncio.get_running_loop()
-        patience_s = self._connect_s * (ASIDE_TIMES if change.aside else 1)
+        patience_s = self._connect_s * (READDRESS_TIMEOUT_FACTOR if change.aside else 1)
         until = loop.time() + patience_s
         while True:
             _, now = self._configured()
@@ -324,7 +328,7 @@ class Relinker:
                     f"{what} within {patience_s:g} s "
                     f"(UDP port {5405 + change.link} between its addresses must be open)"
                 )
-            await asyncio.sleep(_LOOK_S)  # Corosync sends no event when a link connects
+            await asyncio.sleep(_POLL_S)  # Corosync sends no event when a link connects
 
     async def _connections(self, online: set[str]) -> Mapping[str, Mapping[str, set[int]]]:
         """Returns the connected links as ``{node: {peer: link numbers}}``, from each node's own Corosync."""
@@ -339,7 +343,7 @@ class Relinker:
 
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
-    async def _quorate_without(self, change: Change, now: Configuration) -> None:
+    async def _regain_quorum(self, change: Change, now: Configuration) -> None:
         """Regain quorum in a two-node cluster if the other node has not returned after its address change.
 
         This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.

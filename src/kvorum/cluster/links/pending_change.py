@@ -18,7 +18,7 @@ FILE = "link-change.json"
 
 
 @dataclass(frozen=True, slots=True)
-class UnderWay:
+class PendingLinkChange:
     """A change in progress, and the node that began it. That node also finishes it, even after a crash."""
 
     change: Change
@@ -29,7 +29,7 @@ class UnderWay:
         return json.dumps({"node": self.node, **self.change.fields()}, indent=1) + "\n"
 
     @classmethod
-    def read(cls, text: str) -> UnderWay:
+    def read(cls, text: str) -> PendingLinkChange:
         """Parse the store's text. Raises ``ValueError`` if it is invalid."""
         try:
             raw = json.loads(text)
@@ -41,7 +41,9 @@ class UnderWay:
 
 
 class _Record(msgspec.Struct):
-    """The fields of the stored record that ``UnderWay.read`` needs before it can decode the change itself."""
+    """The fields of the stored record that ``PendingLinkChange.read`` needs before it can decode the change
+    itself.
+    """
 
     node: str
     listed: object = None

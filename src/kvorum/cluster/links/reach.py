@@ -17,7 +17,7 @@ PORT = 8006
 REACH_S = 4.0
 
 
-async def look_from_here(store: Store, own: str, others: Mapping[str, str], port: int = PORT) -> list[str]:
+async def probe_addresses(store: Store, own: str, others: Mapping[str, str], port: int = PORT) -> list[str]:
     """Connect from this node's address ``own`` to other nodes, and return a message for each failure.
 
     ``others`` maps node names to the addresses to test.

@@ -66,7 +66,7 @@ class Readdress(Change):
         addresses = {**self.listed.addresses, LINK: self.after[self.aside]}
         return now.with_node(replace(self.listed, addresses=addresses)).bumped()
 
-    def said(self, new: Configuration) -> str:
+    def describe_version(self, new: Configuration) -> str:
         """Returns a log line that describes a new version."""
         if new.node(self.aside) is None:
             return f"{self.aside} stops corosync while its address changes"
@@ -109,7 +109,7 @@ def refusals(now: Configuration, change: Readdress, here: str, present: Set[int]
     ]
 
 
-def stands_aside(change: Change, node: str, now: Configuration) -> bool:
+def is_temporarily_removed(change: Change, node: str, now: Configuration) -> bool:
     """Returns whether ``change`` has temporarily removed ``node`` from corosync.conf.
 
     The node must keep its Corosync stopped until it is listed again.

@@ -12,15 +12,15 @@ import time
 from dataclasses import replace
 
 from kvorum.cluster.admission import Admission, admit
-from kvorum.cluster.config_followed import wait_until_followed
+from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.guest_import import clashes, read_import, with_storages
 from kvorum.cluster.join_token import FILE, Tokens
 from kvorum.cluster.leave.removal import own_fingerprint
 from kvorum.cluster.link_options import addresses
 from kvorum.cluster.methods.models import Added, AddNode, configured
-from kvorum.cluster.methods.withdrawing import take_off
-from kvorum.cluster.qdevice.device import misfit
+from kvorum.cluster.methods.withdrawing import remove_failed_join
+from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.interface import Context, RootOnly, method
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
@@ -32,7 +32,7 @@ It is longer than the 60 s for which an earlier joining node may wait for quorum
 """
 WITHDRAW_MINUTES = 60
 _ATTEMPTS = 20
-_LOOK_S = 0.1
+_POLL_S = 0.1
 
 
 def request_of(p: AddNode, came_from: str) -> Admission:
@@ -45,10 +45,10 @@ def request_of(p: AddNode, came_from: str) -> Admission:
 @method("POST", "/cluster/config/nodes/{node}", permission=RootOnly(), protected=True)
 async def add_node(ctx: Context, p: AddNode) -> Added:
     """Adds a node to the cluster configuration. This call is for internal use."""
-    return await take_in(ctx, request_of(p, ctx.identity.address), ctx.identity.name)
+    return await admit_node(ctx, request_of(p, ctx.identity.address), ctx.identity.name)
 
 
-async def take_in(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
+async def admit_node(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
     """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
     ``secret`` is the secret of the node's join token, or ``None`` if the node joins with a password. In the
@@ -64,10 +64,10 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
     for _ in range(_ATTEMPTS):
         if not asked and _is_left_over(store, request):
             # An earlier join of this node was interrupted, so remove the node's old entry first.
-            await take_off(store, request.node, who)
-        await _turn(store, request.node, until)
+            await remove_failed_join(store, request.node, who)
+        await _wait_for_other_joins(store, request.node, until)
         if not store.membership.quorate and not asked:
-            raise NoQuorum(f"no quorum, so no node can be added: {_why(store, request.node)}")
+            raise NoQuorum(f"no quorum, so no node can be added: {_no_quorum_reason(store, request.node)}")
         file, old = configured(store)
         if old.totem.get("keyfile") == str(cluster.host.next_authkey):
             raise Conflict(
@@ -84,7 +84,7 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
             operations += more
             kept_file = store.read(FILE)
             kept = kept_file.text if kept_file else "[]"
-            tokens, withdrawal = _bound(kept, request, who, secret)
+            tokens, withdrawal = _bind_token(kept, request, who, secret)
             operations.append(Write(FILE, tokens.text().encode()))
             expect += [Expect.of(file), Expect.as_read(FILE, kept_file)]
             try:
@@ -96,9 +96,9 @@ async def take_in(ctx: Context, request: Admission, who: str, secret: str | None
                 # succeeded, the node is already listed, so the next attempt needs ``force``.
                 request, asked = replace(request, force=True), True
                 continue
-        late = await wait_until_followed(store, new.config_version)
+        late = await wait_until_applied(store, new.config_version)
         warnings = [f"corosync on {', '.join(late)} does not run the new configuration yet"] if late else []
-        warnings += [sentence] if (sentence := misfit(new)) else []
+        warnings += [sentence] if (sentence := mismatch_warning(new)) else []
         key = await asyncio.to_thread(cluster.host.authkey.read_bytes)
         answer = Added(
             corosync_authkey=base64.b64encode(key).decode(), corosync_conf=new.text, warnings=warnings
@@ -143,16 +143,16 @@ def guest_paths(store: Store) -> dict[str, str]:
     }
 
 
-def _bound(text: str, request: Admission, who: str, secret: str | None) -> tuple[Tokens, str]:
+def _bind_token(text: str, request: Admission, who: str, secret: str | None) -> tuple[Tokens, str]:
     """Returns all tokens, with the joining node's token marked as used, and the secret of that token.
 
     ``text`` is the content of the token file. If ``secret`` is ``None``, a new token is created for the node.
     """
     tokens, now, node = Tokens.read(text), time.time(), request.node
     if secret is not None:
-        return tokens.used_by(tokens.check(secret, now, node), node, now), secret
-    tokens, kept, made = tokens.made(who, WITHDRAW_MINUTES, now, request.withdrawal)
-    return tokens.without_node(node).used_by(kept, node, now), made
+        return tokens.bind_to_node(tokens.check(secret, now, node), node, now), secret
+    tokens, kept, made = tokens.with_new_token(who, WITHDRAW_MINUTES, now, request.withdrawal)
+    return tokens.without_node(node).bind_to_node(kept, node, now), made
 
 
 def _is_left_over(store: Store, request: Admission) -> bool:
@@ -179,14 +179,14 @@ def _joining(store: Store, but: str) -> list[str]:
     return [n.name for n in nodes if n.name != but and not own_fingerprint(store, n.name)]
 
 
-async def _turn(store: Store, node: str, until: float) -> None:
+async def _wait_for_other_joins(store: Store, node: str, until: float) -> None:
     """Wait until no other node is joining, or until the event loop's clock reaches ``until``."""
     loop = asyncio.get_running_loop()
     while _joining(store, node) and loop.time() < until:  # noqa: ASYNC110
-        await asyncio.sleep(_LOOK_S)  # no single event covers both the node list and the certificate
+        await asyncio.sleep(_POLL_S)  # no single event covers both the node list and the certificate
 
 
-def _why(store: Store, node: str) -> str:
+def _no_quorum_reason(store: Store, node: str) -> str:
     joining = ", ".join(f"'{name}'" for name in _joining(store, node))
     if not joining:
         return store.membership.reason

@@ -8,10 +8,10 @@ handles the request in the module ``admitting``, or in ``tokens`` if the join us
 from __future__ import annotations
 
 from kvorum.access import Authentication
-from kvorum.cluster.admission import JOIN_API_VERSION, check_failed, create_refusals, join_refusals
-from kvorum.cluster.create_join import Cluster, create, join, refuse_meanwhile
-from kvorum.cluster.guest_import import GuestImport, clashes, left_behind, settings_left_behind
-from kvorum.cluster.join_token import new_secret, read_ticket
+from kvorum.cluster.admission import JOIN_API_VERSION, create_refusals, format_refusals, join_refusals
+from kvorum.cluster.create_join import Cluster, check_no_cluster_change, create, join
+from kvorum.cluster.guest_import import GuestImport, clashes, lost_settings_warnings, lost_storage_warnings
+from kvorum.cluster.join_token import new_secret, parse_token
 from kvorum.cluster.link_options import Link, addresses, priorities
 from kvorum.cluster.methods.models import (
     Create,
@@ -20,7 +20,7 @@ from kvorum.cluster.methods.models import (
     configured,
 )
 from kvorum.cluster.peer import RemotePeer, check_cluster, cluster_guests
-from kvorum.cluster.qdevice.device import misfit
+from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.remote import RemoteNode, peer_fingerprint
 from kvorum.cluster.vmid_remap import Renumbering, draft
@@ -53,7 +53,7 @@ from kvorum.store import Store
 async def create_cluster(ctx: Context, p: Create) -> Work:
     """Generate new cluster configuration. If no links given, default to local IP address as link0."""
     cluster = ctx.service(Cluster)
-    refuse_meanwhile(cluster)
+    check_no_cluster_change(cluster)
     links = p.links()
     refusals = create_refusals(await cluster.host.facts(), links)
     if refusals:
@@ -82,13 +82,13 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     host name. That default only works for a cluster with a single link.
     """
     cluster = ctx.service(Cluster)
-    refuse_meanwhile(cluster)
+    check_no_cluster_change(cluster)
     if cluster.host.removed.exists():
         raise Conflict(cluster.host.removed.read_text().strip())
     links = p.links()
     refusals = join_refusals(await cluster.host.facts(), links, keep_guests=p.keep_guests or p.renumber)
     if refusals and not p.force:
-        raise Conflict(check_failed(refusals))
+        raise Conflict(format_refusals(refusals))
     fingerprint, secret = await _credentials(p)
     address = await cluster.host.own_address() if 0 not in links else links[0].address
     warnings = [f"warning: {text}" for text in refusals]
@@ -100,13 +100,13 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
     own = ctx.store.read("storage.cfg")
     storages = own.text if own is not None else ""
-    dropped = settings_left_behind(ctx.store)
+    dropped = lost_settings_warnings(ctx.store)
     form = _request(links, address, p)
     other_ids = Renumbering()
     if p.renumber:
         other_ids = await draft(Storages(ctx.store, cluster.paths), guests, taken)
     elif said := clashes(GuestImport(guests), taken, ctx.store.node):
-        raise Conflict(check_failed(said))
+        raise Conflict(format_refusals(said))
     if p.keep_guests or p.renumber:
         brought = {other_ids.vmids.get(vmid, vmid): other_ids.applied(text) for vmid, text in guests.items()}
         form["brought"] = GuestImport(brought, storages).text()
@@ -128,7 +128,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             await join(cluster, peer, log.line, found, other_ids)
         await _follow_device(ctx, log)
         shared = ctx.store.read("storage.cfg")
-        for said in left_behind(shared.text if shared is not None else "", storages, ctx.store.node):
+        for said in lost_storage_warnings(
+            shared.text if shared is not None else "", storages, ctx.store.node
+        ):
             log.line(said)
         for said in dropped:
             log.line(said)
@@ -153,7 +155,7 @@ async def _credentials(p: Join) -> tuple[str, str | None]:
         raise ParameterError(
             {"password": "enter the root password of the other node, or a token (run 'pvecm token' there)"}
         )
-    ticket = read_ticket(p.token) if p.token is not None else None
+    ticket = parse_token(p.token) if p.token is not None else None
     fingerprint = p.fingerprint or (ticket.fingerprint if ticket else None)
     if fingerprint is None:
         shown = await peer_fingerprint(p.hostname)
@@ -169,13 +171,13 @@ async def _credentials(p: Join) -> tuple[str, str | None]:
 async def _follow_device(ctx: Context, log: TaskLog) -> None:
     """Set up the cluster's QDevice on this new node. After a failure, ``DeviceFollower`` retries later."""
     try:
-        followed = await ctx.service(DeviceFollower).now()
+        followed = await ctx.service(DeviceFollower).apply_now()
     except (KvorumError, OSError) as error:
         log.warn(f"the QDevice is not ready on this node yet: {error}")
         return
     if followed["active"]:
         log.line("corosync-qdevice is set up on this node")
-        sentence = misfit(configured(ctx.store)[1])
+        sentence = mismatch_warning(configured(ctx.store)[1])
         if sentence:
             log.warn(sentence)
 

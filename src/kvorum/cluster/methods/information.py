@@ -23,7 +23,7 @@ from kvorum.cluster.methods.models import (
 from kvorum.cluster.node_files import node_fingerprint
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Caution, Explanation, Sets, Shape, StoreAccess, Voter, explain
-from kvorum.cluster.status import look, refused_edits
+from kvorum.cluster.status import read_cluster_view, refused_edits
 from kvorum.cluster.watch import report
 from kvorum.corosync import Configuration, ConfiguredNode, CorosyncError
 from kvorum.interface import (
@@ -38,7 +38,7 @@ from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.node_versions import node_versions
 
 _AUDIT = Privilege("/", "Sys.Audit")
-_LOOK_S = 2.0
+_COROSYNC_TIMEOUT_S = 2.0
 
 
 @method("GET", "/cluster/config", permission=_AUDIT)
@@ -130,7 +130,7 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=access)
     row, refused = quorum_row(explanation), _refused(ctx.store)
     row["sentences"] += [*refused_edits(refused), *_warned(ctx.store)]
-    if difference := node_versions(ctx.store).difference():
+    if difference := node_versions(ctx.store).version_mismatch_message():
         row["sentences"].append(difference)
     row["refused"] = refused
     if membership.reason:
@@ -146,8 +146,8 @@ async def present_shape(store: Store) -> tuple[Shape, bool]:
     membership = store.membership
     if membership.cluster is not None:
         try:
-            async with asyncio.timeout(_LOOK_S):
-                view = await asyncio.to_thread(look)
+            async with asyncio.timeout(_COROSYNC_TIMEOUT_S):
+                view = await asyncio.to_thread(read_cluster_view)
                 return view.shape, view.local.quorate
         except (CorosyncError, TimeoutError):
             pass  # Corosync does not answer, so the store's state is used

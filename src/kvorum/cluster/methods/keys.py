@@ -7,7 +7,7 @@ from typing import Literal, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.config_followed import wait_until_followed
+from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.corosync_key import COPY, copy_key, renew_corosync_key
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.methods.models import configured
@@ -59,7 +59,7 @@ async def renew_corosync(ctx: Context, p: NoParameters) -> Work:
     host, peers = ctx.service(Cluster).host, ctx.service(Peers)
 
     async def run(log: TaskLog) -> None:
-        await renew_corosync_key(ctx.store, host, peers, wait_until_followed, ctx.identity.name, log.line)
+        await renew_corosync_key(ctx.store, host, peers, wait_until_applied, ctx.identity.name, log.line)
 
     return Work("clusterkey", "corosync", run)
 

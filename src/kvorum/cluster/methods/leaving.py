@@ -9,8 +9,8 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Authentication
-from kvorum.cluster.config_followed import wait_until_followed
-from kvorum.cluster.create_join import CONFIGURATION, Cluster, refuse_meanwhile
+from kvorum.cluster.config_followed import wait_until_applied
+from kvorum.cluster.create_join import CONFIGURATION, Cluster, check_no_cluster_change
 from kvorum.cluster.expected_votes import expect_votes, wait_quorate
 from kvorum.cluster.leave import removed
 from kvorum.cluster.leave.ask import ask_if_removed
@@ -83,16 +83,16 @@ async def delnode(ctx: Context, p: Removal) -> None:
     removal = await remove(store, p.node, ctx.identity.name, leaver.guests)
     if removal is None:
         return
-    _say(ctx, f"node '{p.node}' was removed from the cluster", *removal.notes)
+    _log_to_cluster(ctx, f"node '{p.node}' was removed from the cluster", *removal.notes)
     if leaver.joined:
-        _say(
+        _log_to_cluster(
             ctx,
             f"the disk of '{p.node}' still has the keys of the cluster; if others may get access to it, "
             "run 'pvecm keys renew'",
         )
         await _purge(ctx, leaver.guests)
     if removal.configuration is not None:
-        await wait_until_followed(store, removal.configuration.config_version)
+        await wait_until_applied(store, removal.configuration.config_version)
 
 
 @method(
@@ -110,7 +110,7 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     cluster while it was offline, run this command on that node to make it standalone.
     """
     cluster, store = ctx.service(Cluster), ctx.store
-    refuse_meanwhile(cluster)
+    check_no_cluster_change(cluster)
     configuration = configuration_of(store)
     told = cluster.host.removed.exists()
     if not told and configuration is not None and not store.membership.quorate:
@@ -155,7 +155,9 @@ async def _purge(ctx: Context, guests: Iterable[str]) -> None:
             await guest_replication(ctx).forget(int(vmid), ctx.identity.name)
             await guest_backup_jobs(ctx).forget(int(vmid), ctx.identity.name)
         except KvorumError as error:
-            _say(ctx, f"HA or a job may still name the removed VM {vmid} ({error}); remove it there")
+            _log_to_cluster(
+                ctx, f"HA or a job may still name the removed VM {vmid} ({error}); remove it there"
+            )
 
 
 def _is_member(store: Store) -> bool:
@@ -168,7 +170,7 @@ def _leaver(store: Store, node: str) -> Leaver:
     )
 
 
-def _say(ctx: Context, *sentences: str) -> None:
+def _log_to_cluster(ctx: Context, *sentences: str) -> None:
     """Write the sentences to the cluster's log, where admins look for changed settings."""
     if log := ctx.services.find(ClusterLog):
         for sentence in sentences:

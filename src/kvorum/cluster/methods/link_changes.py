@@ -10,11 +10,11 @@ from pydantic import Field
 from kvorum.cluster.link_options import LINK_NUMBERS, PRIORITY_MAX, Link
 from kvorum.cluster.links.change import Change, added, moved, removed
 from kvorum.cluster.links.changer import ADDRESSES, CHECK, CONNECTED, Relinker
-from kvorum.cluster.links.reach import look_from_here
+from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import LINK, Readdress
 from kvorum.cluster.methods.models import Links, configured, listed_node
 from kvorum.cluster.node_files import local_addresses
-from kvorum.cluster.watch.counted import counted
+from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
 from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.interface import (
@@ -61,7 +61,7 @@ class Move(Links):
     force: Boolean = Field(False, description=_FORCE)
 
 
-class Subtraction(Parameters):
+class LinkRemoval(Parameters):
     link: int = Field(ge=0, le=max(LINK_NUMBERS), description=_LINK)
     force: Boolean = Field(
         False, description="Continue even if nodes are offline. They are updated when they are back."
@@ -130,14 +130,14 @@ async def set_link(ctx: Context, p: Move) -> Work:
         )
     await relinker.take_over(_unlogged)
     for number, link in links.items():
-        if not _is_there(now, p.node, number, link):
+        if not _is_already_set(now, p.node, number, link):
             await relinker.check(_move(now, listed, number, link), force=p.force)
     who = ctx.identity.name
 
     async def run(log: TaskLog) -> None:
         for number, link in links.items():
             _, current = configured(ctx.store)
-            if _is_there(current, p.node, number, link):
+            if _is_already_set(current, p.node, number, link):
                 log.line(f"{p.node} already has {link.address} on link {number}")
                 continue
             change = _move(current, listed_node(current, p.node), number, link)
@@ -158,7 +158,7 @@ async def set_link(ctx: Context, p: Move) -> Work:
     task=True,
     commands=(Command("pvecm link remove", "link"),),
 )
-async def remove_link(ctx: Context, p: Subtraction) -> Work:
+async def remove_link(ctx: Context, p: LinkRemoval) -> Work:
     """Remove a link from the cluster. Another link must connect all nodes."""
     relinker = _relinker(ctx)
     _, now = configured(ctx.store)
@@ -182,7 +182,7 @@ async def remove_link(ctx: Context, p: Subtraction) -> Work:
 @method("POST", CHECK, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def check_link(ctx: Context, p: Check) -> list[str]:
     """Test whether this node reaches the other nodes at the given addresses. Returns a list of errors."""
-    return await look_from_here(ctx.store, p.address, _pairs(p.others))
+    return await probe_addresses(ctx.store, p.address, _pairs(p.others))
 
 
 @method("GET", CONNECTED, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -190,7 +190,9 @@ async def connected_links(ctx: Context, p: OnNode) -> dict[str, list[int]]:
     """Get the links that are currently connected, as a list of link numbers for each other node."""
     _, now = configured(ctx.store)
     others = {node.nodeid: node for node in now.nodes if node.name != ctx.store.node}
-    found = await asyncio.to_thread(counted, [(n.nodeid, k) for n in others.values() for k in n.addresses])
+    found = await asyncio.to_thread(
+        read_link_stats, [(n.nodeid, k) for n in others.values() for k in n.addresses]
+    )
     rows: dict[str, list[int]] = {node.name: [] for node in others.values()}
     for (nodeid, link), one in found.items():
         if one.connected:
@@ -227,7 +229,7 @@ def _move(now: Configuration, listed: ConfiguredNode, number: int, link: Link) -
     return Readdress.of(now, listed, link.address)
 
 
-def _is_there(now: Configuration, node: str, number: int, link: Link) -> bool:
+def _is_already_set(now: Configuration, node: str, number: int, link: Link) -> bool:
     listed = now.node(node)
     has = listed is not None and listed.addresses.get(number) == link.address
     priority = now.link_options(number).get("knet_link_priority")

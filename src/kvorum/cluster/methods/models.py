@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.cluster.create_join import CONFIGURATION
-from kvorum.cluster.guest_import import MOST_BYTES
+from kvorum.cluster.guest_import import MAX_BYTES
 from kvorum.cluster.join_token import SECRET_BYTES
 from kvorum.cluster.link_options import LINK_NUMBERS, Link
 from kvorum.core.errors import KvorumError, ParameterError, unknown_node
@@ -136,7 +136,7 @@ class AddNode(Links):
     )
     apiversion: int | None = Field(None, description="The JOIN_API_VERSION of the new node.")
     brought: str | None = Field(
-        None, max_length=MOST_BYTES, description="The guests and storages that the node keeps."
+        None, max_length=MAX_BYTES, description="The guests and storages that the node keeps."
     )
     withdrawal: str | None = Field(
         None,

@@ -10,7 +10,7 @@ from kvorum.cluster.certificates import fingerprint
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.methods.models import OneNode
 from kvorum.cluster.node_files import ensure_node_files
-from kvorum.cluster.page_certificate import FORMER, NODE, OWN, shown, take
+from kvorum.cluster.page_certificate import FORMER, NODE, OWN, active_certificate_name, delete_former
 from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, Where, method
 
 _WORDS = {OWN: "custom", FORMER: "former", NODE: "cluster"}
@@ -66,7 +66,9 @@ async def update_certificates(ctx: Context, p: Renewal) -> Renewed:
     assert after is not None, "it was just made"
     renewed = before is None or before.data != after.data
     return Renewed(
-        renewed=renewed, fingerprint=fingerprint(after.data), page=_WORDS[shown(ctx.store, p.node)]
+        renewed=renewed,
+        fingerprint=fingerprint(after.data),
+        page=_WORDS[active_certificate_name(ctx.store, p.node)],
     )
 
 
@@ -78,7 +80,7 @@ async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
 
     The result also contains the fingerprint of the certificate that the cluster's CA has issued to the node.
     """
-    name = shown(ctx.store, p.node)
+    name = active_certificate_name(ctx.store, p.node)
     files = [ctx.store.read(f"nodes/{p.node}/{one}.pem") for one in (name, NODE)]
     prints = [fingerprint(file.data) if file is not None else "" for file in files]
     return PageCertificate(shows=_WORDS[name], fingerprint=prints[0], cluster_fingerprint=prints[1])
@@ -91,9 +93,9 @@ async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
     protected=True,
     commands=(Command("pvecm takecert", "node"),),
 )
-async def take_certificate(ctx: Context, p: OneNode) -> bool:
+async def use_cluster_certificate(ctx: Context, p: OneNode) -> bool:
     """Switch a node's web interface to the certificate from the cluster's CA.
 
     Until this call, the web interface uses the certificate that the node had before it joined.
     """
-    return await take(ctx.store, p.node, ctx.identity.name)
+    return await delete_former(ctx.store, p.node, ctx.identity.name)

@@ -17,7 +17,7 @@ from kvorum.cluster.qdevice.by_hand import (
     keep_request,
     kept_request,
 )
-from kvorum.cluster.qdevice.certificate import Request, Signed, answer_of
+from kvorum.cluster.qdevice.certificate import Request, Signed, parse_signed
 from kvorum.cluster.qdevice.changes import (
     HOST_KEY_FILE,
     Changer,
@@ -31,9 +31,9 @@ from kvorum.cluster.qdevice.device import (
     HeuristicsMode,
     advice,
     check_setup,
-    suitable,
+    choose_algorithm_and_votes,
 )
-from kvorum.cluster.qdevice.follower import DeviceFollower, Followed
+from kvorum.cluster.qdevice.follower import DeviceFollower, DeviceState
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.qdevice.local import LocalDevice, cannot_run
 from kvorum.cluster.qdevice.qnetd import QnetdHost
@@ -224,16 +224,16 @@ async def set_up(ctx: Context, p: Setup) -> Work:
                 log.line(line)
 
         return Work("qdevicemanual", p.address, explain)
-    algorithm, votes = suitable(configuration, p.algorithm)
+    algorithm, votes = choose_algorithm_and_votes(configuration, p.algorithm)
     warnings += advice(configuration, algorithm)
     await _check_nodes(changer, p)
     device = Device(p.address, algorithm, votes, p.heuristics, p.heuristics_mode)
     if p.answer is not None:
-        by_hand = HostByHand(kept_request(request_file, p.address), answer_of(p.answer))
+        by_hand = HostByHand(kept_request(request_file, p.address), parse_signed(p.answer))
         warnings += await _guest_warning(ctx.store, p.address)
 
         async def finish(log: TaskLog) -> None:
-            await _carry(changer, by_hand, device, "", p.install, warnings, log)
+            await _run_setup(changer, by_hand, device, "", p.install, warnings, log)
             request_file.unlink(missing_ok=True)
 
         return Work("qdevicesetup", p.address, finish)
@@ -247,8 +247,8 @@ async def set_up(ctx: Context, p: Setup) -> Work:
 
     async def run(log: TaskLog) -> None:
         async with login() as shell:
-            host = _Reached(QnetdHost(shell), p.install)
-            await _carry(changer, host, device, f"{_server(p)} {pinned}", p.install, warnings, log)
+            host = _SshQnetdHost(QnetdHost(shell), p.install)
+            await _run_setup(changer, host, device, f"{_server(p)} {pinned}", p.install, warnings, log)
 
     return Work("qdevicesetup", p.address, run)
 
@@ -261,7 +261,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
     task=True,
     commands=(Command("pvecm qdevice remove"),),
 )
-async def take_away(ctx: Context, p: Removal) -> Work:
+async def remove_device(ctx: Context, p: Removal) -> Work:
     """Remove the QDevice. Votes and quorum change at once. Nothing is changed on the QNetd machine."""
     changer = ctx.service(Changer)
     _, configuration = configured(ctx.store)
@@ -300,12 +300,12 @@ async def install_on_node(ctx: Context, p: OnNode) -> None:
 
 
 @method("POST", f"{_NODE}/follow", permission=NodeOnly(), where=Where.NODE, protected=True)
-async def follow_on_node(ctx: Context, p: OnNode) -> Followed:
+async def follow_on_node(ctx: Context, p: OnNode) -> DeviceState:
     """Apply the store's QDevice settings on the node now."""
-    return await ctx.service(DeviceFollower).now()
+    return await ctx.service(DeviceFollower).apply_now()
 
 
-class _Reached:
+class _SshQnetdHost:
     """The QNetd host, reached over SSH."""
 
     def __init__(self, host: QnetdHost, install: bool) -> None:
@@ -334,7 +334,7 @@ def _options(p: Setup) -> list[str]:
     return options
 
 
-async def _carry(
+async def _run_setup(
     changer: Changer,
     host: Host,
     device: Device,
@@ -353,7 +353,7 @@ async def _carry(
 
 async def _check_nodes(changer: Changer, p: Setup) -> None:
     asked: dict[str, object] = {"address": p.address, "heuristics": p.heuristics}
-    answers = await changer.everywhere("check", asked, 30.0)
+    answers = await changer.call_on_all_nodes("check", asked, 30.0)
     lacking = [n for n, a in answers.items() if isinstance(a, dict) and not a.get("installed")]
     if lacking and not p.install:
         raise Conflict(
@@ -374,7 +374,7 @@ async def _check_host(host: QnetdHost, cluster: str, p: Setup) -> None:
             "repeat with --install"
         )
     await host.check_startable()
-    served = await host.served(cluster)
+    served = await host.count_connected_nodes(cluster)
     if served and not p.force:
         raise Conflict(
             f"QNetd at {p.address} already serves {served} nodes of a cluster named '{cluster}', and it "

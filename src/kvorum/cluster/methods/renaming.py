@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.cluster.create_join import Cluster, refuse_meanwhile
+from kvorum.cluster.create_join import Cluster, check_no_cluster_change
 from kvorum.cluster.methods.models import configuration_of
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
@@ -68,7 +68,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
     if not store.membership.quorate:
         raise NoQuorum(f"no quorum, so no node can be renamed: {store.membership.reason}")
     cluster = ctx.service(Cluster)
-    refuse_meanwhile(cluster)
+    check_no_cluster_change(cluster)
     old, who = store.node, ctx.identity.name
 
     async def run(log: TaskLog) -> None:

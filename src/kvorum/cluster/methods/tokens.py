@@ -12,11 +12,11 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Throttle
-from kvorum.cluster.join_token import FILE, SECRET_BYTES, Kept, Ticket, Tokens, states
-from kvorum.cluster.methods.admitting import guest_paths, request_of, take_in
+from kvorum.cluster.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
+from kvorum.cluster.methods.admitting import admit_node, guest_paths, request_of
 from kvorum.cluster.methods.information import join_rows
 from kvorum.cluster.methods.models import Added, AddNode, configured
-from kvorum.cluster.methods.withdrawing import take_off
+from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.core.errors import AuthenticationError, Conflict
 from kvorum.interface import Anyone, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
 from kvorum.store import Expect, File, Store, Write
@@ -94,14 +94,14 @@ async def make(ctx: Context, p: Make) -> Made:
     if here is None:
         raise Conflict(f"the configuration of the cluster does not list this node '{store.node}'")
     (row,) = (row for row in join_rows(store, configuration) if row["name"] == store.node)
-    kept, secret = Kept("", "", 0, ""), ""
+    kept, secret = TokenRecord("", "", 0, ""), ""
     for attempt in range(_ATTEMPTS):
         file, tokens = _tokens(store)
-        tokens, kept, secret = tokens.made(ctx.identity.name, p.minutes, time.time())
-        if await _replaced(store, file, tokens, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
+        tokens, kept, secret = tokens.with_new_token(ctx.identity.name, p.minutes, time.time())
+        if await _try_write(store, file, tokens, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
             break
     address = here.addresses[min(here.addresses)]
-    ticket = Ticket(address, str(row["pve_fp"]), here.addresses, secret)
+    ticket = JoinToken(address, str(row["pve_fp"]), here.addresses, secret)
     return Made(id=kept.id, token=ticket.text(), expires=kept.expires, hostname=address)
 
 
@@ -129,7 +129,7 @@ async def revoke(ctx: Context, p: Revoke) -> None:
     for attempt in range(_ATTEMPTS):
         file, tokens = _tokens(ctx.store)
         new = tokens.revoked(p.id)
-        if await _replaced(ctx.store, file, new, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
+        if await _try_write(ctx.store, file, new, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
             return
 
 
@@ -139,7 +139,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
     from kvorum.cluster.admission import JOIN_API_VERSION
 
     async with ctx.service(Throttle).attempt(ctx.identity.address, _THROTTLED):
-        _tokens(ctx.store)[1].check_open(p.secret, time.time())
+        _tokens(ctx.store)[1].check_allowing_used(p.secret, time.time())
     _, configuration = configured(ctx.store)
     guests = {vmid: path.split("/")[1] for vmid, path in guest_paths(ctx.store).items()}
     return JoinRows(apiversion=JOIN_API_VERSION, nodelist=join_rows(ctx.store, configuration), guests=guests)
@@ -150,16 +150,16 @@ async def admit_by_token(ctx: Context, p: Admit) -> Added:
     """Admit a node that has a join token."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _THROTTLED):
         kept = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
-    return await take_in(ctx, request_of(p, ctx.identity.address), f"join token {kept.id}", p.secret)
+    return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {kept.id}", p.secret)
 
 
 @method("POST", "/kvorum/cluster/join/withdraw", permission=Anyone(), protected=True)
 async def withdraw_by_token(ctx: Context, p: Withdraw) -> None:
     """Remove a node whose join failed. The node authenticates with its join token."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWN):
-        if not _tokens(ctx.store)[1].brought(p.secret, p.node):
+        if not _tokens(ctx.store)[1].was_used_by(p.secret, p.node):
             raise AuthenticationError(f"node '{p.node}' did not use this join token")
-    await take_off(ctx.store, p.node, f"node {p.node}")
+    await remove_failed_join(ctx.store, p.node, f"node {p.node}")
 
 
 def _tokens(store: Store) -> tuple[File | None, Tokens]:
@@ -167,7 +167,7 @@ def _tokens(store: Store) -> tuple[File | None, Tokens]:
     return file, Tokens.read(file.text if file is not None else "[]")
 
 
-async def _replaced(store: Store, file: File | None, tokens: Tokens, who: str, *, last: bool) -> bool:
+async def _try_write(store: Store, file: File | None, tokens: Tokens, who: str, *, last: bool) -> bool:
     """Write the tokens to the store. Returns ``False`` if the token file has changed since it was read.
 
     If ``last`` is true, this is the caller's last attempt, and a changed file raises ``Conflict`` instead.

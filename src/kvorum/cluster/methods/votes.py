@@ -9,7 +9,7 @@ import asyncio
 
 from pydantic import Field
 
-from kvorum.cluster.config_followed import wait_until_followed
+from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.expected_votes import expect_votes
 from kvorum.cluster.methods.information import quorum_row
@@ -34,12 +34,12 @@ from kvorum.interface import (
 )
 from kvorum.store import Expect, File, Store, Write
 
-VOTES_MOST = 255
+MAX_VOTES = 255
 
 
 class NewVotes(Parameters):
     node: NodeName = Field(description="The node whose votes are changed.")
-    votes: int = Field(ge=0, le=VOTES_MOST, description="The new number of votes.")
+    votes: int = Field(ge=0, le=MAX_VOTES, description="The new number of votes.")
 
 
 class Votes(NewVotes):
@@ -109,7 +109,7 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
         new = _one_step(old, p)
         _checked(store, old, new, p.force)
         await _write(store, file, new, who)
-        late = await wait_until_followed(store, new.config_version)
+        late = await wait_until_applied(store, new.config_version)
         if late:
             raise KvorumError(
                 f"corosync on {', '.join(late)} does not run version {new.config_version} of "

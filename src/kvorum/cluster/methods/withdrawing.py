@@ -12,7 +12,7 @@ from kvorum.interface import Context, RootOnly, method
 from kvorum.store import Store
 
 
-async def take_off(store: Store, node: str, who: str) -> None:
+async def remove_failed_join(store: Store, node: str, who: str) -> None:
     """Remove a node from the cluster after its join has failed. The node's Corosync must be stopped.
 
     If the cluster has no quorum, the node's votes are first subtracted from the expected votes. Raises
@@ -39,4 +39,4 @@ async def withdraw(ctx: Context, p: OneNode) -> None:
 
     That node makes this call itself, after it has stopped its Corosync.
     """
-    await take_off(ctx.store, p.node, ctx.identity.name)
+    await remove_failed_join(ctx.store, p.node, ctx.identity.name)

@@ -116,7 +116,7 @@ def authority_in(text: bytes) -> bytes:
     return found[0] + b"\n"
 
 
-def answer_of(line: str) -> Signed:
+def parse_signed(line: str) -> Signed:
     """Returns the two certificates in ``line``, which is the output of the commands for a manual setup.
 
     Raises ``KvorumError`` if the line is incomplete.

@@ -43,14 +43,14 @@ S = TypeVar("S", "_Setup", "_Removal")
 class Vote(Protocol):
     """The state of Corosync and its QDevice on this node."""
 
-    async def behind(self, version: int) -> list[str]:
+    async def wait_for_version(self, version: int) -> list[str]:
         """Wait a limited time for all online nodes to run this version of corosync.conf.
 
         Returns the nodes that still don't run it.
         """
         ...
 
-    async def cast(self) -> bool:
+    async def has_device_vote(self) -> bool:
         """Returns whether this node has the QDevice's vote now."""
         ...
 
@@ -88,7 +88,7 @@ class Changer:
     """
 
     @asynccontextmanager
-    async def alone(self) -> AsyncIterator[None]:
+    async def exclusive(self) -> AsyncIterator[None]:
         """Allow only one setup or removal on this node at a time."""
         async with self.changing:
             try:
@@ -110,9 +110,11 @@ class Changer:
 
     async def follow(self) -> None:
         """Make every online node apply the store's QDevice settings."""
-        await self.everywhere("follow", {}, FOLLOW_S)
+        await self.call_on_all_nodes("follow", {}, FOLLOW_S)
 
-    async def everywhere(self, what: str, parameters: dict[str, object], timeout: float) -> dict[str, object]:
+    async def call_on_all_nodes(
+        self, what: str, parameters: dict[str, object], timeout: float
+    ) -> dict[str, object]:
         """Call a QDevice API method on every online node, and return the answers by node name.
 
         If a call fails, raises the first error, with the node's name in its message.
@@ -156,7 +158,7 @@ async def setup(
         "configuration": file.text if file and Configuration.read(file.text).device else "",
     }
     steps = _Setup(changer, notes, host, log, device, known_host, install, request)
-    async with changer.alone():
+    async with changer.exclusive():
         await carry_out(SETUP, steps, changer.journal, notes, log)
 
 
@@ -164,7 +166,7 @@ async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:
     """Remove the QDevice. If the removal fails, undo it and raise ``SequenceFailed``."""
     changer.check_idle()
     notes = {"force": "yes" if force else ""}
-    async with changer.alone():
+    async with changer.exclusive():
         await carry_out(REMOVE, _Removal(changer, notes, log), changer.journal, notes, log)
 
 
@@ -180,12 +182,12 @@ async def recover(changer: Changer, log: Log) -> None:
         kind, state, notes = found
         await wait_quorate(changer.store)
         if kind == SETUP.kind:
-            await _go_on(SETUP, _Setup(changer, notes, _NoHost(), log), state)
+            await _resume(SETUP, _Setup(changer, notes, _NoHost(), log), state)
         else:
-            await _go_on(REMOVE, _Removal(changer, notes, log), state)
+            await _resume(REMOVE, _Removal(changer, notes, log), state)
 
 
-async def _go_on(plan: Plan[S], steps: S, state: State) -> None:
+async def _resume(plan: Plan[S], steps: S, state: State) -> None:
     state = interrupted(
         plan, state, f"the {plan.kind} of the QDevice was interrupted, because pvedaemon ended"
     )
@@ -221,15 +223,15 @@ class _Setup:
 
     async def install_nodes(self) -> None:
         if self.install:
-            await self.changer.everywhere("install", {}, INSTALL_S)
+            await self.changer.call_on_all_nodes("install", {}, INSTALL_S)
 
     async def sign(self) -> None:
         asked = self.request or Request.make(configuration(self.changer.store)[1].cluster_name)
         self.notes["new"] = _packed(asked.bundle(await self.host.sign(asked)))
 
-    async def check_way(self) -> None:
+    async def check_reachable(self) -> None:
         address = self.wanted.address
-        answers = await self.changer.everywhere("check", {"address": address}, FOLLOW_S)
+        answers = await self.changer.call_on_all_nodes("check", {"address": address}, FOLLOW_S)
         failed = [
             f"{node} ({answer['way']})"
             for node, answer in answers.items()
@@ -291,7 +293,7 @@ class _Setup:
         text = self.notes["configuration"]
         former = Configuration.read(text) if text else None
         version = await edit_configuration(self.changer.store, lambda present: _with_former(present, former))
-        await self.changer.vote.behind(version)
+        await self.changer.vote.wait_for_version(version)
 
     def _is_ours(self) -> bool:
         """Returns whether the store has the certificates of this setup, and not those of another one."""
@@ -307,13 +309,13 @@ class _Setup:
     async def await_vote(self) -> None:
         loop = asyncio.get_running_loop()
         until = loop.time() + VOTE_S
-        while not await self.changer.vote.cast():
+        while not await self.changer.vote.has_device_vote():
             if loop.time() > until:
                 state = await self.changer.vote.state()
                 raise DeadlineExceeded(f"the QDevice did not vote within {VOTE_S:g} s: {state}")
             await asyncio.sleep(0.1)  # ends at the vote or at the deadline
 
-    async def remember(self) -> None:
+    async def save_host_key(self) -> None:
         if self.device is None or not self.known_host:
             return
         line = f"{self.known_host}\n".encode()
@@ -329,14 +331,14 @@ SETUP = Plan(
         Step("install corosync-qnetd on the QDevice's host", _Setup.prepare_host),
         Step("install corosync-qdevice on the nodes", _Setup.install_nodes),
         Step("have QNetd sign the cluster's certificate", _Setup.sign),
-        Step("check that every node reaches QNetd", _Setup.check_way),
+        Step("check that every node reaches QNetd", _Setup.check_reachable),
         Step("write the certificates to the store", _Setup.write_certificates, _Setup.restore_certificates),
         Step("import the certificates on every node", _Setup.follow),
         Step("write the quorum device to corosync.conf", _Setup.write_device, _Setup.restore_device),
         Step("wait for corosync on every node", _Setup.await_corosync),
         Step("start corosync-qdevice on every node", _Setup.follow),
         Step("wait for the QDevice's vote", _Setup.await_vote),
-        Step("remember the QDevice's host", _Setup.remember),
+        Step("remember the QDevice's host", _Setup.save_host_key),
     ),
     commit="remember the QDevice's host",
 )
@@ -366,7 +368,7 @@ class _Removal:
         self.notes["version"] = str(await edit_configuration(self.changer.store, taken_out))
 
     async def await_corosync(self) -> None:
-        late = await self.changer.vote.behind(int(self.notes["version"]))
+        late = await self.changer.vote.wait_for_version(int(self.notes["version"]))
         if late:
             self.log(
                 f"corosync on {', '.join(late)} does not run the new configuration yet; it will do so later"
@@ -425,7 +427,7 @@ def _with_former(present: Configuration, former: Configuration | None) -> Config
 
 
 async def _await_corosync(changer: Changer, version: int) -> None:
-    late = await changer.vote.behind(version)
+    late = await changer.vote.wait_for_version(version)
     if late:
         raise DeadlineExceeded(
             f"corosync on {', '.join(late)} does not run the new configuration; "

@@ -12,25 +12,25 @@ from kvorum.cluster.qdevice import status
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import CorosyncError, Flag, Votequorum
 
-FOLLOWED_S = 15.0
+APPLY_TIMEOUT_S = 15.0
 
 
 class CorosyncVote:
     """Queries this node's Corosync in a thread, because a frozen Corosync would block the event loop."""
 
     def __init__(self, wait_until_followed: Callable[[int], Awaitable[list[str]]]) -> None:
-        self._wait_until_followed = wait_until_followed
+        self._wait_until_applied = wait_until_followed
 
-    async def behind(self, version: int) -> list[str]:
+    async def wait_for_version(self, version: int) -> list[str]:
         """Wait a limited time for all online nodes to run this version of corosync.conf.
 
         Returns the nodes that still don't run it.
         """
-        return await self._wait_until_followed(version)
+        return await self._wait_until_applied(version)
 
-    async def cast(self) -> bool:
+    async def has_device_vote(self) -> bool:
         """Returns whether this node has the QDevice's vote now."""
-        return await asyncio.to_thread(_cast)
+        return await asyncio.to_thread(_has_device_vote)
 
     async def state(self) -> str:
         """Returns the state of corosync-qdevice's connection."""
@@ -41,7 +41,7 @@ class CorosyncVote:
         return f"{told.get('State', 'state unknown')}, QNetd host {told.get('QNetd host', 'unknown')}"
 
 
-def _cast() -> bool:
+def _has_device_vote() -> bool:
     try:
         with Votequorum() as votes:
             return Flag.QDEVICE_CAST_VOTE in votes.info().flags

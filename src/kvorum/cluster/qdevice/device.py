@@ -46,7 +46,9 @@ class Device:
     mode: HeuristicsMode = "on"
 
 
-def suitable(configuration: Configuration, algorithm: Algorithm | None = None) -> tuple[Algorithm, int]:
+def choose_algorithm_and_votes(
+    configuration: Configuration, algorithm: Algorithm | None = None
+) -> tuple[Algorithm, int]:
     """Returns the QDevice's algorithm and its number of votes.
 
     If ``algorithm`` is ``None``, an even number of nodes gets ffsplit, and an odd number gets lms. With
@@ -165,12 +167,12 @@ def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
     return found
 
 
-def misfit(configuration: Configuration) -> str:
+def mismatch_warning(configuration: Configuration) -> str:
     """Returns a warning if the QDevice's algorithm or votes don't suit the number of nodes, or else ""."""
     present = algorithm_of(configuration)
     if configuration.device is None or not present:
         return ""
-    wanted, votes = suitable(configuration)
+    wanted, votes = choose_algorithm_and_votes(configuration)
     if wanted == present and votes == configuration.device.votes:
         return ""
     return (

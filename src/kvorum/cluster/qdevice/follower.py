@@ -24,7 +24,7 @@ from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
 
 TRY_EVERY_S = 10.0
-LOOK_EVERY_S = 30.0
+CHECK_EVERY_S = 30.0
 """Seconds between two checks of this node's QDevice setup while the store is unchanged.
 
 A check restores the certificate database if files are missing from it.
@@ -34,7 +34,7 @@ _CONFIGURATION = "corosync.conf"
 _logger = logging.getLogger(__name__)
 
 
-class Followed(TypedDict):
+class DeviceState(TypedDict):
     """The state of the QDevice on a node."""
 
     certificate: bool
@@ -48,7 +48,7 @@ class DeviceFollower:
         self._store = store
         self._device = device
         self._running_version = running_version
-        self._alone = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._started_with = ""
 
     async def follow(self) -> None:
@@ -64,14 +64,14 @@ class DeviceFollower:
             while True:
                 trouble = ""
                 try:
-                    await self.now()
+                    await self.apply_now()
                 except (KvorumError, OSError) as error:
                     trouble = f"QDevice: {error}"
                 if trouble and trouble != told:
                     _logger.warning("%s", trouble)
                 told = trouble
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(TRY_EVERY_S if trouble else LOOK_EVERY_S):
+                    async with asyncio.timeout(TRY_EVERY_S if trouble else CHECK_EVERY_S):
                         await changed.wait()
                 changed.clear()
 
@@ -80,18 +80,20 @@ class DeviceFollower:
             if change.path == _CONFIGURATION or change.path.startswith("priv/qdevice/"):
                 changed.set()
 
-    async def now(self) -> Followed:
+    async def apply_now(self) -> DeviceState:
         """Apply the store's state now. Raises ``KvorumError`` if that fails."""
-        async with self._alone:
+        async with self._lock:
             return await self._follow()
 
-    async def _follow(self) -> Followed:
+    async def _follow(self) -> DeviceState:
         bundle, configured = bundle_in(self._store), self._configured()
         ours = bool(self._device.imported()) or self._device.replaced()
         if bundle is None and not ours:
-            return Followed(certificate=False, active=False)
+            return DeviceState(certificate=False, active=False)
         fresh = False
-        if bundle is not None and (bundle.digest != self._device.imported() or not self._device.whole()):
+        if bundle is not None and (
+            bundle.digest != self._device.imported() or not self._device.is_database_complete()
+        ):
             await self._device.import_bundle(bundle)
             fresh = True
         if configured is not None and bundle is not None:
@@ -105,7 +107,7 @@ class DeviceFollower:
             self._started_with = ""
             if bundle is None:
                 self._device.forget()
-        return Followed(certificate=bundle is not None, active=configured is not None)
+        return DeviceState(certificate=bundle is not None, active=configured is not None)
 
     async def _start(self, configured: Configuration, fresh: bool) -> None:
         """Wait until Corosync has loaded the QDevice's settings, then start corosync-qdevice.

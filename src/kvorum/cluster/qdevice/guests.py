@@ -37,14 +37,14 @@ class Guest:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class MachineAddresses:
     """A machine's IP addresses (``numbers``), and its MAC addresses in lower case (``hardware``)."""
 
     numbers: frozenset[str]
     hardware: frozenset[str] = frozenset()
 
 
-def guest_with(known: Known, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
+def guest_with(known: MachineAddresses, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
     """Returns the guest whose configuration contains an address from ``known``, or ``None``. Pure.
 
     The snapshot sections of a configuration are ignored.
@@ -58,7 +58,7 @@ async def guest_at(store: Store, address: str) -> Guest | None:
 
     try:
         async with asyncio.timeout(_RESOLVE_S):
-            known = await asyncio.to_thread(look, address)
+            known = await asyncio.to_thread(resolve_addresses, address)
     except TimeoutError:
         return None
     return guest_with(known, _in_store(store))
@@ -72,23 +72,24 @@ def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
     """
     found: list[Guest | None] = []
     looking = threading.Thread(
-        target=lambda: found.append(guest_with(look(address), _at(etc_pve))), daemon=True
+        target=lambda: found.append(guest_with(resolve_addresses(address), _configs_on_disk(etc_pve))),
+        daemon=True,
     )
     looking.start()
     looking.join(wait_s)
     return found[0].node if found and found[0] else ""
 
 
-def look(address: str, arp: Path = ARP) -> Known:
+def resolve_addresses(address: str, arp: Path = ARP) -> MachineAddresses:
     """Returns the IP and MAC addresses of the machine at ``address``.
 
     ``address`` may be a host name. The call blocks while the name is resolved.
     """
-    numbers = _numbers(address) if address else frozenset()
-    return Known(numbers, _neighbours(numbers, arp))
+    numbers = _resolve_ips(address) if address else frozenset()
+    return MachineAddresses(numbers, _neighbours(numbers, arp))
 
 
-def _has(text: str, known: Known) -> bool:
+def _has(text: str, known: MachineAddresses) -> bool:
     own = text.partition("\n[")[0]
     for line in own.splitlines():
         key, _, value = line.partition(":")
@@ -107,7 +108,7 @@ def _in_store(store: Store) -> Iterator[tuple[Guest, str]]:
                 yield Guest(name.removesuffix(".conf"), node), file.text
 
 
-def _at(etc_pve: Path) -> Iterator[tuple[Guest, str]]:
+def _configs_on_disk(etc_pve: Path) -> Iterator[tuple[Guest, str]]:
     for path in etc_pve.glob("nodes/*/qemu-server/*.conf"):
         try:
             yield Guest(path.stem, path.parent.parent.name), path.read_text(errors="replace")
@@ -115,7 +116,7 @@ def _at(etc_pve: Path) -> Iterator[tuple[Guest, str]]:
             continue  # the guest has just moved to another node
 
 
-def _numbers(address: str) -> frozenset[str]:
+def _resolve_ips(address: str) -> frozenset[str]:
     try:
         return frozenset((str(ipaddress.ip_address(address)),))
     except ValueError:

@@ -71,7 +71,7 @@ class LocalDevice:
         except FileNotFoundError:
             return ""
 
-    def whole(self) -> bool:
+    def is_database_complete(self) -> bool:
         """Returns whether the certificate database has all its files."""
         return all((self.database / name).is_file() for name in _DATABASE_FILES)
 

@@ -129,7 +129,7 @@ class QnetdHost:
         """Returns whether the daemon answers corosync-qnetd-tool. This works with or without systemd."""
         return await self._shell.succeeds(["corosync-qnetd-tool", "-s"])
 
-    async def served(self, cluster: str) -> int:
+    async def count_connected_nodes(self, cluster: str) -> int:
         """Returns how many nodes of the named cluster are connected to QNetd, or 0 if QNetd is stopped."""
         if not await self._runs():
             return 0
@@ -146,7 +146,7 @@ class QnetdHost:
 def commands_by_hand(request: Request) -> list[str]:
     """Returns the two commands that an admin runs as root on QNetd's host in a manual setup.
 
-    The second command prints one line with the certificates, which ``answer_of`` parses.
+    The second command prints one line with the certificates, which ``parse_signed`` parses.
     """
     cluster = shlex.quote(request.cluster)
     crq = base64.b64encode(request.der).decode()

@@ -2,8 +2,8 @@
 
 from kvorum.cluster.quorum.cautions import Caution, cautions
 from kvorum.cluster.quorum.explanation import Explanation, StoreAccess, explain
-from kvorum.cluster.quorum.losses import Choice, Sets, losses, returns
-from kvorum.cluster.quorum.shape import DEVICE, Device, Rules, Shape, Voter, goes_on, holds
+from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
+from kvorum.cluster.quorum.shape import DEVICE, Device, Rules, Shape, Voter, has_quorum, quorum_per_partition
 
 __all__ = [
     "DEVICE",
@@ -18,8 +18,8 @@ __all__ = [
     "Voter",
     "cautions",
     "explain",
-    "goes_on",
-    "holds",
+    "has_quorum",
     "losses",
-    "returns",
+    "quorum_per_partition",
+    "restoring_sets",
 ]

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvorum.cluster.quorum.cautions import Caution, cautions
-from kvorum.cluster.quorum.losses import Choice, Sets, losses, returns
-from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
+from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
+from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
 _SHOWN = 8
 """The maximum number of sets of voters that a sentence lists. The API returns all sets."""
@@ -66,8 +66,8 @@ def explain(
     differ from what the votes suggest, for example while Corosync waits for all nodes.
     """
     shape = shape if isinstance(shape, Shape) else Shape(tuple(shape))
-    can_fail, come_back = losses(shape), returns(shape)
-    now = holds(shape, shape.here, device=shape.device_here) if quorate is None else quorate
+    can_fail, come_back = losses(shape), restoring_sets(shape)
+    now = has_quorum(shape, shape.here, device=shape.device_here) if quorate is None else quorate
     if not now:
         can_fail = ()
     missing = tuple(voter.name for voter in shape.nodes if not voter.present and voter.votes)
@@ -105,9 +105,9 @@ def _head(
 ) -> str:
     present, needed = shape.present_votes, shape.needed
     if not quorate and present >= needed:
-        return _held_back(shape, missing, present, needed)
+        return _quorum_withheld_message(shape, missing, present, needed)
     if not quorate:
-        return f"{no_quorum(present, needed)} {_way_back(shape, back)}"
+        return f"{no_quorum(present, needed)} {_recovery_advice(shape, back)}"
     counted = f"Quorate: {_votes(present)} here, {needed} {'is' if needed == 1 else 'are'} needed."
     if may_fail:
         which = "node or device" if may_fail == 1 else "nodes or devices"
@@ -131,7 +131,7 @@ def no_quorum(present: int, needed: int) -> str:
     )
 
 
-def _held_back(shape: Shape, missing: Sequence[str], present: int, needed: int) -> str:
+def _quorum_withheld_message(shape: Shape, missing: Sequence[str], present: int, needed: int) -> str:
     counted = f"{_votes(present)} here, {needed} are needed"
     if shape.rules.wait_for_all and missing:
         return (
@@ -145,7 +145,7 @@ def _held_back(shape: Shape, missing: Sequence[str], present: int, needed: int) 
     )
 
 
-def _way_back(shape: Shape, back: Sets) -> str:
+def _recovery_advice(shape: Shape, back: Sets) -> str:
     if not back:
         return "Starting the missing nodes would not restore quorum; see 'pvecm expected'."
     nodes = [together for together in back if all(DEVICE not in choice.names for choice in together)]

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, holds
+from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
-LOOKS_MOST = 20_000
+MAX_COMBINATIONS = 20_000
 """The maximum number of combinations of voters to try.
 
 The search reaches this limit if the nodes' votes vary widely. Its results are then incomplete.
@@ -37,25 +37,25 @@ def losses(shape: Shape) -> Sets:
 
     The result is empty if the cluster has no quorum now.
     """
-    if not holds(shape, shape.here, device=shape.device_here):
+    if not has_quorum(shape, shape.here, device=shape.device_here):
         return ()
 
     def lost(gone: frozenset[str]) -> bool:
-        return not holds(shape, shape.here - gone, device=shape.device_here and DEVICE not in gone)
+        return not has_quorum(shape, shape.here - gone, device=shape.device_here and DEVICE not in gone)
 
     return _smallest(_kinds(shape, present=True), lost)
 
 
-def returns(shape: Shape) -> Sets:
+def restoring_sets(shape: Shape) -> Sets:
     """Returns the smallest sets of missing voters whose return restores quorum.
 
     The result is empty if the cluster has quorum, or if even the return of all voters would not restore it.
     """
-    if holds(shape, shape.here, device=shape.device_here):
+    if has_quorum(shape, shape.here, device=shape.device_here):
         return ()
 
     def enough(back: frozenset[str]) -> bool:
-        return holds(shape, shape.here | (back - {DEVICE}), device=shape.device_here or DEVICE in back)
+        return has_quorum(shape, shape.here | (back - {DEVICE}), device=shape.device_here or DEVICE in back)
 
     return _smallest(_kinds(shape, present=False), enough)
 
@@ -85,8 +85,8 @@ def _smallest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], 
         fresh = False
         for counts in _counts([len(kind) for kind in kinds], size):
             looks += 1
-            if looks > LOOKS_MOST:
-                return _spelled(kinds, found or [_heaviest(kinds, hit)])
+            if looks > MAX_COMBINATIONS:
+                return _to_sets(kinds, found or [_heaviest(kinds, hit)])
             if any(all(c >= f for c, f in zip(counts, smaller, strict=True)) for smaller in found):
                 continue
             fresh = True
@@ -94,10 +94,10 @@ def _smallest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], 
                 found.append(counts)
         if not fresh:
             break
-    return _spelled(kinds, found)
+    return _to_sets(kinds, found)
 
 
-def _spelled(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]]) -> Sets:
+def _to_sets(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]]) -> Sets:
     return tuple(
         tuple(Choice(count, kind) for kind, count in zip(kinds, counts, strict=True) if count)
         for counts in found

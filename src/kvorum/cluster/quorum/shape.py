@@ -106,7 +106,7 @@ def votes(shape: Shape, nodes: Set[str], *, device: bool) -> int:
     return own + (shape.device.votes if device and shape.device else 0)
 
 
-def holds(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
+def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
     """Returns whether a partition of these nodes has quorum, once its membership is stable.
 
     ``device`` says whether the nodes reach the QDevice. Rules that depend on the cluster's history are
@@ -122,7 +122,9 @@ def holds(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
     return shape.rules.auto_tie_breaker and shape.total > 0 and 2 * gathered == shape.total and lowest
 
 
-def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[int]) -> tuple[bool, ...]:
+def quorum_per_partition(
+    shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[int]
+) -> tuple[bool, ...]:
     """Returns, for each partition in ``sides``, whether it has quorum.
 
     ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
@@ -131,7 +133,7 @@ def goes_on(shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[in
     order = {node.name: number for number, node in enumerate(shape.nodes)}
     asking = [index for index in reach_device if sides[index] and _grants(shape, sides[index])]
     chosen = min(asking, key=lambda i: (-len(sides[i]), min(order[n] for n in sides[i])), default=None)
-    return tuple(holds(shape, side, device=index == chosen) for index, side in enumerate(sides))
+    return tuple(has_quorum(shape, side, device=index == chosen) for index, side in enumerate(sides))
 
 
 def _grants(shape: Shape, nodes: Set[str]) -> bool:

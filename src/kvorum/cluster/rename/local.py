@@ -13,7 +13,7 @@ from kvorum.cluster.rename.names import hosts
 from kvorum.core import durable, plain_text
 from kvorum.core.paths import Paths
 from kvorum.corosync import Cfg, CorosyncError
-from kvorum.store import RENAMING, naming_text
+from kvorum.store import RENAMING, marker_text
 
 _logger = logging.getLogger(__name__)
 
@@ -38,9 +38,9 @@ class LocalName:
         _, dot, domain = socket.getfqdn().partition(".")
         return f"{new}{dot}{domain}" if dot and domain and domain != "localdomain" else new
 
-    def take(self, old: str, new: str) -> None:
+    def change_hostname(self, old: str, new: str) -> None:
         """Change the host name from ``old`` to ``new`` permanently. Can be repeated after an interruption."""
-        durable.write(self._marker, naming_text(old, new).encode(), 0o644)
+        durable.write(self._marker, marker_text(old, new).encode(), 0o644)
         file = self._etc / "hosts"
         if file.exists():
             text = plain_text.decode(file.read_bytes())

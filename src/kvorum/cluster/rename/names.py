@@ -15,7 +15,7 @@ from kvorum.core.plain_text import lines
 from kvorum.replication import failover
 
 FORMER = "renamed-nodes.json"
-KEPT = 100
+MAX_FORMER_NAMES = 100
 """The maximum number of former names in the list. Beyond that, the oldest are dropped."""
 _HOST = re.compile(r"[^\s,]+")
 _BY_NODE = ("node_status", "node_request")
@@ -49,7 +49,7 @@ def with_former(text: str, former: FormerName) -> str:
     If the node's new name is listed as a former name, that entry is dropped.
     """
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
-    return json.dumps([asdict(row) for row in [*rows, former][-KEPT:]], indent=1) + "\n"
+    return json.dumps([asdict(row) for row in [*rows, former][-MAX_FORMER_NAMES:]], indent=1) + "\n"
 
 
 def present_name(text: str, name: str) -> str:

@@ -30,8 +30,8 @@ from kvorum.store import Delete, Operation, Store
 
 QUORUM_WAIT_S = 90.0
 ASK_S = 3.0
-_LOOK_EVERY_S = 1.0
-_ASKED = "/kvorum/cluster/configuration"
+_POLL_S = 1.0
+_CONFIG_API_PATH = "/kvorum/cluster/configuration"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class _Steps:
                 raise
 
     async def take_name(self) -> None:
-        await asyncio.to_thread(self.what.local.take, self.notes["old"], self.notes["new"])
+        await asyncio.to_thread(self.what.local.change_hostname, self.notes["old"], self.notes["new"])
 
     async def write_configuration(self) -> None:
         file = self.what.cluster.store.read(CONFIGURATION)
@@ -156,7 +156,7 @@ async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
             try:
                 await store.transact((), who="pvecm rename")  # the local copy is up to date after this
             except KvorumError:
-                await asyncio.sleep(_LOOK_EVERY_S)
+                await asyncio.sleep(_POLL_S)
                 continue
             file = store.read(CONFIGURATION)
             if file is None:
@@ -164,17 +164,17 @@ async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
             return bool(_newest((file.text,), notes))
         file = store.read(CONFIGURATION)
         for node in _others(file.text if file is not None else "", notes):
-            if text := _newest((await _asked(what, node),), notes):
+            if text := _newest((await _fetch_config(what, node),), notes):
                 notes["configuration"] = text
                 return True
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_S)
 
 
-async def _asked(what: Renaming, node: str) -> str:
+async def _fetch_config(what: Renaming, node: str) -> str:
     if what.peers is None:
         return ""
     try:
-        return str(await what.peers.call(node, "GET", _ASKED, timeout=ASK_S))
+        return str(await what.peers.call(node, "GET", _CONFIG_API_PATH, timeout=ASK_S))
     except KvorumError:
         return ""
 
@@ -203,12 +203,12 @@ def _others(text: str, notes: dict[str, str]) -> list[str]:
 
 async def _forget_folder(cluster: Cluster, old: str, who: str) -> None:
     """Remove the empty folder ``nodes/OLD``, which the store may have created again after a power cut."""
-    operations = _emptied(cluster.store, f"nodes/{old}")
+    operations = _delete_empty_tree(cluster.store, f"nodes/{old}")
     if operations:
         await cluster.store.transact(operations, who=who)
 
 
-def _emptied(store: Store, path: str) -> list[Operation]:
+def _delete_empty_tree(store: Store, path: str) -> list[Operation]:
     """Returns the operations that delete a tree of empty folders.
 
     The list is empty if the tree contains a file or does not exist.
@@ -220,7 +220,7 @@ def _emptied(store: Store, path: str) -> list[Operation]:
     for below in store.names(path):
         if store.read(f"{path}/{below}") is not None:
             return []
-        inner = _emptied(store, f"{path}/{below}")
+        inner = _delete_empty_tree(store, f"{path}/{below}")
         if not inner:
             return []
         operations += inner

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-APART_S, TOGETHER_S = 1.0, 0.5
+APART_S, APART_CLEAR_S = 1.0, 0.5
 """The thresholds for the warning about a wrong clock, in seconds.
 
-The warning starts at a difference of ``APART_S``, and ends below ``TOGETHER_S``. For comparison, NTP keeps
+The warning starts at a difference of ``APART_S``, and ends below ``APART_CLEAR_S``. For comparison, NTP keeps
 clocks within milliseconds of each other.
 """
 
@@ -57,8 +57,8 @@ def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> froz
     """Returns the nodes whose clocks differ from the median of all clocks by ``APART_S`` or more.
 
     With only two clocks, this node's clock (``here``) is taken as correct. ``had`` contains the nodes whose
-    clocks were wrong at the last check. They count as wrong until the difference drops below ``TOGETHER_S``
-    (hysteresis).
+    clocks were wrong at the last check. They count as wrong until the difference drops below
+    ``APART_CLEAR_S`` (hysteresis).
     """
     ahead = {here: 0.0} | {node: one.ahead_s for node, one in offsets.items()}
     ordered = sorted(ahead.values())
@@ -66,7 +66,7 @@ def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> froz
     found = set()
     for node, seconds in ahead.items():
         unsure = offsets[node].unsure_s if node in offsets else 0.0
-        if abs(seconds - middle) - unsure >= (TOGETHER_S if node in had else APART_S):
+        if abs(seconds - middle) - unsure >= (APART_CLEAR_S if node in had else APART_S):
             found.add(node)
     return frozenset(found)
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvorum.cluster.watch.links import Counted, Key
+from kvorum.cluster.watch.links import Key, LinkStats
 from kvorum.corosync import Cmap, CorosyncNotFound, Map
 
 
-def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
+def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
     """Returns the statistics of the links in ``keys``, by peer id and link number.
 
     Links that Corosync does not use are left out. Raises ``CorosyncError`` if Corosync is not running.
@@ -23,7 +23,7 @@ def counted(keys: Sequence[Key]) -> dict[Key, Counted]:
                 return int(value)
 
             try:
-                found[nodeid, link] = Counted(
+                found[nodeid, link] = LinkStats(
                     bool(number("connected")),
                     number("latency_ave"),
                     number("tx_ping_packets"),
@@ -41,7 +41,7 @@ def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[s
     The result is empty if Corosync has no link statistics. ``names`` contains the id and name of each other
     node. Raises ``CorosyncError`` if Corosync is not running.
     """
-    rows = counted([(nodeid, link) for nodeid, _ in names for link in links])
+    rows = read_link_stats([(nodeid, link) for nodeid, _ in names for link in links])
     if not rows:
         return []
     named = dict(names)

@@ -13,15 +13,15 @@ from typing import TypeAlias
 
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
-LOSS_PERCENT, LOSS_OVER_PERCENT = 5.0, 2.0
+LOSS_PERCENT, LOSS_CLEAR_PERCENT = 5.0, 2.0
 """The thresholds for the warning about lost pings: it starts at 5 %, and ends below 2 % (hysteresis)."""
-SLOW_US, SLOW_OVER_US = 10_000, 6_000
+SLOW_US, SLOW_CLEAR_US = 10_000, 6_000
 """The thresholds for the warning about latency, in microseconds: it starts at 10 ms, and ends below 6 ms.
 
 Latency matters because every change of the store passes through all nodes. So does Corosync's token, which
 times out after 1 s.
 """
-_LEAST_PINGS = 30
+_MIN_PINGS = 30
 """The minimum number of pings needed to compute the loss. With fewer, one lost ping would weigh too much."""
 
 Key: TypeAlias = tuple[int, int]
@@ -29,7 +29,7 @@ Key: TypeAlias = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Counted:
+class LinkStats:
     """Corosync's present statistics of one link to one peer."""
 
     connected: bool
@@ -46,7 +46,7 @@ class Sample:
     """The statistics of all links at one moment. ``at`` is that moment, in seconds of a monotonic clock."""
 
     at: float
-    links: Mapping[Key, Counted]
+    links: Mapping[Key, LinkStats]
     away: frozenset[int] = frozenset()
     """The node ids of the peers that were offline when the sample was taken."""
 
@@ -73,7 +73,7 @@ class Trouble:
     link: int
 
 
-def kept(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
+def with_sample(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
     """Returns the samples with ``new`` appended and outdated ones dropped, the oldest first.
 
     The result has the samples of the last ``WINDOW_S`` seconds, and one older sample as the starting point
@@ -108,7 +108,7 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
         if now.downs - before.downs == 1:
             continue  # One outage is taken as a restart of the peer. A lossy link goes down more often.
         sent, answered = now.pings - before.pings, now.pongs - before.pongs
-        if sent < _LEAST_PINGS:
+        if sent < _MIN_PINGS:
             return None
         # The answer to the newest ping may still arrive.
         return round(100.0 * max(sent - 1 - answered, 0) / sent, 1)
@@ -122,7 +122,7 @@ def troubles(
 
     Links to offline nodes are ignored, because ``cluster.quorum`` already reports those nodes. ``had``
     contains the faults of the last check. Such a fault lasts until the loss drops below
-    ``LOSS_OVER_PERCENT``, or the latency below ``SLOW_OVER_US`` (hysteresis).
+    ``LOSS_CLEAR_PERCENT``, or the latency below ``SLOW_CLEAR_US`` (hysteresis).
     """
     found = set()
     for state in states:
@@ -133,10 +133,10 @@ def troubles(
             found.add(down)
             continue
         if state.loss_percent is not None and state.loss_percent >= (
-            LOSS_OVER_PERCENT if loss in had else LOSS_PERCENT
+            LOSS_CLEAR_PERCENT if loss in had else LOSS_PERCENT
         ):
             found.add(loss)
-        if state.latency_us >= (SLOW_OVER_US if slow in had else SLOW_US):
+        if state.latency_us >= (SLOW_CLEAR_US if slow in had else SLOW_US):
             found.add(slow)
     return frozenset(found)
 

@@ -23,18 +23,18 @@ import aiohttp
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.cluster.node_files import trusting_nodes
 from kvorum.cluster.watch import clocks, links
-from kvorum.cluster.watch.counted import counted
+from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.cluster.watch.report import KEY, ClockRow, LinkRow, Report, Warning, encode
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration, CorosyncError, DocumentError
 from kvorum.store import Member, Store
-from kvorum.store.group.membership import WARNED
+from kvorum.store.group.membership import WARNINGS_KEY
 
 EVERY_S = 10.0
 CLOCKS_EVERY_S = 60.0
 CLOCK = "/api2/json/kvorum/cluster/clock"
 PORT = 8006
-_ASKED = 3
+_CLOCK_SAMPLES = 3
 _STATISTICS_S = 3.0
 _LIMIT = aiohttp.ClientTimeout(total=5, connect=3)
 _logger = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ class Watcher:
         store: Store,
         note: Callable[[str], None] = lambda _: None,
         *,
-        count: Callable[[list[links.Key]], dict[links.Key, links.Counted]] | None = None,
+        count: Callable[[list[links.Key]], dict[links.Key, links.LinkStats]] | None = None,
         port: int = PORT,
     ) -> None:
         """Create the watcher.
@@ -56,24 +56,24 @@ class Watcher:
         ``note`` writes a message to the cluster's log. ``count`` returns Corosync's link statistics.
         """
         self._store, self._note, self._port = store, note, port
-        self._count = count or counted
+        self._count = count or read_link_stats
         self._samples: tuple[links.Sample, ...] = ()
         self._offsets: dict[str, tuple[clocks.Offset, int]] = {}
         self._clocks_at = float("-inf")
         self._links_wrong: frozenset[links.Trouble] = frozenset()
         self._clocks_wrong: frozenset[str] = frozenset()
-        self._said: frozenset[tuple[str, tuple[str, ...], int | None]] = frozenset()
+        self._logged_faults: frozenset[tuple[str, tuple[str, ...], int | None]] = frozenset()
 
     async def watch(self) -> None:
         """Check the links and clocks, and publish the result, every ``EVERY_S`` seconds until cancelled."""
         while True:
             try:
-                await self.look()
+                await self.check_once()
             except (KvorumError, OSError) as error:
                 _logger.info("can't check links and clocks now: %s", error)
             await asyncio.sleep(EVERY_S)
 
-    async def look(self, now: float | None = None) -> Report:
+    async def check_once(self, now: float | None = None) -> Report:
         """Check the links once, and publish the result. Also check the clocks if their check is due."""
         now = time.monotonic() if now is None else now
         membership = self._store.membership
@@ -88,16 +88,16 @@ class Watcher:
                 sample = links.Sample(now, await asyncio.to_thread(self._count, keys), away)
         except (CorosyncError, TimeoutError):
             sample = links.Sample(now, {})  # Corosync has ended or is frozen
-        self._samples = links.kept(self._samples, sample)
+        self._samples = links.with_sample(self._samples, sample)
         if now - self._clocks_at >= CLOCKS_EVERY_S:
             self._clocks_at = now
             await self._ask_clocks([member for member in others if member.online])
         report = self._report(others, len(numbers))
-        self._say(report)
+        self._log_changes(report)
         await self._store.publish(KEY, encode(report), ttl=4 * EVERY_S)
         ours = [one.sentence for one in report.warnings if one.nodes[0] == self._store.node]
-        if ours or self._store.published(WARNED).get(self._store.node):
-            await self._store.publish(WARNED, "\n".join(ours).encode(), ttl=4 * EVERY_S)
+        if ours or self._store.published(WARNINGS_KEY).get(self._store.node):
+            await self._store.publish(WARNINGS_KEY, "\n".join(ours).encode(), ttl=4 * EVERY_S)
         return report
 
     def _report(self, others: list[Member], count: int) -> Report:
@@ -131,7 +131,7 @@ class Watcher:
         ]
         return Report(tuple(rows), tuple(told), tuple(found))
 
-    def _say(self, report: Report) -> None:
+    def _log_changes(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
 
         Every node that sees a fault writes it to its own log, but only one node writes it to the cluster's
@@ -139,16 +139,16 @@ class Watcher:
         node whose name sorts first reports it.
         """
         now = {(one.kind, one.nodes, one.link): one.sentence for one in report.warnings}
-        for key in sorted(now.keys() - self._said, key=str):
+        for key in sorted(now.keys() - self._logged_faults, key=str):
             _logger.warning("%s", now[key])
             if key[1][0] == self._store.node:
                 self._note(now[key])
-        for kind, nodes, link in sorted(self._said - now.keys(), key=str):
+        for kind, nodes, link in sorted(self._logged_faults - now.keys(), key=str):
             what = f"link {link} between {' and '.join(nodes)}" if link is not None else ", ".join(nodes)
             _logger.info("resolved: %s (%s)", what, kind)
             if nodes[0] == self._store.node:
                 self._note(f"resolved: {what} ({kind})")
-        self._said = frozenset(now)
+        self._logged_faults = frozenset(now)
 
     async def _ask_clocks(self, others: list[Member]) -> None:
         context = trusting_nodes(self._store)
@@ -169,7 +169,7 @@ class Watcher:
         host = f"[{member.address}]" if ":" in member.address else member.address
         answers = []
         try:
-            for _ in range(_ASKED):  # the first request includes the TLS handshake
+            for _ in range(_CLOCK_SAMPLES):  # the first request includes the TLS handshake
                 asked = time.time()
                 async with session.get(
                     f"https://{host}:{self._port}{CLOCK}",

@@ -24,12 +24,12 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.firmware import seen_bytes
+from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.registry import config_path
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_last
-from kvorum.storage.disks import only_on_bases
+from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage.disks import not_a_base_error
 from kvorum.store import Expect, MakeDirectory, Operation, Rename, Write
 
 SIZE_DEADLINE_S = 30.0
@@ -100,11 +100,11 @@ class Clones:
             clone = plan.clone_of(config, options, self._registry.path(options.newid))
             await self._registry.create(clone, who)
             if options.linked(config):
-                made = await self._rest(options, copies, under_way, log)
+                made = await self._create_linked(options, copies, under_way, log)
             elif self._manager.running(options.vmid) is not None and not options.snapshot:
                 made = await self._copy_running(options, copies, under_way, log)
             else:
-                made = await self._copy_still(options, copies, under_way, log)
+                made = await self._copy_offline(options, copies, under_way, log)
             made |= await self._cloudinit(options, config, under_way)
             await self._finish(options, clone, made, who)
         if options.pool:
@@ -138,8 +138,8 @@ class Clones:
                     f"storage '{source.id}' can't make linked clones {what} ({key} is '{volume}'); "
                     "make a full clone"
                 )
-            if not options.snapshot and source.based(volume) != volume:
-                raise only_on_bases(source.id, volume)
+            if not options.snapshot and source.name_as_base(volume) != volume:
+                raise not_a_base_error(source.id, volume)
             return _Copy(key, disk, source, source, format)
         small = key in STATE_DISKS
         if options.snapshot and source.capabilities.snapshots_of(format, small=small) is None:
@@ -176,7 +176,7 @@ class Clones:
                     "clone the VM on this node, then migrate the clone"
                 )
 
-    async def _rest(
+    async def _create_linked(
         self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         made = {}
@@ -214,11 +214,11 @@ class Clones:
         if size is None:
             async with asyncio.timeout(SIZE_DEADLINE_S):
                 size = await copy.source.size(copy.disk.volume)
-        size = seen_bytes(copy.key, size)
+        size = guest_visible_bytes(copy.key, size)
         volume = await copy.target.allocate(options.newid, size, copy.format, reserving=under_way.reserving)
         return copy.disk.with_volume(volume, size), size
 
-    async def _copy_still(
+    async def _copy_offline(
         self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy drives that are not being written to: those of a stopped guest, a template or a snapshot."""
@@ -244,7 +244,7 @@ class Clones:
                     size_bytes=size if size < whole and copy.key == "efidisk0" and not source.snapshot else 0,
                     progress=progress,
                 )
-            await asyncio.to_thread(make_last, path)
+            await asyncio.to_thread(make_durable, path)
             done += size
         return {key: disk for key, (disk, _) in new.items()}
 
@@ -266,12 +266,12 @@ class Clones:
             assert volume is not None
             path = copy.target.path(volume)
             paths.append(path)
-            await asyncio.to_thread(resources.own, options.vmid, path)
+            await asyncio.to_thread(resources.chown_to_guest, options.vmid, path)
             targets[copy.key] = (str(path), copy.format, size)
         await copy_running(self._manager, guest, targets, options.rate_kib_s, log)
         for path in paths:
-            await asyncio.to_thread(resources.own, options.newid, path)
-            await asyncio.to_thread(make_last, path)
+            await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
+            await asyncio.to_thread(make_durable, path)
         return new
 
     async def _finish(

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kvorum.guests.config import Disk, GuestConfig, Nic
-from kvorum.guests.config.drives import is_cloudinit, readable
+from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.errors import GuestError
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.creation import MAC_PREFIX, generated
+from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 
 LOCK = "clone"
 _LEFT_OUT = frozenset({
@@ -87,7 +87,7 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     instead of a volume on a storage.
     """
     found = {}
-    for key, disk in readable(original(config, snapshot)).items():
+    for key, disk in parse_drives(original(config, snapshot)).items():
         if disk.is_cdrom or is_cloudinit(disk) or disk.file == "none":
             continue
         if disk.volume is None:
@@ -101,7 +101,7 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     """Returns the original's cloud-init drives by key. The clone gets new ones, filled at its first start."""
-    return {key: disk for key, disk in readable(original(config, snapshot)).items() if is_cloudinit(disk)}
+    return {key: disk for key, disk in parse_drives(original(config, snapshot)).items() if is_cloudinit(disk)}
 
 
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
@@ -117,7 +117,7 @@ def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConf
     }
     cards = {key: value for key, value in settings.items() if re.fullmatch(r"net\d+", key)}
     fresh = {key: str(Nic.parse(cards[key]).with_mac("")) for key in cards}
-    settings |= generated(options.newid, fresh, options.mac_prefix)
+    settings |= with_generated_values(options.newid, fresh, options.mac_prefix)
     if "smbios1" in settings:
         settings["smbios1"] = re.sub(r"(?<=uuid=)[0-9a-fA-F-]{36}", str(uuid.uuid4()), settings["smbios1"])
     if len(settings.get("vmgenid", "")) > 1:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration.memory import finish_disks, give_up_disks, mirror_disks
+from kvorum.guests.migration.memory import cancel_disk_jobs, finish_disks, mirror_disks
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog
@@ -48,16 +48,16 @@ async def copy_running(
             await finish_disks(guest.monitor, list(nodes))
     except BaseException:
         if not guest.monitor.closed.is_set():
-            await asyncio.shield(give_up_disks(guest.monitor, list(nodes)))
+            await asyncio.shield(cancel_disk_jobs(guest.monitor, list(nodes)))
         raise
 
 
-async def give_up_earlier(manager: GuestManager, guest: RunningGuest) -> None:
+async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) -> None:
     """Cancel the mirror jobs that an earlier daemon started to clone a guest. Skips a migrating guest."""
     registry = manager.registry
     if guest.record.incoming or not registry.exists(guest.vmid) or registry.lock(guest.vmid) == "migrate":
         return
-    await give_up_disks(guest.monitor, list(guest.config.disks))
+    await cancel_disk_jobs(guest.monitor, list(guest.config.disks))
 
 
 def _node(path: str, format: str, size_bytes: int) -> dict[str, object]:

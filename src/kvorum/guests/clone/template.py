@@ -23,7 +23,7 @@ from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.references import check_own
-from kvorum.guests.volumes.settling import Settler
+from kvorum.guests.volumes.settling import Recoverer
 from kvorum.guests.volumes.unfinished import DaemonLog
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
@@ -35,7 +35,7 @@ class Conversion(msgspec.Struct, frozen=True):
     disk: str
 
 
-class Templates(Settler):
+class Templates(Recoverer):
     """Converts this node's guests to templates. The caller has checked the permissions."""
 
     settles = "templates"
@@ -74,7 +74,7 @@ class Templates(Settler):
                         f"{key}: storage '{kind.id}' can't convert disks of format "
                         f"{kind.format(each.volume)} to template disks ('{each.volume}')"
                     )
-                kind.based(each.volume)
+                kind.name_as_base(each.volume)
         return config
 
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
@@ -113,29 +113,29 @@ class Templates(Settler):
 
     # Clean-up
 
-    async def settle_earlier(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Complete interrupted conversions. This needs quorum."""
-        await self._settle_each(
+        await self._recover_each(
             "a template",
-            self._begun,
-            lambda vmid: self._settle(vmid, said or DaemonLog()),
+            self._is_converting,
+            lambda vmid: self._finish_conversion(vmid, said or DaemonLog()),
         )
 
-    def _begun(self, vmid: int) -> bool:
+    def _is_converting(self, vmid: int) -> bool:
         config = self._registry.config(vmid)
         return config.template and config.lock == plan.LOCK
 
-    async def _settle(self, vmid: int, log: TaskLog) -> None:
+    async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
         """Convert the remaining disks of one guest. If this fails, logs a warning and retries later."""
         only = ""
         try:
-            if self._begun(vmid):
+            if self._is_converting(vmid):
                 if conversion := await asyncio.to_thread(self._intent(vmid).read):
                     only = conversion.disk
                 await self._convert(self._registry.config(vmid), only, log)
                 await self._remember(vmid, "")
         except (KvorumError, TimeoutError) as error:
-            again = self._begun(vmid)
+            again = self._is_converting(vmid)
             command = f"qm template {vmid}" + (f" --disk {only}" if only else "")
             rest = "the node tries again every minute" if again else f"run '{command}' to finish"
             log.warn(f"VM {vmid} is only partly converted to a template: {error}; {rest}")

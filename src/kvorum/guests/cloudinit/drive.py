@@ -17,14 +17,14 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import documents
 from kvorum.guests.cloudinit.disc import VOLUME_BYTES, disc
-from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, told
+from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, current_settings
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owner
 from kvorum.guests.errors import GuestError
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_last
-from kvorum.storage.kind import Reserving, reserve_silently
+from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage.kind import OnReserve, ignore_reservation
 
-_MOST_SNIPPET_BYTES = 1 << 20
+_MAX_SNIPPET_BYTES = 1 << 20
 _DEADLINE_S = 20.0
 Row = dict[str, object]
 
@@ -36,7 +36,7 @@ class CloudInit:
         self._storages = storages
 
     async def allocate(
-        self, vmid: int, storage: str, reserving: Reserving = reserve_silently, like: VolumeId | None = None
+        self, vmid: int, storage: str, reserving: OnReserve = ignore_reservation, like: VolumeId | None = None
     ) -> VolumeId:
         """Create the volume for a guest's cloud-init drive, and return its id.
 
@@ -45,9 +45,11 @@ class CloudInit:
         this format.
         """
         kind = self._storages.get(storage)
-        return await self._place(vmid, _volume(kind, vmid, like), reserving)
+        return await self._ensure_volume(vmid, _volume(kind, vmid, like), reserving)
 
-    async def _place(self, vmid: int, volume: VolumeId, reserving: Reserving = reserve_silently) -> VolumeId:
+    async def _ensure_volume(
+        self, vmid: int, volume: VolumeId, reserving: OnReserve = ignore_reservation
+    ) -> VolumeId:
         """Create the volume ``volume`` for a cloud-init drive, unless it already exists."""
         kind = self._storages.of(volume)
         async with asyncio.timeout(_DEADLINE_S):
@@ -77,7 +79,7 @@ class CloudInit:
         volume = config.disks[key].volume
         assert volume is not None
         label, files = documents.files(cloud, await self.texts(config))
-        await self._place(config.vmid, volume)
+        await self._ensure_volume(config.vmid, volume)
         kind = self._storages.of(volume)
         try:
             image = await asyncio.to_thread(disc, label, files)
@@ -94,7 +96,7 @@ class CloudInit:
         if (key := drive_of(config)) is None:
             return config
         await self.write(config, key)
-        return with_note(config)
+        return with_written_settings(config)
 
     async def _snippet(self, key: str, volume: VolumeId) -> str:
         try:
@@ -114,19 +116,21 @@ def drive_of(config: GuestConfig) -> str | None:
     return keys[0] if keys else None
 
 
-def noted(config: GuestConfig) -> Mapping[str, str]:
+def written_settings(config: GuestConfig) -> Mapping[str, str]:
     """Returns the settings that the cloud-init drive was last written with."""
     return {key: setting.value for key, setting in config.document.settings(SECTION).items()}
 
 
-def with_note(config: GuestConfig) -> GuestConfig:
+def with_written_settings(config: GuestConfig) -> GuestConfig:
     """Returns the configuration with its current cloud-init settings copied to ``[special:cloudinit]``.
 
     That section records which settings are on the drive.
     """
-    if noted(config) == told(config):
+    if written_settings(config) == current_settings(config):
         return config
-    return config.with_document(config.document.with_section(SECTION, dict(sorted(told(config).items()))))
+    return config.with_document(
+        config.document.with_section(SECTION, dict(sorted(current_settings(config).items())))
+    )
 
 
 def pending_rows(config: GuestConfig) -> list[Row]:
@@ -134,7 +138,7 @@ def pending_rows(config: GuestConfig) -> list[Row]:
 
     Passwords are masked.
     """
-    now, then = noted(config), told(config)
+    now, then = written_settings(config), current_settings(config)
     rows: list[Row] = []
     for key in sorted(now.keys() | then.keys()):
         row: Row = {"key": key}
@@ -165,7 +169,7 @@ def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
     raise GuestError(f"storage '{kind.id}' can't store a cloud-init drive; choose another storage")
 
 
-def new_drive(disk: Disk) -> str | None:
+def new_drive_storage(disk: Disk) -> str | None:
     """Returns the storage id if ``disk`` requests a new drive (``STORAGE:cloudinit``), else ``None``."""
     volume = disk.volume
     return volume.storage if volume is not None and volume.name == "cloudinit" else None
@@ -173,9 +177,9 @@ def new_drive(disk: Disk) -> str | None:
 
 def _read(path: Path) -> str:
     with path.open("rb") as file:
-        data = file.read(_MOST_SNIPPET_BYTES + 1)
-    if len(data) > _MOST_SNIPPET_BYTES:
-        raise ValueError(f"it has more than {_MOST_SNIPPET_BYTES} bytes")
+        data = file.read(_MAX_SNIPPET_BYTES + 1)
+    if len(data) > _MAX_SNIPPET_BYTES:
+        raise ValueError(f"it has more than {_MAX_SNIPPET_BYTES} bytes")
     if data.startswith(b"\x1f\x8b"):
         raise ValueError("it is compressed; unpack it with gunzip")
     try:
@@ -197,11 +201,11 @@ async def _replace(path: Path, format: str, image: bytes) -> None:
     if format == "raw":
         await asyncio.to_thread(durable.write, path, image)
         return
-    draft = path.with_name(path.name + durable.DRAFT)
+    draft = path.with_name(path.name + durable.TEMP_SUFFIX)
     with tempfile.NamedTemporaryFile() as raw:
         await asyncio.to_thread(Path(raw.name).write_bytes, image)
         await convert(Path(raw.name), "raw", ("-O", format, str(draft)))
-    await asyncio.to_thread(make_last, draft)
+    await asyncio.to_thread(make_durable, draft)
     await asyncio.to_thread(draft.replace, path)
     await asyncio.to_thread(durable.sync_folder, path.parent)
 

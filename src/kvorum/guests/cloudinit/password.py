@@ -9,7 +9,7 @@ from kvorum.core.errors import KvorumError
 
 _PREFIX = b"$6$"
 _HASH = re.compile(r"\$(?:1|2[aby]|5|6|y|gy|7)\$[./A-Za-z0-9$=,]+")
-_MOST_BYTES = 255
+_MAX_BYTES = 255
 
 
 def is_hash(text: str) -> bool:
@@ -25,8 +25,8 @@ def hashed(password: str) -> str:
     if is_hash(password):
         return password
     phrase = password.encode()
-    if not 0 < len(phrase) <= _MOST_BYTES or b"\0" in phrase:
-        raise KvorumError(f"cipassword: the password must have 1 to {_MOST_BYTES} bytes")
+    if not 0 < len(phrase) <= _MAX_BYTES or b"\0" in phrase:
+        raise KvorumError(f"cipassword: the password must have 1 to {_MAX_BYTES} bytes")
     try:
         library = ctypes.CDLL("libcrypt.so.1")
     except OSError as error:

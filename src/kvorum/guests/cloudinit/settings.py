@@ -74,7 +74,7 @@ def masked(config: GuestConfig) -> GuestConfig:
     return config.edit({"cipassword": MASK}) if "cipassword" in config.settings else config
 
 
-def told(config: GuestConfig) -> dict[str, str]:
+def current_settings(config: GuestConfig) -> dict[str, str]:
     """Returns the guest's current settings that determine the content of its cloud-init drive."""
     return {
         key: value

@@ -8,7 +8,7 @@ from kvorum.guests.config.devices import boot_order
 from kvorum.guests.config.model import GuestConfig
 
 
-def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, str], str]:
+def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, str], str]:
     """Returns how the boot order must change when ``changes`` add a disk to a guest.
 
     The result is a pair: a mapping with the new ``boot`` setting, and a line for the task's log. Either can
@@ -28,7 +28,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
     if new is None or "boot" in changes:
         return {}, ""
     if present := _disks(before):
-        return _kept(after, present[0], new)
+        return _keep_boot_disk(after, present[0], new)
     if "boot" not in before.settings:
         return {}, ""
     order = boot_order(before.settings["boot"])
@@ -42,7 +42,7 @@ def joined(config: GuestConfig, changes: Mapping[str, str]) -> tuple[dict[str, s
     return {"boot": wanted}, f"boot order: {new} is now first, because it is the first disk"
 
 
-def _kept(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
+def _keep_boot_disk(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
     """Returns a ``boot`` setting and a log line that keep the guest booting from its old disk, ``present``.
 
     ``after`` is the configuration after the change, and ``new`` is the key of its first disk. Both results

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config.hardware import known
+from kvorum.guests.config.hardware import check_known_keys
 
 CUSTOM = ("meta", "network", "user", "vendor")
 _KEY = re.compile(
@@ -34,7 +34,7 @@ class IpConfig:
     def parse(cls, text: str) -> IpConfig:
         """Parse ``ip=…,gw=…,ip6=…,gw6=…``; raises ``ValueError``."""
         parts = property_string.parse(text)
-        known(parts, "ipconfig", ("ip", "gw", "ip6", "gw6"))
+        check_known_keys(parts, "ipconfig", ("ip", "gw", "ip6", "gw6"))
         for key, version, words in (("ip", 4, ("dhcp",)), ("ip6", 6, ("dhcp", "auto"))):
             gateway = {"ip": "gw", "ip6": "gw6"}[key]
             if key in parts and parts[key] not in words:
@@ -69,7 +69,7 @@ def custom(text: str) -> dict[str, VolumeId]:
     Raises ``ValueError``.
     """
     parts = property_string.parse(text)
-    known(parts, "cicustom", CUSTOM)
+    check_known_keys(parts, "cicustom", CUSTOM)
     found = {key: VolumeId.parse(value) for key, value in parts.items()}
     for key, volume in found.items():
         if not volume.name.startswith("snippets/"):

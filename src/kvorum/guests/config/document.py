@@ -72,7 +72,7 @@ class Part:
             f"{unquote(plain_text.readable(note))}\n" for note in map(_note, self.lines) if note is not None
         )
 
-    def unread(self) -> Iterator[tuple[int, str]]:
+    def unparsed_lines(self) -> Iterator[tuple[int, str]]:
         """Returns the numbers and texts of the lines that are not a setting, a comment or a section title."""
         settings = {number for number, _, _ in self.entries}
         for number, line in enumerate(self.lines, start=self.first + 1):
@@ -97,7 +97,7 @@ class Document:
     @classmethod
     def parse(cls, text: str, file: str = "") -> Document:
         """Create a document from a file's text. Never raises."""
-        mark, rest = plain_text.unmarked(text)
+        mark, rest = plain_text.split_bom(text)
         line = _OLD_LINE if "\r" in rest and "\n" not in rest else _LINE
         return cls(tuple(line.findall(rest)), file, mark)
 

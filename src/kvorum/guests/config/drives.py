@@ -36,7 +36,7 @@ def is_disk_key(key: str) -> bool:
     return key in STATE_DISKS or (key.rstrip("0123456789") in BUSES and key[-1].isdigit())
 
 
-def readable(settings: Mapping[str, str]) -> dict[str, Disk]:
+def parse_drives(settings: Mapping[str, str]) -> dict[str, Disk]:
     """Parses the drives among ``settings`` and returns them sorted by key. Skips those that don't parse."""
     found = {}
     for key, value in sorted(settings.items()):
@@ -53,7 +53,7 @@ def is_cloudinit(disk: Disk) -> bool:
     return name == "cloudinit" or _CLOUDINIT.fullmatch(name) is not None
 
 
-def carries_itself(key: str, disk: Disk, *, running: bool) -> bool:
+def migrates_without_copy(key: str, disk: Disk, *, running: bool) -> bool:
     """Returns whether a guest can migrate without copying this drive's volume to the target node.
 
     This is true in two cases. A cloud-init drive is generated again on the target. The TPM state of a running
@@ -88,7 +88,7 @@ def content(volume: VolumeId) -> str:
     return folder if slash and folder in _NO_DISKS else "images"
 
 
-def misuse(disk: Disk) -> str:
+def content_type_error(disk: Disk) -> str:
     """Returns an error message if a drive's volume has the wrong content type, else an empty string.
 
     A disk needs a disk image. A CD drive needs an ISO image or a disk image. Other volumes, such as backups,
@@ -149,7 +149,7 @@ def kept_volumes(
     return kept
 
 
-def taken_up(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
+def reattached_unused_keys(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
     """Returns the keys of the ``unused`` entries whose volumes are being attached again.
 
     ``settings`` are the current settings, and ``made`` contains the new values.

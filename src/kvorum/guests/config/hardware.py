@@ -18,7 +18,7 @@ _SET = re.compile(r"\d+(?:-\d+)?")
 _MAX_CPU = 8191
 
 
-def known(parts: Mapping[str, str], what: str, names: Iterable[str]) -> None:
+def check_known_keys(parts: Mapping[str, str], what: str, names: Iterable[str]) -> None:
     """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``. ``what`` names the setting."""
     allowed = tuple(names)
     for key in parts:
@@ -34,7 +34,7 @@ def one_of(parts: Mapping[str, str], key: str, default: str, words: tuple[str, .
     return value
 
 
-def whole(parts: Mapping[str, str], key: str, low: int) -> int | None:
+def whole_number(parts: Mapping[str, str], key: str, low: int) -> int | None:
     """Returns a property that must be a whole number of at least ``low``. Raises ``ValueError``."""
     value = parts.get(key)
     if value is not None and (not re.fullmatch(r"\d+", value) or int(value) < low):
@@ -73,9 +73,9 @@ class Rng:
     def parse(cls, text: str) -> Rng:
         """Parse ``SOURCE,max_bytes=…,period=…``; raises ``ValueError``."""
         parts = property_string.parse(text, "source")
-        known(parts, "rng0", ("source", "max_bytes", "period"))
+        check_known_keys(parts, "rng0", ("source", "max_bytes", "period"))
         source = one_of(parts, "source", "", ("/dev/urandom", "/dev/random", "/dev/hwrng"))
-        max_bytes, period_ms = whole(parts, "max_bytes", 0), whole(parts, "period", 1)
+        max_bytes, period_ms = whole_number(parts, "max_bytes", 0), whole_number(parts, "period", 1)
         return cls(source, 1024 if max_bytes is None else max_bytes, period_ms or 1000)
 
 
@@ -90,7 +90,7 @@ class Watchdog:
     def parse(cls, text: str) -> Watchdog:
         """Parse ``MODEL,action=…``; raises ``ValueError``."""
         parts = property_string.parse(text, "model")
-        known(parts, "watchdog", ("model", "action"))
+        check_known_keys(parts, "watchdog", ("model", "action"))
         model = one_of(parts, "model", "i6300esb", ("i6300esb", "ib700"))
         actions = ("reset", "shutdown", "poweroff", "pause", "debug", "none")
         return cls(model, one_of(parts, "action", "reset", actions))
@@ -107,7 +107,7 @@ class Audio:
     def parse(cls, text: str) -> Audio:
         """Parse ``device=…,driver=…``; raises ``ValueError``."""
         parts = property_string.parse(text)
-        known(parts, "audio0", ("device", "driver"))
+        check_known_keys(parts, "audio0", ("device", "driver"))
         device = one_of(parts, "device", "", ("ich9-intel-hda", "intel-hda", "AC97"))
         return cls(device, one_of(parts, "driver", "spice", ("spice", "none")))
 
@@ -125,7 +125,7 @@ class SpiceEnhancements:
     def parse(cls, text: str) -> SpiceEnhancements:
         """Parse ``foldersharing=…,videostreaming=…``; raises ``ValueError``."""
         parts = property_string.parse(text)
-        known(parts, "spice_enhancements", ("foldersharing", "videostreaming"))
+        check_known_keys(parts, "spice_enhancements", ("foldersharing", "videostreaming"))
         streaming = ""
         if "videostreaming" in parts:
             streaming = one_of(parts, "videostreaming", "off", ("off", "all", "filter"))
@@ -145,14 +145,14 @@ class NumaNode:
     def parse(cls, text: str) -> NumaNode:
         """Parse ``cpus=0-1;4,memory=…,hostnodes=…,policy=…``; raises ``ValueError``."""
         parts = property_string.parse(text)
-        known(parts, "a NUMA node", ("cpus", "memory", "hostnodes", "policy"))
+        check_known_keys(parts, "a NUMA node", ("cpus", "memory", "hostnodes", "policy"))
         if "cpus" not in parts or "memory" not in parts:
             raise ValueError(f"'{text}' needs cpus and memory; write for example cpus=0-1,memory=1024")
         policy = one_of(parts, "policy", "preferred", ("preferred", "bind", "interleave"))
         hosts = numbers(parts["hostnodes"], ";") if "hostnodes" in parts else frozenset()
         if "policy" in parts and not hosts:
             raise ValueError(f"'{text}' has a policy but no hostnodes; add hostnodes, or remove the policy")
-        return cls(numbers(parts["cpus"], ";"), whole(parts, "memory", 1) or 0, hosts, policy)
+        return cls(numbers(parts["cpus"], ";"), whole_number(parts, "memory", 1) or 0, hosts, policy)
 
 
 _SMBIOS_TEXTS = ("manufacturer", "product", "version", "serial", "sku", "family")
@@ -172,7 +172,7 @@ class Smbios:
     def parse(cls, text: str) -> Smbios:
         """Parse ``uuid=…,serial=…``. With ``base64=1`` the texts are base64. Raises ``ValueError``."""
         parts = property_string.parse(text, "uuid")
-        known(parts, "smbios1", ("uuid", *_SMBIOS_TEXTS, "base64"))
+        check_known_keys(parts, "smbios1", ("uuid", *_SMBIOS_TEXTS, "base64"))
         encoded = property_string.boolean(parts.pop("base64", "0"))
         if "uuid" in parts and not _UUID.fullmatch(parts["uuid"]):
             raise ValueError(f"'{parts['uuid']}' is not a UUID")
@@ -216,7 +216,7 @@ class Usb:
     def parse(cls, text: str) -> Usb:
         """Parse ``host=…,usb3=…`` or ``mapping=…``; raises ``ValueError``."""
         parts = property_string.parse(text, "host")
-        known(parts, "usb", ("host", "mapping", "usb3"))
+        check_known_keys(parts, "usb", ("host", "mapping", "usb3"))
         if ("host" in parts) == ("mapping" in parts):
             raise ValueError(f"'{text}' needs either host or mapping, not both")
         property_string.boolean(parts.get("usb3", "0"))  # only validated: all ports are USB 3
@@ -246,8 +246,10 @@ class Startup:
     def parse(cls, text: str) -> Startup:
         """Parse ``order=…,up=…,down=…`` or ``ORDER``; raises ``ValueError``."""
         parts = property_string.parse(text, "order")
-        known(parts, "startup", ("order", "up", "down"))
-        return cls(whole(parts, "order", 0), whole(parts, "up", 0), whole(parts, "down", 0))
+        check_known_keys(parts, "startup", ("order", "up", "down"))
+        return cls(
+            whole_number(parts, "order", 0), whole_number(parts, "up", 0), whole_number(parts, "down", 0)
+        )
 
 
 HOTPLUG = ("network", "disk", "cpu", "memory", "usb", "cloudinit")

@@ -16,7 +16,7 @@ from kvorum.guests.config.drives import (
     is_disk_key,
     is_foreign,
     kept_volumes,
-    taken_up,
+    reattached_unused_keys,
 )
 from kvorum.guests.config.hardware import (
     Audio,
@@ -76,7 +76,7 @@ class GuestConfig:
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> GuestConfig:
         """Returns a copy with ``changes`` set and the keys in ``delete`` removed. Other lines are kept.
 
-        The values must already be normalized with ``options.spelled``.
+        The values must already be normalized with ``options.normalize``.
         """
         return self.with_document(self.document.edit(changes, delete))
 
@@ -85,7 +85,7 @@ class GuestConfig:
         return GuestConfig._of(self.vmid, document, self.version)
 
     @property
-    def trouble(self) -> str:
+    def fault_summary(self) -> str:
         """The messages of all ``faults``, joined with semicolons; empty if there are none."""
         return "; ".join(map(str, self.faults))
 
@@ -93,7 +93,7 @@ class GuestConfig:
         """Raise ``GuestConfigError`` if a setting is invalid and the guest must not start without it."""
         cloudinit = any(is_cloudinit(disk) for disk in self.disks.values())
         for fault in self.faults:
-            if fault.essential and (cloudinit or not reading.of_cloudinit(fault.key)):
+            if fault.essential and (cloudinit or not reading.is_cloudinit_key(fault.key)):
                 raise GuestConfigError(f"VM {self.vmid} can't start: {fault}; {fault.remedy(self.vmid)}")
 
     @property
@@ -115,9 +115,9 @@ class GuestConfig:
         foreign = {key for key, disk in self.disks.items() if is_foreign(self.vmid, disk)}
         own = {key: value for key, value in self.settings.items() if key not in foreign}
         kept = kept_volumes(own, delete - destroy, changes, self.unread)
-        return self.edit({**changes, **kept}, delete | taken_up(self.settings, changes))
+        return self.edit({**changes, **kept}, delete | reattached_unused_keys(self.settings, changes))
 
-    def keep(self, disk: Disk) -> GuestConfig:
+    def with_unused(self, disk: Disk) -> GuestConfig:
         """Add a drive's volume as ``unused``."""
         return self.edit({self.free_unused: disk.file})
 

@@ -3,7 +3,7 @@
 The list follows the schema of the API (pve-apidoc.json). A family of numbered settings, such as ``net0``,
 ``net1``, …, has a single entry.
 
-A failed check raises ``ValueError`` with a message for the user. ``spelled`` normalizes a value that a user
+A failed check raises ``ValueError`` with a message for the user. ``normalize`` normalizes a value that a user
 has typed. ``shown`` converts a value to the type that it has in API responses.
 
 Some settings are for hardware that this version does not support (see ``unsupported``). They are kept in the
@@ -71,7 +71,7 @@ def check(key: str, value: str) -> None:
         raise ValueError(f"{sentence}; allowed: {found.allowed}{hint}") from None
 
 
-def spelled(key: str, value: str) -> str:
+def normalize(key: str, value: str) -> str:
     """Validate a setting and return its normalized value.
 
     Returns an empty string if the value is blank or has only separators, such as ``,,``. Raises
@@ -163,12 +163,12 @@ def drive(text: str) -> str:
     return str(devices.Disk.parse(properties(text)))
 
 
-def formed(check: Check, allowed: str) -> Option:
+def property_option(check: Check, allowed: str) -> Option:
     """Returns an ``Option`` for a property string (``key=value,…``) that is validated by ``check``."""
     return Option(check, allowed, properties)
 
 
-def listed(separator: str, *, once: bool = False) -> Callable[[str], str]:
+def list_normalizer(separator: str, *, once: bool = False) -> Callable[[str], str]:
     """Returns a function that normalizes a list of words, so that they are separated by ``separator``.
 
     With ``once``, the function also sorts the words and removes duplicates.
@@ -204,7 +204,7 @@ BOOLEAN = Option(property_string.boolean, "1 or 0", lambda text: str(_boolean(te
 TEXT = pattern(r"[^\x00-\x1f\x7f\x85\u2028\u2029]*", "one line of text")
 NOTES = Option(str, "any text")
 DISK = Option(devices.bus_disk, "STORAGE:VOLUME or none, then options such as size=4G,cache=none", drive)
-PROPERTIES = formed(lambda text: property_string.parse(text, "value"), "key=value,key=value")
+PROPERTIES = property_option(lambda text: property_string.parse(text, "value"), "key=value,key=value")
 _TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.+-]*")
 _DNS_LABEL = r"[a-zA-Z0-9](?:[a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?"
 NAME = pattern(
@@ -252,20 +252,22 @@ _OPTIONS: dict[str, Option] = {
         TEXT,
     ),
     **dict.fromkeys(("amd-sev", "intel-tdx", "ivshmem", "meta"), PROPERTIES),
-    "affinity": Option(hardware.numbers, "CPUs of the host, such as 0-3,8", listed(",")),
-    "agent": formed(devices.Agent.parse, "1 or 0, then options such as fstrim_cloned_disks=1,type=virtio"),
+    "affinity": Option(hardware.numbers, "CPUs of the host, such as 0-3,8", list_normalizer(",")),
+    "agent": property_option(
+        devices.Agent.parse, "1 or 0, then options such as fstrim_cloned_disks=1,type=virtio"
+    ),
     "arch": choice("x86_64", "aarch64"),
-    "audio0": formed(
+    "audio0": property_option(
         hardware.Audio.parse, "device=ich9-intel-hda, intel-hda or AC97, then driver=spice or none"),
     "balloon": integer(0),
     "bios": choice("seabios", "ovmf"),
-    "boot": formed(devices.boot_order, "order=DEVICE;DEVICE, or letters of c, d, n"),
+    "boot": property_option(devices.boot_order, "order=DEVICE;DEVICE, or letters of c, d, n"),
     "bootdisk": pattern(r"(ide|sata|scsi|virtio)\d+", "a disk, such as scsi0"),
     "cdrom": DISK,
-    "cicustom": formed(cloud.custom, "user=, network=, meta= or vendor=STORAGE:snippets/NAME"),
+    "cicustom": property_option(cloud.custom, "user=, network=, meta= or vendor=STORAGE:snippets/NAME"),
     "citype": choice("nocloud", "configdrive2", "opennebula"),
     "cores": integer(1, 4096),
-    "cpu": formed(devices.Cpu.parse, "a CPU type, then flags=+FLAG;-FLAG"),
+    "cpu": property_option(devices.Cpu.parse, "a CPU type, then flags=+FLAG;-FLAG"),
     "cpulimit": number(0, 128),
     "cpuunits": integer(1, 262144),
     "description": NOTES,
@@ -273,22 +275,26 @@ _OPTIONS: dict[str, Option] = {
         lambda text: devices.state_disk("efidisk0", text),
         "STORAGE:1 or STORAGE:VOLUME, then options such as efitype=4m,pre-enrolled-keys=1", drive),
     "hookscript": VOLUME,
-    "hotplug": Option(hardware.hotplug, f"0, 1, or words of {', '.join(hardware.HOTPLUG)}", listed(",")),
+    "hotplug": Option(
+        hardware.hotplug, f"0, 1, or words of {', '.join(hardware.HOTPLUG)}", list_normalizer(",")
+    ),
     "hugepages": choice("any", "2", "1024"),
     "keyboard": choice(*KEYBOARDS),
     "lock": choice(*LOCKS),
-    "machine": formed(devices.Machine.parse, "pc, q35, or a versioned one such as pc-i440fx-10.0"),
-    "memory": formed(devices.memory_mib, "MiB, a whole number from 16 to 4178944"),
+    "machine": property_option(devices.Machine.parse, "pc, q35, or a versioned one such as pc-i440fx-10.0"),
+    "memory": property_option(devices.memory_mib, "MiB, a whole number from 16 to 4178944"),
     "migrate_downtime": number(0, 2000),
     "migrate_speed": integer(0),
     "name": NAME,
-    "nameserver": Option(cloud.check_nameservers, "IP addresses, separated by blanks", listed(" ")),
+    "nameserver": Option(cloud.check_nameservers, "IP addresses, separated by blanks", list_normalizer(" ")),
     "ostype": choice(*OSTYPES),
-    "rng0": formed(hardware.Rng.parse, "source=/dev/urandom, then max_bytes=BYTES,period=MILLISECONDS"),
+    "rng0": property_option(
+        hardware.Rng.parse, "source=/dev/urandom, then max_bytes=BYTES,period=MILLISECONDS"
+    ),
     "scsihw": choice("lsi", "lsi53c810", "virtio-scsi-pci", "virtio-scsi-single", "megasas", "pvscsi"),
-    "searchdomain": Option(cloud.check_search_domains, "domains, separated by blanks", listed(" ")),
+    "searchdomain": Option(cloud.check_search_domains, "domains, separated by blanks", list_normalizer(" ")),
     "shares": integer(0, 50000),
-    "smbios1": formed(hardware.Smbios.parse, "uuid=UUID and further fields"),
+    "smbios1": property_option(hardware.Smbios.parse, "uuid=UUID and further fields"),
     "smp": integer(1),
     "snaptime": integer(0),
     "snapstate": TEXT,
@@ -297,19 +303,25 @@ _OPTIONS: dict[str, Option] = {
     "startdate": pattern(
         r"now|\d{4}-\d{1,2}-\d{1,2}(T\d{1,2}:\d{1,2}:\d{1,2})?", "now, or a date such as 2026-11-28T12:00:00"
     ),
-    "spice_enhancements": formed(hardware.SpiceEnhancements.parse, "foldersharing=1,videostreaming=all"),
-    "startup": formed(hardware.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),
+    "spice_enhancements": property_option(
+        hardware.SpiceEnhancements.parse, "foldersharing=1,videostreaming=all"
+    ),
+    "startup": property_option(hardware.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),
     "tags": Option(
-        _check_tags, "tags of letters, digits and _ . + -, separated by ';'", listed(";", once=True)
+        _check_tags, "tags of letters, digits and _ . + -, separated by ';'", list_normalizer(";", once=True)
     ),
     "tpmstate0": Option(
         lambda text: devices.state_disk("tpmstate0", text), "STORAGE:1 or STORAGE:VOLUME, then version=v2.0",
         drive),
     "vcpus": integer(0, 4096),
-    "vga": formed(devices.Vga.parse, "a display type such as std, virtio, qxl, cirrus, serial0, none"),
+    "vga": property_option(
+        devices.Vga.parse, "a display type such as std, virtio, qxl, cirrus, serial0, none"
+    ),
     "vmgenid": pattern(rf"{UUID}|[01]", "a UUID, 1 or 0"),
     "vmstatestorage": pattern(r"[A-Za-z][A-Za-z0-9._-]*", "the name of a storage"),
-    "watchdog": formed(hardware.Watchdog.parse, "model=i6300esb or ib700, then action=reset and others"),
+    "watchdog": property_option(
+        hardware.Watchdog.parse, "model=i6300esb or ib700, then action=reset and others"
+    ),
 }  # fmt: skip
 
 _FAMILIES: dict[str, tuple[int, Option]] = {
@@ -320,22 +332,24 @@ _FAMILIES: dict[str, tuple[int, Option]] = {
     "unused": (256, DISK),
     "net": (
         32,
-        formed(devices.Nic.parse, "MODEL=MAC,bridge=BRIDGE, models: virtio, e1000, e1000e, rtl8139, …"),
+        property_option(
+            devices.Nic.parse, "MODEL=MAC,bridge=BRIDGE, models: virtio, e1000, e1000e, rtl8139, …"
+        ),
     ),
     "serial": (4, pattern(r"socket|/dev/.+", "socket, or /dev/DEVICE")),
     "parallel": (3, pattern(r"/dev/parport\d+|/dev/usb/lp\d+", "/dev/parportN or /dev/usb/lpN")),
     "usb": (
         14,
-        formed(hardware.Usb.parse, "host=VENDOR:PRODUCT, host=BUS-PORT, mapping=NAME or spice"),
+        property_option(hardware.Usb.parse, "host=VENDOR:PRODUCT, host=BUS-PORT, mapping=NAME or spice"),
     ),
     "hostpci": (16, PROPERTIES),
     "numa": (
         8,
-        formed(hardware.NumaNode.parse, "cpus=0-1,memory=MIB, then hostnodes=0,policy=bind"),
+        property_option(hardware.NumaNode.parse, "cpus=0-1,memory=MIB, then hostnodes=0,policy=bind"),
     ),
     "ipconfig": (
         32,
-        formed(cloud.IpConfig.parse, "ip=ADDRESS/PREFIX or dhcp, gw=, ip6= (also auto), gw6="),
+        property_option(cloud.IpConfig.parse, "ip=ADDRESS/PREFIX or dhcp, gw=, ip6= (also auto), gw6="),
     ),
     "virtiofs": (10, PROPERTIES),
 }

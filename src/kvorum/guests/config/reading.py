@@ -25,8 +25,8 @@ from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.document import Document, Part
 from kvorum.guests.config.drives import is_disk_key
 
-_GUARDS = {"protection": "1", "template": "1"}
-_MAY_LACK = re.compile(
+_SAFE_FALLBACKS = {"protection": "1", "template": "1"}
+_NON_ESSENTIAL = re.compile(
     r"agent|allow-ksm|audio0|autostart|balloon|description|hotplug|import-working-storage|keyboard|lock|meta|"
     r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap(?:state|time)|spice_enhancements|"
     r"startup|tablet|tags|tdf|unused\d+|vga|vmstatestorage|watchdog"
@@ -80,10 +80,10 @@ def read(document: Document, section: str = "") -> Reading:
     faults: list[Fault] = []
     for key, setting in document.settings(section).items():
         try:
-            value = options.spelled(key, setting.value)
+            value = options.normalize(key, setting.value)
         except ValueError as error:
             faults.append(Fault(key, document.where(setting.line), str(error), _essential(key)))
-            value = _kept(key, setting.value)
+            value = _fallback_value(key, setting.value)
         if value:
             settings[key] = value
         else:
@@ -91,7 +91,7 @@ def read(document: Document, section: str = "") -> Reading:
     return Reading(settings, unread, (*faults, *_odd_lines(document, section)))
 
 
-def of_cloudinit(key: str) -> bool:
+def is_cloudinit_key(key: str) -> bool:
     """Returns whether a setting concerns only the guest's cloud-init drive."""
     return _CLOUD.fullmatch(key) is not None
 
@@ -106,10 +106,10 @@ def _known(key: str) -> bool:
 
 def _essential(key: str) -> bool:
     """Returns whether an invalid value of this setting prevents a start. The key is case-insensitive."""
-    return _known(key.lower()) and not _MAY_LACK.fullmatch(key.lower())
+    return _known(key.lower()) and not _NON_ESSENTIAL.fullmatch(key.lower())
 
 
-def _kept(key: str, value: str) -> str:
+def _fallback_value(key: str, value: str) -> str:
     """Returns the value to use in place of an invalid one, or an empty string to ignore the setting."""
     if key == "lock":
         return value
@@ -118,7 +118,7 @@ def _kept(key: str, value: str) -> str:
             return str(Disk.parse(value))
         except ValueError:
             return ""
-    return _GUARDS.get(key, "")
+    return _SAFE_FALLBACKS.get(key, "")
 
 
 def _odd_lines(document: Document, section: str) -> Iterator[Fault]:
@@ -127,7 +127,7 @@ def _odd_lines(document: Document, section: str) -> Iterator[Fault]:
     for part in parts:
         if part.name != section:
             continue
-        for number, line in part.unread():
+        for number, line in part.unparsed_lines():
             word = _WORD.match(line)
             cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
             yield Fault("", document.where(number), cause, word is not None and _essential(word[0]))

@@ -12,8 +12,8 @@ import os
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.console.passing import HANDSHAKE_DEADLINE_S, connected, passed
-from kvorum.guests.console.rfb import ByteStream, admit, enter
+from kvorum.guests.console.passing import HANDSHAKE_DEADLINE_S, connected, relay
+from kvorum.guests.console.rfb import ByteStream, handshake_with_client, handshake_with_qemu
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
@@ -22,7 +22,7 @@ from kvorum.interface import WebSocket
 _numbers = itertools.count()
 
 
-async def show(
+async def relay_vnc(
     socket: WebSocket, manager: GuestManager, guest: RunningGuest, password: str, *, demanded: bool
 ) -> str:
     """Relay data between a VNC client and a guest's display until either side disconnects.
@@ -33,7 +33,7 @@ async def show(
     client = ByteStream(socket.receive)
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
-            await admit(client, socket.send, password, demanded=demanded)
+            await handshake_with_client(client, socket.send, password, demanded=demanded)
     except TimeoutError:
         raise KvorumError(f"the client sent nothing for {HANDSHAKE_DEADLINE_S:g} s") from None
     if not await guest.monitor.execute("query-vnc-servers"):
@@ -44,21 +44,21 @@ async def show(
         try:
             shown = ByteStream(display.read)
             async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
-                await enter(shown, display.write)
+                await handshake_with_qemu(shown, display.write)
             await display.write(client.rest())
             await socket.send(shown.rest())
-            return await passed(socket, manager, guest, display)
+            return await relay(socket, manager, guest, display)
         except TimeoutError:
             raise GuestError(f"VM {guest.vmid}: the display does not answer") from None
 
 
-async def picture(guest: RunningGuest, path: Path) -> None:
+async def write_screenshot(guest: RunningGuest, path: Path) -> None:
     """Write a screenshot to ``path`` as PNG, atomically. Raises ``GuestError``."""
     draft = path.with_name(f"{path.name}.{next(_numbers)}")
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         try:
-            added = await guest.monitor.give(descriptor, "add-fd", {})
+            added = await guest.monitor.send_fd(descriptor, "add-fd", {})
         finally:
             os.close(descriptor)
         number = int(added["fdset-id"])

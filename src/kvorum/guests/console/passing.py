@@ -59,7 +59,7 @@ async def _connect(
     name = f"console-{next(_numbers)}"
     try:
         with theirs:
-            await guest.monitor.give(theirs.fileno(), "getfd", {"fdname": name})
+            await guest.monitor.send_fd(theirs.fileno(), "getfd", {"fdname": name})
         await guest.monitor.execute("add_client", {"protocol": protocol, "fdname": name, "skipauth": True})
         ours.setblocking(False)
         return await asyncio.open_connection(sock=ours)
@@ -68,7 +68,7 @@ async def _connect(
         raise
 
 
-async def passed(
+async def relay(
     socket: WebSocket,
     manager: GuestManager,
     guest: RunningGuest,

@@ -58,7 +58,7 @@ def new_password() -> str:
     return secrets.token_urlsafe(PASSWORD_LENGTH)[:PASSWORD_LENGTH]
 
 
-async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
+async def handshake_with_client(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
     """Act as the server in the RFB handshake with a client, up to and including its ClientInit message.
 
     The client's request for shared or exclusive access is ignored, because consoles are always shared. If
@@ -90,7 +90,7 @@ async def admit(client: ByteStream, send: Send, password: str, *, demanded: bool
     await client.exactly(1)
 
 
-async def enter(server: ByteStream, send: Send) -> None:
+async def handshake_with_qemu(server: ByteStream, send: Send) -> None:
     """Act as the client in the RFB handshake with QEMU, which needs no password. Raises ``KvorumError``."""
     version = await server.exactly(12)
     if not version.startswith(b"RFB 003."):

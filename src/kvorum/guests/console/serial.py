@@ -19,7 +19,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.interface import WebSocket
-from kvorum.tasks.consoles import said
+from kvorum.tasks.consoles import read_frames
 
 CHUNK_BYTES = 16 << 10
 
@@ -30,17 +30,17 @@ class _Line:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
-        self._lookers: list[WebSocket] = []
-        self._pump = asyncio.create_task(self._show(), name="serial port")
+        self._clients: list[WebSocket] = []
+        self._pump = asyncio.create_task(self._broadcast_output(), name="serial port")
         self.ended = asyncio.Event()
 
     def join(self, looker: WebSocket) -> None:
-        self._lookers.append(looker)
+        self._clients.append(looker)
 
     def leave(self, looker: WebSocket) -> bool:
         """Remove a client. Returns whether it was the last one."""
-        self._lookers.remove(looker)
-        return not self._lookers
+        self._clients.remove(looker)
+        return not self._clients
 
     async def type(self, data: bytes) -> None:
         self._writer.write(data)
@@ -53,10 +53,10 @@ class _Line:
         with contextlib.suppress(OSError):
             await self._writer.wait_closed()
 
-    async def _show(self) -> None:
+    async def _broadcast_output(self) -> None:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
-                for looker in tuple(self._lookers):
+                for looker in tuple(self._clients):
                     with contextlib.suppress(ConnectionError):  # the client's own task handles its disconnect
                         await looker.send(data)
         except ConnectionError:
@@ -73,15 +73,15 @@ class SerialPorts:
         self._lines: dict[Path, _Line] = {}
         self._opening = asyncio.Lock()
 
-    async def show(self, socket: WebSocket, guest: RunningGuest, port: str) -> str:
+    async def relay(self, socket: WebSocket, guest: RunningGuest, port: str) -> str:
         """Relay data between a client and a guest's serial port until either side disconnects.
 
         Returns why the console ended, or an empty string if the client disconnected. Raises ``KvorumError``
         if the client violates the protocol.
         """
         path = self._manager.starter.files.path(guest.vmid, port)
-        async with self._joined(path, socket, guest.vmid, port) as line:
-            typing = asyncio.create_task(_type(socket, line), name=f"type VM {guest.vmid}")
+        async with self._attach_client(path, socket, guest.vmid, port) as line:
+            typing = asyncio.create_task(_forward_input(socket, line), name=f"type VM {guest.vmid}")
             ending = asyncio.create_task(line.ended.wait())
             await until_first(typing, ending)
             if line.ended.is_set():
@@ -90,7 +90,9 @@ class SerialPorts:
             return ""
 
     @contextlib.asynccontextmanager
-    async def _joined(self, path: Path, looker: WebSocket, vmid: int, port: str) -> AsyncIterator[_Line]:
+    async def _attach_client(
+        self, path: Path, looker: WebSocket, vmid: int, port: str
+    ) -> AsyncIterator[_Line]:
         async with self._opening:
             line = self._lines.get(path)
             if line is None or line.ended.is_set():
@@ -109,7 +111,7 @@ class SerialPorts:
                 await line.close()
 
 
-async def _type(socket: WebSocket, line: _Line) -> None:
-    async for frame in said(socket):
+async def _forward_input(socket: WebSocket, line: _Line) -> None:
+    async for frame in read_frames(socket):
         if isinstance(frame, Typed):  # a serial port ignores changes of the window's size
             await line.type(frame.data)

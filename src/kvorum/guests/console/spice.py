@@ -2,7 +2,7 @@
 
 A session begins when a user requests a connection file for the SPICE client. The file contains the session's
 ticket and password. The client uses them to open one connection for each channel (display, inputs, sound,
-USB, …). The first channel must connect within ``COME_TIMEOUT_S``. More channels may connect as long as at
+USB, …). The first channel must connect within ``CONNECT_TIMEOUT_S``. More channels may connect as long as at
 least one is open.
 
 Each session appears as a task in the task list. The session and its task end when the last channel closes. To
@@ -21,7 +21,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.waiting import until_first
 from kvorum.guests.console import spice_link
 from kvorum.guests.console.ending import why_ended
-from kvorum.guests.console.passing import HANDSHAKE_DEADLINE_S, connected, passed
+from kvorum.guests.console.passing import HANDSHAKE_DEADLINE_S, connected, relay
 from kvorum.guests.console.rfb import ByteStream
 from kvorum.guests.console.spice_messages import Messages
 from kvorum.guests.errors import GuestError
@@ -29,10 +29,10 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.interface import Identity, TaskLog, WebSocket
 
-COME_TIMEOUT_S = 40.0
+CONNECT_TIMEOUT_S = 40.0
 """How long a session waits for its client."""
 MAX_SESSIONS, MAX_CHANNELS = 100, 64
-MAX_ASKING = 16
+MAX_UNAUTHENTICATED = 16
 """The maximum number of unauthenticated channels in one session.
 
 The limit is needed because anyone with the session's ticket can open a channel without knowing the password.
@@ -62,13 +62,15 @@ class SpiceSession:
     log: TaskLog | None = None
 
     @contextlib.contextmanager
-    def asks(self) -> Iterator[None]:
+    def authenticating(self) -> Iterator[None]:
         """Count a channel as unauthenticated while the ``with`` block runs.
 
-        Raises ``KvorumError`` if the session already has ``MAX_ASKING`` unauthenticated channels.
+        Raises ``KvorumError`` if the session already has ``MAX_UNAUTHENTICATED`` unauthenticated channels.
         """
-        if self.asking >= MAX_ASKING:
-            raise KvorumError(f"{MAX_ASKING} SPICE channels of this session are being opened; try again")
+        if self.asking >= MAX_UNAUTHENTICATED:
+            raise KvorumError(
+                f"{MAX_UNAUTHENTICATED} SPICE channels of this session are being opened; try again"
+            )
         self.asking += 1
         try:
             yield
@@ -139,7 +141,7 @@ class SpiceSessions:
         session.log = log
         try:
             log.line("waiting for a client")
-            if not await _came(session, guest):
+            if not await _wait_for_client(session, guest):
                 raise KvorumError(await why_ended(manager, guest))
             await session.left.wait()
             log.line(session.reason or "the client has disconnected")
@@ -148,7 +150,9 @@ class SpiceSessions:
             self.end(session)
 
 
-async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, session: SpiceSession) -> str:
+async def relay_channel(
+    socket: WebSocket, manager: GuestManager, guest: RunningGuest, session: SpiceSession
+) -> str:
     """Relay one SPICE channel between a client and QEMU until either side disconnects.
 
     Returns why the channel ended, or an empty string if the client disconnected. Raises ``KvorumError`` if
@@ -157,7 +161,7 @@ async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, se
     if not (await guest.monitor.execute("query-spice")).get("enabled"):
         raise GuestError(f"VM {guest.vmid} runs without SPICE; stop it and start it again")
     async with contextlib.AsyncExitStack() as stack:
-        with session.asks():
+        with session.authenticating():
             display = await stack.enter_async_context(connected(guest, "spice"))
             client, shown = ByteStream(socket.receive), ByteStream(display.read)
             try:
@@ -172,25 +176,25 @@ async def show(socket: WebSocket, manager: GuestManager, guest: RunningGuest, se
             await display.write(client.rest())
             for piece in messages.split(shown.rest()):
                 await socket.send(piece)
-            passing = passed(socket, manager, guest, display, messages.split)
-            session.reason = await _until_over(session, passing)
+            passing = relay(socket, manager, guest, display, messages.split)
+            session.reason = await _run_until_session_ends(session, passing)
             return session.reason
 
 
-async def _came(session: SpiceSession, guest: RunningGuest) -> bool:
+async def _wait_for_client(session: SpiceSession, guest: RunningGuest) -> bool:
     """Wait for the session's client to connect. Returns false if the guest's QEMU exits first.
 
-    Raises ``KvorumError`` if neither happens within ``COME_TIMEOUT_S``.
+    Raises ``KvorumError`` if neither happens within ``CONNECT_TIMEOUT_S``.
     """
     came = asyncio.create_task(session.came.wait(), name=f"SPICE client of VM {guest.vmid}")
     ended = asyncio.create_task(guest.process.ended.wait(), name=f"end of VM {guest.vmid}")
-    await until_first(came, ended, timeout_s=COME_TIMEOUT_S)
+    await until_first(came, ended, timeout_s=CONNECT_TIMEOUT_S)
     if not session.came.is_set() and not guest.process.ended.is_set():
-        raise KvorumError(f"no client connected within {COME_TIMEOUT_S:g} s")
+        raise KvorumError(f"no client connected within {CONNECT_TIMEOUT_S:g} s")
     return session.came.is_set()
 
 
-async def _until_over(session: SpiceSession, passing: Coroutine[None, None, str]) -> str:
+async def _run_until_session_ends(session: SpiceSession, passing: Coroutine[None, None, str]) -> str:
     """Await the coroutine ``passing``, which relays a channel, and return its result.
 
     Raises ``KvorumError`` if the session is ended before the coroutine finishes.

@@ -99,7 +99,7 @@ async def link(
             raise BadClient(
                 f"the client wants authentication method {_WORD.unpack(way)[0]}; only a password is supported"
             )
-    if not _right(ours, await client.exactly(CIPHER_BYTES), password):
+    if not _password_matches(ours, await client.exactly(CIPHER_BYTES), password):
         await to_client(_WORD.pack(PERMISSION_DENIED))
         raise BadClient("the SPICE password is wrong; request a new connection file and open it")
     await to_server(way + _encrypted(theirs, b"\0"))
@@ -151,7 +151,7 @@ def _public(key: rsa.RSAPrivateKey) -> bytes:
     )
 
 
-def _right(key: rsa.RSAPrivateKey, encrypted: bytes, password: str) -> bool:
+def _password_matches(key: rsa.RSAPrivateKey, encrypted: bytes, password: str) -> bool:
     try:
         found = key.decrypt(encrypted, _OAEP)
     except ValueError:

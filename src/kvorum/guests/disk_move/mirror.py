@@ -22,10 +22,10 @@ from kvorum.guests.qemu.qmp import Monitor, Subscription
 from kvorum.interface import TaskLog
 
 TICK_S = 1.0
-IN_STEP_S = 30.0
+SYNC_TIMEOUT_S = 30.0
 COMPLETE_S = 60.0
 CANCEL_S = 20.0
-_IN_STEP_TICK_S = 0.05
+_SYNC_POLL_S = 0.05
 _EVENTS = ("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED", "BLOCK_JOB_ERROR")
 
 
@@ -41,13 +41,13 @@ async def jobs(monitor: Monitor) -> dict[str, Mapping[str, Any]]:
     return {job["device"].removeprefix(prefix): job for job in found if job["device"].startswith(prefix)}
 
 
-async def bring_into_step(
+async def mirror_until_synced(
     monitor: Monitor, key: str, target: Mapping[str, object], log: TaskLog, rate_kib_s: int
 ) -> None:
     """Mirror a disk to a new block node, and wait until every write of the guest goes to both nodes.
 
     Raises ``GuestError`` if the copy fails, for example because the target storage is full. The caller must
-    then clean up with ``let_go``.
+    then clean up with ``cancel_move``.
     """
     await monitor.execute("blockdev-add", dict(target))
     job = job_of(key)
@@ -69,12 +69,12 @@ async def bring_into_step(
         if changes:
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
             await monitor.execute("block-job-change", change)
-        end = time.monotonic() + IN_STEP_S
-        while not await _in_step(monitor, key):  # poll, because QEMU sends no event for this
+        end = time.monotonic() + SYNC_TIMEOUT_S
+        while not await _is_synced(monitor, key):  # poll, because QEMU sends no event for this
             if time.monotonic() > end:
-                raise GuestError(f"{key}: the copy was not in sync within {IN_STEP_S:g} s")
+                raise GuestError(f"{key}: the copy was not in sync within {SYNC_TIMEOUT_S:g} s")
             with contextlib.suppress(TimeoutError):
-                event = await events.next(_IN_STEP_TICK_S)
+                event = await events.next(_SYNC_POLL_S)
                 _check(event.name, event.data, job)
     log.line(f"{key}: the copy is in sync")
 
@@ -90,14 +90,14 @@ async def complete(monitor: Monitor, key: str) -> None:
     await close_others(monitor, key)
 
 
-async def let_go(monitor: Monitor, key: str) -> None:
+async def cancel_move(monitor: Monitor, key: str) -> None:
     """Cancel a disk's move and close the copy. The guest keeps its current volume. Safe to call again."""
     if key in await jobs(monitor):
-        await let_go_job(monitor, key)
+        await cancel_job(monitor, key)
     await close_others(monitor, key)
 
 
-async def let_go_job(monitor: Monitor, key: str) -> None:
+async def cancel_job(monitor: Monitor, key: str) -> None:
     """Cancel a disk's mirror job, but leave the copy's block node open.
 
     If the copy is on a network storage, its connection is closed first. Without this step, a write that waits
@@ -105,11 +105,11 @@ async def let_go_job(monitor: Monitor, key: str) -> None:
     end in time.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
-        file, present = await block_nodes.current_file(monitor, key), await block_nodes.present(monitor)
+        file, present = await block_nodes.current_file(monitor, key), await block_nodes.query_nodes(monitor)
         copies = {
             name for name in block_nodes.names(key) if name in present and present[name]["file"] != file
         }
-        await yank.break_off(monitor, copies)
+        await yank.yank_connections(monitor, copies)
         try:
             await monitor.execute("block-job-cancel", {"device": job_of(key), "force": True})
         except QmpRefused:
@@ -121,7 +121,7 @@ async def close_others(monitor: Monitor, key: str) -> None:
     """Close all block nodes of a disk except the one that the guest's device uses."""
     on = await block_nodes.current(monitor, key)
     for name in block_nodes.names(key):
-        if name != on and name in await block_nodes.present(monitor):
+        if name != on and name in await block_nodes.query_nodes(monitor):
             await monitor.execute("blockdev-del", {"node-name": name})
 
 
@@ -145,7 +145,7 @@ async def _until_ready(monitor: Monitor, events: Subscription, key: str, log: Ta
             return
 
 
-async def _in_step(monitor: Monitor, key: str) -> bool:
+async def _is_synced(monitor: Monitor, key: str) -> bool:
     job = (await jobs(monitor)).get(key)
     if job is None:
         raise GuestError(f"{key}: the copy was interrupted")

@@ -21,13 +21,13 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import blockdev
-from kvorum.guests.qemu.firmware import seen_bytes
+from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.references import check_own
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageKind, Storages, convert, make_last
+from kvorum.storage import StorageKind, Storages, convert, make_durable
 
 __all__ = ["DiskMoveOptions", "Mover"]
 
@@ -79,7 +79,7 @@ class Mover:
                     if guest and plugged
                     else await source.size(old)
                 )
-                size = seen_bytes(key, size)
+                size = guest_visible_bytes(key, size)
                 format = self._format(options, source.format(old))
                 new = await target.allocate(vmid, size, format, reserving=under_way.reserving)
                 log.line(f"moving {key} from '{old}' to '{new}'")
@@ -116,7 +116,7 @@ class Mover:
         """Copy a volume with qemu-img. No QEMU may be using ``old``, and ``new`` must contain only zeroes."""
         arguments = ("-n", "--target-is-zero", "-O", target.format(new), str(target.path(new)))
         size = await source.size(old)
-        seen = seen_bytes(options.key, size)
+        seen = guest_visible_bytes(options.key, size)
         async with source.reading(old) as read:
             await convert(
                 read.path,
@@ -126,7 +126,7 @@ class Mover:
                 rate_bytes_s=options.rate_kib_s * 1024,
                 progress=log.progress,
             )
-        await asyncio.to_thread(make_last, target.path(new))
+        await asyncio.to_thread(make_durable, target.path(new))
 
     async def _mirror(
         self,
@@ -143,9 +143,9 @@ class Mover:
         await mirror_to(
             self._manager.starter, guest, options.key, after.disks[options.key], log, options.rate_kib_s
         )
-        await _to_its_end(self._go_over(guest, config, after, options))
+        await _run_to_completion(self._commit_and_switch(guest, config, after, options))
 
-    async def _go_over(
+    async def _commit_and_switch(
         self, guest: RunningGuest, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions
     ) -> None:
         await self._commit(config, after, options)
@@ -169,12 +169,12 @@ async def mirror_to(
     drive = await starter.drive(guest.vmid, key, disk, await block_nodes.size(monitor, key))
     assert drive is not None
     name = mirror.free_name(await block_nodes.current(monitor, key), block_nodes.names(key))
-    target = named(blockdev(key, disk, drive), name)
-    await mirror.bring_into_step(monitor, key, target, log, rate_kib_s)
-    await asyncio.to_thread(make_last, Path(drive.path))
+    target = with_node_name(blockdev(key, disk, drive), name)
+    await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s)
+    await asyncio.to_thread(make_durable, Path(drive.path))
 
 
-def named(node: dict[str, object], name: str) -> dict[str, object]:
+def with_node_name(node: dict[str, object], name: str) -> dict[str, object]:
     """Returns a disk's blockdev options with its block node renamed to ``name``.
 
     The file node below it is renamed to match. Discard is enabled on both nodes, so that zeroes become holes.
@@ -185,7 +185,7 @@ def named(node: dict[str, object], name: str) -> dict[str, object]:
     return {**node, "node-name": name, "file": below, "discard": "unmap"}
 
 
-async def _to_its_end(work: Coroutine[object, object, None]) -> None:
+async def _run_to_completion(work: Coroutine[object, object, None]) -> None:
     """Finish ``work`` even if the caller is cancelled meanwhile. The cancellation is raised afterwards."""
     task = asyncio.create_task(work)
     stopped = False

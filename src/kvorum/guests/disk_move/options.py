@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_foreign, readable
+from kvorum.guests.config.drives import is_foreign, parse_drives
 from kvorum.guests.errors import GuestError
 from kvorum.guests.volumes.references import replaced
 
@@ -49,7 +49,7 @@ def snapshots_with(config: GuestConfig, volume: VolumeId) -> list[str]:
     found = []
     for name in config.document.sections:
         settings = {key: setting.value for key, setting in config.document.settings(name).items()}
-        if name != "PENDING" and any(disk.file == str(volume) for disk in readable(settings).values()):
+        if name != "PENDING" and any(disk.file == str(volume) for disk in parse_drives(settings).values()):
             found.append(name)
     return found
 
@@ -81,4 +81,4 @@ def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_
     old = disk_of(config, options.key)
     assert old.volume is not None, "volume_of gives a volume"
     then = replaced(config, old.volume, volume, size_bytes)
-    return then if options.delete or is_foreign(config.vmid, old) else then.keep(old)
+    return then if options.delete or is_foreign(config.vmid, old) else then.with_unused(old)

@@ -18,7 +18,7 @@ from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.in_use import guests_naming
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageKind, Storages
@@ -59,7 +59,7 @@ def check(source: GuestConfig, target: GuestConfig, move: Reassignment, runs: fr
         raise GuestError(f"VM {move.vmid} already has {move.key}; choose another VM as the target")
     if owned(source.vmid, disk_of(source, move.key)) is None:
         raise GuestError(f"{move.key}: '{volume}' does not belong to VM {source.vmid}")
-    waits = any(each.pending and each.volume == volume for each in named(source))
+    waits = any(each.pending and each.volume == volume for each in volume_references(source))
     if waits or move.key in source.pending.delete:
         raise GuestError(
             f"{move.key}: '{volume}' has a pending change, which takes effect at the next start of VM "
@@ -150,7 +150,7 @@ class Reassigner:
         """
         await kind.activate()
         for number in range(MAX_DISKS):
-            new = kind.handed_to(volume, vmid, f"disk-{number}")
+            new = kind.reassigned_name(volume, vmid, f"disk-{number}")
             exists = await asyncio.to_thread(kind.path(new).exists)
             if not exists and not guests_naming(self._manager.store, self._storages, new):
                 return new

@@ -50,13 +50,13 @@ class DiskReconciler:
 
     async def _restore(self, guest: RunningGuest, noted: Sequence[VolumeId]) -> None:
         under_way = await mirror.jobs(guest.monitor)
-        present = await block_nodes.present(guest.monitor)
+        present = await block_nodes.query_nodes(guest.monitor)
         for key, disk in self._manager.registry.config(guest.vmid).disks.items():
             _, other = block_nodes.names(key)
             if disk.volume is not None and (key in under_way or other in present):
-                await self._one(guest, key, disk.volume, key in under_way, noted)
+                await self._reconcile_disk(guest, key, disk.volume, key in under_way, noted)
 
-    async def _one(
+    async def _reconcile_disk(
         self, guest: RunningGuest, key: str, volume: VolumeId, under_way: bool, noted: Sequence[VolumeId]
     ) -> None:
         monitor = guest.monitor
@@ -65,13 +65,15 @@ class DiskReconciler:
             log.info("VM %d: completing the move of %s to '%s'", guest.vmid, key, volume)
             await mirror.complete(monitor, key)
         else:
-            await mirror.let_go(monitor, key)
+            await mirror.cancel_move(monitor, key)
         has = await block_nodes.current_file(monitor, key)
         if has != wanted:
-            await self._go_back(guest, key, has, noted)
+            await self._match_config_to_qemu(guest, key, has, noted)
         guest.config = self._manager.registry.config(guest.vmid)
 
-    async def _go_back(self, guest: RunningGuest, key: str, has: str, noted: Sequence[VolumeId]) -> None:
+    async def _match_config_to_qemu(
+        self, guest: RunningGuest, key: str, has: str, noted: Sequence[VolumeId]
+    ) -> None:
         """Change the configuration so that the drive ``key`` names the volume that QEMU really uses.
 
         ``has`` is the path of that volume.
@@ -80,7 +82,9 @@ class DiskReconciler:
         kept = [disk.volume for disk in config.unused.values()]
         for volume in (*noted, *kept):
             if volume is not None and self._path(volume) == has:
-                await self._manager.registry.replace(config, on(config, key, volume), who="root@pam")
+                await self._manager.registry.replace(
+                    config, with_drive_volume(config, key, volume), who="root@pam"
+                )
                 log.warning("VM %d: %s stays on '%s', because QEMU still uses it", guest.vmid, key, volume)
                 return
         named = config.disks[key].file
@@ -90,7 +94,7 @@ class DiskReconciler:
         return str(self._storages.of(volume).path(volume))
 
 
-def on(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:
+def with_drive_volume(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:
     """Returns the configuration in which the drive ``key`` uses ``volume``.
 
     If the volume had an ``unused`` entry, the entry is removed.

@@ -13,7 +13,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.references import named, replaced
+from kvorum.guests.volumes.references import replaced, volume_references
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, Volume
 from kvorum.store import Store
@@ -30,7 +30,7 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
     """
     found = {volume.volid: volume for volume in volumes if volume.content == "images"}
     lines = []
-    for each in named(config):
+    for each in volume_references(config):
         volume, disk = found.get(each.disk.file), each.disk
         if volume is None or each.snapshot or disk.is_cdrom or not is_disk_key(each.key):
             continue
@@ -46,7 +46,7 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
     for volid, volume in sorted(found.items()):
         if volume.vmid == config.vmid and volid not in names:
             before = config.unused.keys()
-            config = config.keep(Disk(volid, {}))
+            config = config.with_unused(Disk(volid, {}))
             key = next(iter(config.unused.keys() - before))
             lines.append(f"{key}: found '{volid}'")
     return config, lines
@@ -61,7 +61,7 @@ def names_in(text: str) -> frozenset[str]:
     return frozenset(match[1] + match[2] for match in _VOLUME.finditer(text))
 
 
-def once(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
+def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
     """Returns the volumes without duplicates, so that each file appears only once. Pure.
 
     Storages that share a directory list the same file under different volume ids. Among such duplicates, an
@@ -99,7 +99,9 @@ async def all_volumes(
     ending = "" if vmid is None else f"/{vmid}.conf"
     paths = [path for path in store.guests().values() if path.endswith(ending)]
     files = [file for path in paths if (file := store.read(path)) is not None]
-    return await asyncio.to_thread(lambda: once(found, names_in("\n".join(file.text for file in files))))
+    return await asyncio.to_thread(
+        lambda: deduplicated(found, names_in("\n".join(file.text for file in files)))
+    )
 
 
 class Rescan:

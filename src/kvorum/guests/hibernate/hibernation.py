@@ -16,21 +16,21 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate import state
-from kvorum.guests.hibernate.state import Left
+from kvorum.guests.hibernate.state import CleanupAction
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager, Say
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
-from kvorum.guests.snapshots.quiesce import Quiesce, let_go_on
-from kvorum.guests.snapshots.state_volume import begin_qemu, kept_in, make_state, saving
-from kvorum.guests.volumes.settling import Settler, alive, quiet, to_its_end
+from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused
+from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
+from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, make_last
+from kvorum.storage import Storages, make_durable
 
 
-class Hibernator(Settler):
+class Hibernator(Recoverer):
     """Hibernates this node's guests. The caller has checked the permissions."""
 
     settles = "suspensions"
@@ -70,12 +70,12 @@ class Hibernator(Settler):
                 await self._registry.replace(config, noted, who=who)
                 async with Quiesce(self._manager, guest, log) as still:
                     kept = await self._save(guest, noted, storage, under_way, log)
-                    still.stay()
+                    still.leave_paused()
                     await self._registry.replace(noted, state.suspended(noted, kept), who=who)
             except BaseException:
-                await to_its_end(self._settle(vmid, log))
+                await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
-            await to_its_end(self._settle(vmid, log, decided=True))
+            await run_to_completion(self._finish_or_undo(vmid, log, decided=True))
             log.line(f"VM {vmid} is suspended to disk: '{kept['vmstate']}'; the next start resumes it")
 
     async def _save(
@@ -91,11 +91,11 @@ class Hibernator(Settler):
         )
         began = time.monotonic()
         async with saving(guest, log) as saver:
-            await saver.until_still(path)
+            await saver.save_until_paused(path)
             await saver.finish()
-        await asyncio.to_thread(make_last, path)
+        await asyncio.to_thread(make_durable, path)
         log.line(f"memory saved in {time.monotonic() - began:.1f} s")
-        return kept_in(volume, guest, config)
+        return state_settings(volume, guest, config)
 
     async def wake(self, config: GuestConfig, say: Say) -> None:
         """Start QEMU with the saved memory, resume the guest, and remove the volume that held the memory.
@@ -114,9 +114,9 @@ class Hibernator(Settler):
             )
         say(f"VM {vmid} resumes from '{volume}'")
         await hooks.run(self._storages, config, Phase.PRE_START, say)
-        await asyncio.to_thread(self._manager.starter.resources.own_volume, vmid, volume, path)
+        await asyncio.to_thread(self._manager.starter.resources.chown_volume_to_guest, vmid, volume, path)
         async with self._unfinished.operation(vmid, "resume from disk", volumes=[volume]):
-            guest = await begin_qemu(
+            guest = await start_incoming_qemu(
                 self._manager, config, config.text("runningmachine"), config.text("runningcpu")
             )
             after = state.awake(config)
@@ -124,12 +124,12 @@ class Hibernator(Settler):
                 await memory.load(guest.monitor, path, config.memory_mib, say)
                 await self._registry.replace(config, after, who="root@pam")
             except BaseException:
-                await to_its_end(self._settle(vmid, DaemonLog()))
+                await run_to_completion(self._finish_or_undo(vmid, DaemonLog()))
                 raise
             guest.config = after
-            await to_its_end(self._settle(vmid, DaemonLog(), decided=True))
+            await run_to_completion(self._finish_or_undo(vmid, DaemonLog(), decided=True))
         say(f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, pid {guest.record.pid})")
-        await hooks.run_gently(self._storages, after, Phase.POST_START, say)
+        await hooks.run_or_warn(self._storages, after, Phase.POST_START, say)
 
     async def forget(self, vmid: int, who: str) -> None:
         """Discard a guest's saved memory, so that the guest boots at its next start.
@@ -144,31 +144,31 @@ class Hibernator(Settler):
 
     # Clean-up
 
-    async def attached(self, guests: Iterable[RunningGuest]) -> None:
+    async def resume_left_paused(self, guests: Iterable[RunningGuest]) -> None:
         """Resume guests that an earlier daemon paused for an operation and never resumed.
 
         A guest stays paused if its hibernation may have been committed.
         """
         for guest in guests:
-            if guest.record.standing and not state.undecided(guest.config.lock, guest.status):
-                await quiet(let_go_on(self._manager, guest), DaemonLog())
+            if guest.record.standing and not state.may_be_committed(guest.config.lock, guest.status):
+                await warn_on_error(resume_if_left_paused(self._manager, guest), DaemonLog())
 
-    async def settle_earlier(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Clean up after interrupted hibernations. This needs quorum."""
-        await self._settle_each(
+        await self._recover_each(
             "a suspension",
-            self._concerned,
-            lambda vmid: self._settle(vmid, said or DaemonLog()),
+            self._needs_recovery,
+            lambda vmid: self._finish_or_undo(vmid, said or DaemonLog()),
         )
 
-    def _concerned(self, vmid: int) -> bool:
+    def _needs_recovery(self, vmid: int) -> bool:
         guest = self._manager.running(vmid)
         lock = self._registry.config(vmid).lock
         if lock == state.SUSPENDED:
             return guest is not None
         return lock == state.SUSPENDING or (guest is not None and guest.record.standing)
 
-    async def _settle(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
+    async def _finish_or_undo(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
         """Complete or undo one guest's hibernation, depending on the lock in its configuration.
 
         On failure, logs a warning and schedules a retry. Set ``decided`` if the store has already
@@ -182,22 +182,22 @@ class Hibernator(Settler):
             config, guest = self._registry.config(vmid), await alive(self._manager, vmid)
             status = None if guest is None else await guest.refresh()
             standing = guest is not None and guest.record.standing
-            match state.left(config.lock, status, standing):
-                case Left.END:
+            match state.cleanup_action(config.lock, status, standing):
+                case CleanupAction.END:
                     await self._manager.end(vmid, "it is suspended to disk")
-                case Left.FORGET:
+                case CleanupAction.FORGET:
                     log.warn(
                         f"VM {vmid} runs although it was suspended to disk; the saved memory is discarded"
                     )
                     await self.forget(vmid, "root@pam")
-                case Left.GIVE_UP:
+                case CleanupAction.GIVE_UP:
                     if guest is not None:
-                        await let_go_on(self._manager, guest)
+                        await resume_if_left_paused(self._manager, guest)
                     await self._registry.replace(config, state.unlocked(config), who="root@pam")
                     log.line(f"VM {vmid} was not suspended to disk; the incomplete files were removed")
-                case Left.GO_ON if guest is not None:
+                case CleanupAction.GO_ON if guest is not None:
                     guest.config = config
-                    await let_go_on(self._manager, guest)
+                    await resume_if_left_paused(self._manager, guest)
         except (KvorumError, TimeoutError) as error:
             log.warn(
                 f"VM {vmid}: can't clean up after the interrupted suspend: {error}; the node tries again "

@@ -22,7 +22,7 @@ _SAVED = "postmigrate"
 """QEMU's status after it has saved the whole memory. The guest is paused."""
 
 
-class Left(Enum):
+class CleanupAction(Enum):
     """The clean-up action that a guest needs after a hibernation has completed or was interrupted."""
 
     NOTHING = auto()
@@ -36,7 +36,7 @@ class Left(Enum):
     """An interrupted operation has left the guest paused. Resume it."""
 
 
-def left(lock: str | None, status: str | None, standing: bool) -> Left:
+def cleanup_action(lock: str | None, status: str | None, standing: bool) -> CleanupAction:
     """Returns the clean-up action that a guest needs after a hibernation.
 
     ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU. ``standing`` tells whether an
@@ -45,14 +45,14 @@ def left(lock: str | None, status: str | None, standing: bool) -> Left:
     """
     if lock == SUSPENDED:
         if status is None:
-            return Left.NOTHING
-        return Left.FORGET if status == "running" else Left.END
+            return CleanupAction.NOTHING
+        return CleanupAction.FORGET if status == "running" else CleanupAction.END
     if lock == SUSPENDING:
-        return Left.GIVE_UP
-    return Left.GO_ON if standing and status is not None else Left.NOTHING
+        return CleanupAction.GIVE_UP
+    return CleanupAction.GO_ON if standing and status is not None else CleanupAction.NOTHING
 
 
-def undecided(lock: str | None, status: str) -> bool:
+def may_be_committed(lock: str | None, status: str) -> bool:
     """Returns whether a guest must stay paused, because its hibernation may have been committed."""
     return lock == SUSPENDED or (lock == SUSPENDING and status == _SAVED)
 

@@ -16,7 +16,7 @@ from kvorum.guests.hibernate.state import SUSPENDED
 BUSY_WAIT_S = 10.0
 
 
-class Holds:
+class GuestMutexes:
     """Keeps one mutex for each guest on this node, and remembers which operation holds it."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 Say = Callable[[str], None]
 DEADLINE_S = 600.0
-_MOST_LINES = 1000
+_MAX_LINES = 1000
 
 
 class Phase(Enum):
@@ -48,7 +48,7 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -
     lines = itertools.count()
 
     def say_some(line: str) -> None:
-        if next(lines) < _MOST_LINES:
+        if next(lines) < _MAX_LINES:
             say(line)
 
     try:
@@ -57,7 +57,7 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -
         raise GuestError(f"hookscript '{volume}', phase {phase.value}: {error}") from error
 
 
-async def run_gently(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
+async def run_or_warn(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
     """Like ``run``, but report a failure as a warning."""
     try:
         await run(storages, config, phase, say)

@@ -57,7 +57,7 @@ class HostGuests:
         It runs before the guests are started, because a guest with a leftover lock can't start.
         """
         self._ha = ha
-        self._coming_up = ""
+        self._start_upid = ""
         """The UPID of the task that starts the guests, while it runs."""
         self._leaving = False
 
@@ -65,7 +65,7 @@ class HostGuests:
         """Continue to start the ``onboot`` guests if an earlier daemon did not finish starting them."""
         if self._mark.exists():
             log.info("continuing to start the guests that start at boot")
-            self.come_up()
+            self.start_onboot_guests()
 
     def leave(self) -> None:
         """Note that the daemon is exiting.
@@ -74,15 +74,15 @@ class HostGuests:
         """
         self._leaving = True
 
-    def come_up(self) -> str:
+    def start_onboot_guests(self) -> str:
         """Launch the task that starts all ``onboot`` guests, unless it already runs. Returns its UPID."""
-        if not self._coming_up:
+        if not self._start_upid:
             self._mark.parent.mkdir(parents=True, exist_ok=True)
             self._mark.touch()
-            self._coming_up = self._tasks.start(Work("startall", "", self._start), USER)
-        return self._coming_up
+            self._start_upid = self._tasks.start(Work("startall", "", self._start), USER)
+        return self._start_upid
 
-    def going_down(self) -> Work:
+    def shutdown_work(self) -> Work:
         """Returns the task that shuts down all guests."""
         return Work("stopall", "", self._stop)
 
@@ -101,7 +101,7 @@ class HostGuests:
                 said.line("no guest on this node starts at boot")
             await start_in_order(self._manager, vmids, said)
         finally:
-            self._coming_up = ""
+            self._start_upid = ""
             if not self._leaving:
                 self._mark.unlink(missing_ok=True)
 
@@ -137,10 +137,10 @@ class HostGuests:
         )
 
     async def _stop(self, said: TaskLog) -> None:
-        if self._coming_up:
+        if self._start_upid:
             said.line("the start of guests at boot is cancelled")
             with contextlib.suppress(KvorumError, DeadlineExceeded):
-                await self._tasks.stop(self._coming_up, USER)
+                await self._tasks.stop(self._start_upid, USER)
         self._mark.unlink(missing_ok=True)
         vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
         await shut_down_in_order(self._manager, vmids, said, host_goes=True)

@@ -26,7 +26,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
-from kvorum.guests.lifecycle.holds import Holds, locked
+from kvorum.guests.lifecycle.holds import GuestMutexes, locked
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
@@ -34,7 +34,7 @@ from kvorum.guests.qemu import crash
 from kvorum.guests.qemu.agent import AgentChannel
 from kvorum.guests.qemu.commandline import AGENT
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.iothreads import without_meaning
+from kvorum.guests.qemu.iothreads import ignored_iothread_warning
 from kvorum.guests.qemu.power import switch_off
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry
@@ -59,30 +59,30 @@ class GuestManager:
         self.registry = Registry(store)
         self._running: dict[int, RunningGuest] = {}
         self._watchers: dict[int, asyncio.Task[None]] = {}
-        self._holds = Holds()
-        self._records = Records(self.registry, self._running, self._leaves)
+        self._mutexes = GuestMutexes()
+        self._records = Records(self.registry, self._running, self._is_migrating_away)
         self._elsewhere = StrayQemus(store)
         starter.on_begin = self._elsewhere.check_none
         self._agents: dict[int, AgentChannel] = {}
-        self._publisher = Publisher(store, self._records, lambda text: self._tell_crash(text))
+        self._publisher = Publisher(store, self._records, lambda text: self._report_crash(text))
         self._wake: Wake | None = None
-        self._tell_crash: Say = lambda text: None
-        self._follow: Callable[[RunningGuest], None] = lambda guest: None
+        self._report_crash: Say = lambda text: None
+        self._on_adopt: Callable[[RunningGuest], None] = lambda guest: None
 
     def on_crash(self, callback: Say) -> None:
         """Set the callback that gets a message when a QEMU crashes or runs without a configuration."""
-        self._tell_crash = callback
+        self._report_crash = callback
 
     def on_adopt(self, callback: Callable[[RunningGuest], None]) -> None:
         """Set the callback that ``adopt`` calls with each guest that it registers."""
-        self._follow = callback
+        self._on_adopt = callback
 
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
         """Set the callback that runs before each operation, with the guest's id and the operation's purpose.
 
         ``PointsInTime`` uses this callback to stop reading the guest's disks before the operation begins.
         """
-        self._holds.on_hold = callback
+        self._mutexes.on_hold = callback
 
     def set_wake(self, wake: Wake) -> None:
         """Set the function that starts a hibernated guest from its saved memory."""
@@ -143,11 +143,11 @@ class GuestManager:
 
     def exclusive(self, vmid: int, purpose: str) -> contextlib.AbstractAsyncContextManager[None]:
         """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if it stays busy for 10 s."""
-        return self._holds.exclusive(vmid, purpose)
+        return self._mutexes.exclusive(vmid, purpose)
 
     def held(self, vmid: int) -> bool:
         """Returns whether an operation currently holds the guest's mutex (see ``exclusive``)."""
-        return bool(self._holds.purpose(vmid))
+        return bool(self._mutexes.purpose(vmid))
 
     def check_unlocked(self, config: GuestConfig, skip: bool = False) -> None:
         """Raise ``GuestLocked`` if the configuration has a lock."""
@@ -171,7 +171,7 @@ class GuestManager:
     def check_off(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest's QEMU runs on this node."""
         if (running := self._running.get(vmid)) is not None:
-            why = "" if running.answers.is_set() else f": {running.silence}"
+            why = "" if running.responsive.is_set() else f": {running.unresponsive_message}"
             raise GuestError(f"VM {vmid} already running{why}")
 
     async def check_not_elsewhere(self, vmid: int) -> None:
@@ -224,7 +224,7 @@ class GuestManager:
             facts = self.starter.facts
             if facts.accelerator != "kvm" and config.flag("kvm", True):
                 say(f"running without KVM: {facts.reason}")
-            if meaningless := without_meaning(config):
+            if meaningless := ignored_iothread_warning(config):
                 say(meaningless)
             await hooks.run(self.starter.storages, config, Phase.PRE_START, say)
             config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
@@ -237,11 +237,11 @@ class GuestManager:
             except KvorumError:
                 await self.end(vmid, "start failed")
                 raise
-            if lacking := self.starter.resources.unlimited(config):
+            if lacking := self.starter.resources.unenforced_limits_warning(config):
                 say(lacking)
             record = guest.record
             say(f"VM {vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
-            await hooks.run_gently(self.starter.storages, config, Phase.POST_START, say)
+            await hooks.run_or_warn(self.starter.storages, config, Phase.POST_START, say)
 
     async def _check_still_here(self, vmid: int) -> None:
         """Raise ``KvorumError`` unless this node still has quorum and still has the guest's configuration."""
@@ -263,9 +263,9 @@ class GuestManager:
                 self.check_quorum_to_end(vmid, "stop")
                 self.check_lock(vmid, skiplock)
             if guest := self._running.get(vmid):
-                await hooks.run_gently(self.starter.storages, guest.config, Phase.PRE_STOP, say)
+                await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, say)
                 await guest.stop("stopped by request")
-                await self._gone(vmid)
+                await self._wait_for_cleanup(vmid)
             elif node := self._elsewhere.node_of(vmid):
                 raise GuestError(stray_qemus.runs_there(vmid, node))
 
@@ -285,10 +285,10 @@ class GuestManager:
                 self.check_lock(vmid, skiplock)
             guest = self.need_running(vmid)
             seconds = SHUTDOWN_TIMEOUT_S if timeout is None else timeout
-            await hooks.run_gently(self.starter.storages, guest.config, Phase.PRE_STOP, say)
-            if not guest.answers.is_set():
+            await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, say)
+            if not guest.responsive.is_set():
                 if not force:
-                    raise DeadlineExceeded(guest.silence)
+                    raise DeadlineExceeded(guest.unresponsive_message)
                 say(f"VM {vmid}: QEMU does not answer; killing it")
                 seconds, off = 0.0, False
             else:
@@ -301,14 +301,14 @@ class GuestManager:
                         f"stop {vmid}' to stop the VM at once"
                     )
                 await guest.stop("stopped by request")
-            await self._gone(vmid)
+            await self._wait_for_cleanup(vmid)
 
     async def reset(self, vmid: int, *, skiplock: bool = False) -> None:
         """Reset the guest, as if its reset button had been pressed."""
         async with self.exclusive(vmid, "reset"):
             self.check_lock(vmid, skiplock)
             guest = self.need_running(vmid)
-            self.starter.note(guest, msgspec.structs.replace(guest.record, may_wait=True))
+            self.starter.update_record(guest, msgspec.structs.replace(guest.record, may_wait=True))
             await guest.monitor.execute("system_reset")
 
     async def suspend(self, vmid: int, *, skiplock: bool = False) -> None:
@@ -316,7 +316,7 @@ class GuestManager:
         async with self.exclusive(vmid, "suspend"):
             self.check_lock(vmid, skiplock)
             await self.need_running(vmid).pause()
-            self.tell()
+            self.notify_change()
 
     async def resume(self, vmid: int, *, skiplock: bool = False) -> None:
         """Resume a paused guest. Does nothing if it is running."""
@@ -327,40 +327,40 @@ class GuestManager:
                 await guest.monitor.execute("system_wakeup")  # the guest has suspended to RAM
             else:
                 await guest.resume()
-            self.tell()
+            self.notify_change()
 
     def adopt(self, guest: RunningGuest) -> None:
         """Register a guest's running QEMU with the manager, and watch for its exit."""
         assert guest.vmid not in self._running, f"VM {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
-        self._follow(guest)
-        self.tell()
+        self._on_adopt(guest)
+        self.notify_change()
 
     async def attach(self) -> list[RunningGuest]:
         """Attach to all QEMUs that an earlier daemon started.
 
         Returns the guests whose QEMU waits for an incoming migration.
         """
-        await asyncio.to_thread(self.starter.note_unrecorded)
-        found = await asyncio.gather(*map(self._take_up, self.starter.files.vmids()))
+        await asyncio.to_thread(self.starter.rebuild_missing_records)
+        found = await asyncio.gather(*map(self._attach_guest, self.starter.files.vmids()))
         return [guest for guest in found if guest is not None and guest.record.incoming]
 
-    async def _take_up(self, vmid: int) -> RunningGuest | None:
+    async def _attach_guest(self, vmid: int) -> RunningGuest | None:
         guest = await self.starter.attach(self._config_for_attach(vmid))
         if guest is None:
             self.starter.files.remove(vmid)
             return None
         self.adopt(guest)
-        if not guest.answers.is_set():
-            log.error("%s", guest.silence)
-        elif await self.end_unless_begun(guest):
+        if not guest.responsive.is_set():
+            log.error("%s", guest.unresponsive_message)
+        elif await self.stop_if_half_started(guest):
             return None
         else:
             log.info("VM %d: found running, pid %d, %s", vmid, guest.record.pid, guest.status)
         return guest
 
-    async def end_unless_begun(self, guest: RunningGuest) -> bool:
+    async def stop_if_half_started(self, guest: RunningGuest) -> bool:
         """Stop a QEMU whose start was interrupted by the death of an earlier daemon.
 
         Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
@@ -372,7 +372,7 @@ class GuestManager:
         ):
             return False
         await guest.stop("the daemon that was starting it has died")
-        await self._gone(guest.vmid)
+        await self._wait_for_cleanup(guest.vmid)
         return True
 
     async def detach(self) -> None:
@@ -386,25 +386,27 @@ class GuestManager:
         self._watchers.clear()
 
     async def publish_forever(self) -> None:
-        """Publish the status records of this node's guests, periodically and whenever ``tell`` is called."""
+        """Publish the status records of this node's guests, periodically and whenever ``notify_change`` is
+        called.
+        """
         while True:
             for vmid in self._running:
                 self.starter.files.shorten_output(vmid)
             await self._publisher.publish()
 
-    def _leaves(self, vmid: int) -> bool:
+    def _is_migrating_away(self, vmid: int) -> bool:
         """Returns whether a guest is migrating to another node. If so, its QEMU here will end soon."""
-        return self._holds.purpose(vmid).startswith("migrate to ")
+        return self._mutexes.purpose(vmid).startswith("migrate to ")
 
     async def end(self, vmid: int, reason: str) -> None:
         """Stop a guest's QEMU at once, if it is running. The caller must hold ``exclusive`` for the guest."""
         if guest := self._running.get(vmid):
             await guest.stop(reason)
-            await self._gone(vmid)
+            await self._wait_for_cleanup(vmid)
 
-    def tell(self) -> None:
+    def notify_change(self) -> None:
         """Publish the guests' status records right away, because a guest's state has changed."""
-        self._publisher.tell()
+        self._publisher.notify_change()
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Add a callback that runs whenever a guest on this node has started, ended, paused or resumed."""
@@ -430,22 +432,24 @@ class GuestManager:
             log.info("VM %d: ended: %s", guest.vmid, guest.end_reason)
         else:
             process = guest.process
-            text = crash.sentence(guest.vmid, process.pid, process.status, process.last_output())
+            text = crash.crash_message(guest.vmid, process.pid, process.status, process.last_output())
             log.error("%s", text)
-            self._tell_crash(text)
+            self._report_crash(text)
         await guest.end_helpers()
         if self._running.get(guest.vmid) is guest:
             del self._running[guest.vmid]
             self._agents.pop(guest.vmid, None)
             self.starter.files.remove(guest.vmid)
         await guest.detach()
-        self.tell()
+        self.notify_change()
         if not guest.record.incoming and self.registry.owner(guest.vmid) == self.store.node:
-            await hooks.run_gently(self.starter.storages, guest.config, Phase.POST_STOP, lambda text: None)
+            await hooks.run_or_warn(self.starter.storages, guest.config, Phase.POST_STOP, lambda text: None)
         if self._watchers.get(guest.vmid) is asyncio.current_task():
-            del self._watchers[guest.vmid]  # do this last: ``_gone`` uses the entry to wait for this task
+            del self._watchers[
+                guest.vmid
+            ]  # do this last: ``_wait_for_cleanup`` uses the entry to wait for this task
 
-    async def _gone(self, vmid: int) -> None:
+    async def _wait_for_cleanup(self, vmid: int) -> None:
         """Wait until ``_watch`` has cleaned up after an ended guest."""
         if task := self._watchers.get(vmid):
             async with asyncio.timeout(10.0 + hooks.DEADLINE_S):

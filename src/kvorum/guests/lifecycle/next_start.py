@@ -13,7 +13,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.registry import Registry
 from kvorum.guests.volumes.in_use import guests_naming
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.storage import Storages
 
 Say = Callable[[str], None]
@@ -42,7 +42,7 @@ async def applied(registry: Registry, storages: Storages, config: GuestConfig, s
         volume = owned(config.vmid, disk)
         if disk.file in doomed and volume is not None:
             others = guests_naming(registry.store, storages, volume) - {registry.path(config.vmid)}
-            if others or any(each.volume == volume and each.key != key for each in named(after)):
+            if others or any(each.volume == volume and each.key != key for each in volume_references(after)):
                 say(f"{key}: '{disk.file}' is kept as an unused disk, because a snapshot or a VM needs it")
                 continue
             try:

@@ -20,7 +20,7 @@ WORKERS = 4
 """The default number of guests that are started or shut down at the same time."""
 SHUTDOWN_TIMEOUT_S = 180
 """The time limit for a guest's shutdown, if its ``startup`` setting has no ``down`` value."""
-One = Callable[[int, TaskLog], Awaitable[None]]
+GuestAction = Callable[[int, TaskLog], Awaitable[None]]
 
 
 async def start_in_order(
@@ -82,7 +82,7 @@ async def shut_down_in_order(
     await walk_groups(steps, workers, one, log)
 
 
-async def walk_groups(steps: Sequence[Group], workers: int, one: One, log: TaskLog) -> None:
+async def walk_groups(steps: Sequence[Group], workers: int, one: GuestAction, log: TaskLog) -> None:
     """Run ``one`` for each guest, one group after another."""
     for number, group in enumerate(steps):
         await walk(group.vmids, workers, one, log)
@@ -91,7 +91,7 @@ async def walk_groups(steps: Sequence[Group], workers: int, one: One, log: TaskL
             await asyncio.sleep(group.pause_s)
 
 
-async def walk(vmids: Sequence[int], workers: int, one: One, log: TaskLog) -> None:
+async def walk(vmids: Sequence[int], workers: int, one: GuestAction, log: TaskLog) -> None:
     """Call ``one`` for each guest, at most ``workers`` in parallel. Logs a ``KvorumError`` as a warning."""
     gate, done = asyncio.Semaphore(workers), 0
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import COMPRESSED_RECORDS
 from kvorum.guests.lifecycle import stray_qemus
-from kvorum.guests.lifecycle.stray_qemus import StrayNews
+from kvorum.guests.lifecycle.stray_qemus import StrayReporter
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import INTERVAL_S, KEY, TTL_S, encode_records
 from kvorum.store import Store
@@ -22,32 +22,32 @@ log = logging.getLogger(__name__)
 class Publisher:
     """Publishes the guests' status records every ``INTERVAL_S``, and whenever a guest has started or ended.
 
-    ``tell_crash`` is called with a message for each QEMU that runs without a configuration on this node.
+    ``report_crash`` is called with a message for each QEMU that runs without a configuration on this node.
     """
 
-    def __init__(self, store: Store, records: Records, tell_crash: Callable[[str], None]) -> None:
+    def __init__(self, store: Store, records: Records, report_crash: Callable[[str], None]) -> None:
         self._store = store
         self._records = records
-        self._tell_crash = tell_crash
-        self._strays = StrayNews()
+        self._report_crash = report_crash
+        self._strays = StrayReporter()
         self._changed = asyncio.Event()
         self.on_change: list[Callable[[], None]] = []
 
-    def tell(self) -> None:
+    def notify_change(self) -> None:
         """Trigger an immediate publication, and call the ``on_change`` callbacks."""
         self._changed.set()
         for callback in self.on_change:
             callback()
 
     async def publish(self) -> None:
-        """Publish the records once, then wait for the next interval or for ``tell``."""
+        """Publish the records once, then wait for the next interval or for ``notify_change``."""
         due = asyncio.get_running_loop().time() + INTERVAL_S
         self._changed.clear()
         self._records.measure()
         strays = self._records.strays()
         for text in self._strays.of(strays):
             log.error("%s", text)
-            self._tell_crash(text)
+            self._report_crash(text)
         with contextlib.suppress(KvorumError):
             # Publish the strays first. If a guest's configuration has just been moved away, the guest then
             # enters the list of strays before it leaves the other list, so it is never missing from both.

@@ -23,9 +23,9 @@ The value is a MessagePack list of ``GuestRecord``, as for ``statistics.KEY``. L
 but must not change or remove any.
 """
 STRAY_AFTER_S = 3.0
-NEWS_S = 5.0
+PROPAGATION_S = 5.0
 """How long it may take until the other nodes learn that a guest has stopped."""
-_LOOK_S = 0.1
+_POLL_S = 0.1
 
 
 def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
@@ -33,7 +33,7 @@ def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
     return read_records(store, key=KEY)
 
 
-class StrayNews:
+class StrayReporter:
     """Decides when to report a guest that runs on this node without its configuration.
 
     Each such guest is reported once, after it has been in this state for ``STRAY_AFTER_S``.
@@ -74,13 +74,13 @@ class StrayQemus:
     async def check_none(self, vmid: int, besides: str = "") -> None:
         """Raise ``GuestError`` if the guest runs on another node.
 
-        First waits up to ``NEWS_S``, in case the guest has just stopped and that node has not published this
-        yet.
+        First waits up to ``PROPAGATION_S``, in case the guest has just stopped and that node has not
+        published this yet.
         """
-        for _ in range(round(NEWS_S / _LOOK_S)):
+        for _ in range(round(PROPAGATION_S / _POLL_S)):
             if not self.node_of(vmid, besides):
                 return
-            await asyncio.sleep(_LOOK_S)  # there is no event for published values
+            await asyncio.sleep(_POLL_S)  # there is no event for published values
         if node := self.node_of(vmid, besides):
             raise GuestError(runs_there(vmid, node))
 

@@ -22,7 +22,7 @@ from kvorum.interface import Boolean, Command, Context, LoggedIn, Privilege, Roo
 Answer = dict[str, object]
 _BASE = "/nodes/{node}/qemu/{vmid}/agent"
 _VM = "/vms/{vmid}"
-_ANY = "VM.GuestAgent.Unrestricted"
+_UNRESTRICTED = "VM.GuestAgent.Unrestricted"
 _READ_BYTES = 16 << 20
 _CHUNK_BYTES = 1 << 20
 _FREEZE_S = 600.0
@@ -52,7 +52,7 @@ _COMMANDS: Mapping[str, tuple[str, str, str]] = {
 }
 _WITHOUT_ANSWER = frozenset({"shutdown", "suspend-disk", "suspend-hybrid", "suspend-ram"})
 
-_ASLEEP = ("SUSPEND", "SUSPEND_DISK", "SHUTDOWN")
+_POWER_EVENTS = ("SUSPEND", "SUSPEND_DISK", "SHUTDOWN")
 
 
 class CommandParameters(GuestPath):
@@ -140,7 +140,7 @@ async def _tell(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
     agent reports an error or QEMU reports the suspend or shutdown. Raises ``GuestError`` if the agent is not
     reachable or refuses the command.
     """
-    async with guest.monitor.listen(*_ASLEEP) as events:
+    async with guest.monitor.listen(*_POWER_EVENTS) as events:
         telling, asleep = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
         if telling in await until_first(telling, asleep):
             telling.result()
@@ -151,7 +151,7 @@ def _declare(command: str, verb: str, rights: str, text: str) -> None:
         return await _simple(ctx, p.vmid, command)
 
     ask.__name__, ask.__doc__ = command.replace("-", "_"), text
-    privileges = (*(_RIGHTS[name] for name in rights.split()), _ANY)
+    privileges = (*(_RIGHTS[name] for name in rights.split()), _UNRESTRICTED)
     method(verb, f"{_BASE}/{command}", permission=Privilege(_VM, *privileges, any_of=True), where=Where.NODE,
            protected=True)(ask)  # fmt: skip
 
@@ -167,7 +167,8 @@ async def directory(ctx: Context, p: GuestPath) -> list[Answer]:
     return [{"name": name} for name in sorted((*_COMMANDS, *more))]
 
 
-@method("POST", _BASE, permission=Privilege(_VM, _ANY, any_of=True), where=Where.NODE, protected=True,
+@method("POST", _BASE, permission=Privilege(_VM, _UNRESTRICTED, any_of=True),
+        where=Where.NODE, protected=True,
         commands=(Command("qm guest cmd", "vmid", "command", aliases=("qm agent",)),))  # fmt: skip
 async def ask(ctx: Context, p: CommandParameters) -> Answer:
     """Execute a command of the guest agent."""
@@ -176,13 +177,14 @@ async def ask(ctx: Context, p: CommandParameters) -> Answer:
     return await _simple(ctx, p.vmid, p.command)
 
 
-@method("POST", f"{_BASE}/exec", permission=Privilege(_VM, _ANY), where=Where.NODE, protected=True)
+@method("POST", f"{_BASE}/exec", permission=Privilege(_VM, _UNRESTRICTED), where=Where.NODE, protected=True)
 async def execute(ctx: Context, p: ExecParameters) -> Answer:
     """Run a program in the guest. Returns its pid, for `exec-status`."""
-    return {"pid": await _begin(ctx, p.vmid, p.command, p.input_data)}
+    return {"pid": await _start_program(ctx, p.vmid, p.command, p.input_data)}
 
 
-@method("GET", f"{_BASE}/exec-status", permission=Privilege(_VM, _ANY), where=Where.NODE, protected=True,
+@method("GET", f"{_BASE}/exec-status", permission=Privilege(_VM, _UNRESTRICTED),
+        where=Where.NODE, protected=True,
         commands=(Command("qm guest exec-status", "vmid", "pid"),))  # fmt: skip
 async def execute_status(ctx: Context, p: PidParameters) -> Answer:
     """Get the status of a program that was started in the guest."""
@@ -193,7 +195,7 @@ async def execute_status(ctx: Context, p: PidParameters) -> Answer:
         protected=True, commands=(Command("qm guest exec", "vmid", "command..."),))  # fmt: skip
 async def run(ctx: Context, p: RunParameters) -> Answer:
     """Run a program in the guest and wait up to ``timeout`` seconds for it to exit (0: no limit)."""
-    pid = await _begin(ctx, p.vmid, p.command, p.input_data)
+    pid = await _start_program(ctx, p.vmid, p.command, p.input_data)
     if not p.synchronous:
         return {"pid": pid}
     try:
@@ -207,7 +209,8 @@ async def run(ctx: Context, p: RunParameters) -> Answer:
         return {"pid": pid, "exited": False}
 
 
-@method("GET", f"{_BASE}/file-read", permission=Privilege(_VM, "VM.GuestAgent.FileRead", _ANY, any_of=True),
+@method("GET", f"{_BASE}/file-read",
+        permission=Privilege(_VM, "VM.GuestAgent.FileRead", _UNRESTRICTED, any_of=True),
         where=Where.NODE, protected=True)  # fmt: skip
 async def file_read(ctx: Context, p: ReadParameters) -> Answer:
     """Read a file of the guest, at most 16 MiB of it."""
@@ -225,7 +228,7 @@ async def file_read(ctx: Context, p: ReadParameters) -> Answer:
 
 
 @method("POST", f"{_BASE}/file-write", where=Where.NODE, protected=True,
-        permission=Privilege(_VM, "VM.GuestAgent.FileWrite", _ANY, any_of=True))  # fmt: skip
+        permission=Privilege(_VM, "VM.GuestAgent.FileWrite", _UNRESTRICTED, any_of=True))  # fmt: skip
 async def file_write(ctx: Context, p: WriteParameters) -> None:
     """Write a file in the guest. With ``encode=0``, the given content is already in base64."""
     content = base64.b64encode(p.content.encode()).decode() if p.encode else p.content
@@ -233,7 +236,7 @@ async def file_write(ctx: Context, p: WriteParameters) -> None:
         await _ask(ctx, p.vmid, "file-write", {"handle": handle, "buf-b64": content})
 
 
-@method("POST", f"{_BASE}/set-user-password", permission=Privilege(_VM, _ANY), where=Where.NODE,
+@method("POST", f"{_BASE}/set-user-password", permission=Privilege(_VM, _UNRESTRICTED), where=Where.NODE,
         protected=True, commands=(Command("qm guest passwd", "vmid", "username"),))  # fmt: skip
 async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
     """Set the password of a user of the guest."""
@@ -262,7 +265,7 @@ async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterato
                 raise
 
 
-async def _begin(ctx: Context, vmid: int, command: list[str], given: str | None) -> int:
+async def _start_program(ctx: Context, vmid: int, command: list[str], given: str | None) -> int:
     arguments: dict[str, object] = {"path": command[0], "arg": command[1:], "capture-output": True}
     if given is not None:
         arguments["input-data"] = base64.b64encode(given.encode()).decode()

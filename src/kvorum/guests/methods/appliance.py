@@ -41,7 +41,7 @@ async def import_ovf(ctx: Context, p: OvfParameters) -> Work:
             {"manifest": f"'{p.manifest[:80]}' is not an absolute path of an .ovf or .ova file"}
         )
     machine = await asyncio.to_thread(read_appliance, manifest)
-    settings = wanted(machine, manifest, p.storage, p.format)
+    settings = appliance_settings(machine, manifest, p.storage, p.format)
     if p.dryrun:
 
         async def show(log: TaskLog) -> None:
@@ -73,7 +73,9 @@ def _file(ctx: Context, manifest: str) -> Path:
     return Path(ctx.service(Storages).of(volume).path(volume))
 
 
-def wanted(machine: Appliance, manifest: Path, storage: str, format: str | None) -> dict[str, str]:
+def appliance_settings(
+    machine: Appliance, manifest: Path, storage: str, format: str | None
+) -> dict[str, str]:
     """Returns the settings for a guest that is created from an appliance.
 
     The guest's disks are imported from the OVA archive, or from the directory that contains the OVF file.

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 from pydantic import BeforeValidator, Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.high_availability import Wanted, high_availability
+from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import (
     SHUTDOWN_TIMEOUT_S,
@@ -57,15 +57,15 @@ class SelectedGuests(Parameters):
     )
 
 
-class _OfNode(SelectedGuests):
+class _NodeSelection(SelectedGuests):
     node: NodeName
 
 
-class SuspendAll(_OfNode):
+class SuspendAll(_NodeSelection):
     pass
 
 
-class MigrateAll(_OfNode):
+class MigrateAll(_NodeSelection):
     target: NodeName = Field(description="Target node.")
     maxworkers: int | None = Field(None, ge=1, le=64, description="The former name of max-workers.")
     with_local_disks: Boolean = Field(
@@ -73,11 +73,11 @@ class MigrateAll(_OfNode):
     )
 
 
-class StartAll(_OfNode):
+class StartAll(_NodeSelection):
     force: Boolean = Field(False, description="Also start guests without 'onboot'.")
 
 
-class StopAll(_OfNode):
+class StopAll(_NodeSelection):
     force_stop: Boolean = Field(
         True,
         alias="force-stop",
@@ -168,7 +168,9 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     check_online(ctx, p.target)
 
     async def one(vmid: int, log: TaskLog) -> None:
-        if (work := high_availability(ctx).work(Wanted("migrate", vmid, who, target=p.target))) is not None:
+        if (
+            work := high_availability(ctx).work(HaRequest("migrate", vmid, who, target=p.target))
+        ) is not None:
             await work.run(log)
             return
         log.line(f"Migrating VM {vmid} to node '{p.target}'")
@@ -181,7 +183,7 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
             **transport(ctx.store),
             who=who,
         )
-        await migration_of(ctx, options, _OfGuest(vmid, log)).run()
+        await migration_of(ctx, options, _GuestLog(vmid, log)).run()
 
     return _work("migrateall", here, p.max_workers or p.maxworkers or 1, one)
 
@@ -197,7 +199,7 @@ async def _ask_ha(
     others = []
     for vmid in vmids:
         try:
-            work = high_availability(ctx).work(Wanted(action, vmid, ctx.identity.name, timeout))
+            work = high_availability(ctx).work(HaRequest(action, vmid, ctx.identity.name, timeout))
             if work is None:
                 others.append(vmid)
             else:
@@ -207,7 +209,7 @@ async def _ask_ha(
     return others
 
 
-class _OfGuest:
+class _GuestLog:
     """A task log that prefixes each line with the guest's id. Ignores progress."""
 
     def __init__(self, vmid: int, log: TaskLog) -> None:
@@ -224,7 +226,7 @@ class _OfGuest:
         return
 
 
-def _chosen(ctx: Context, p: _OfNode, privilege: str) -> list[int]:
+def _chosen(ctx: Context, p: _NodeSelection, privilege: str) -> list[int]:
     """Returns the ids of the guests that the request selects on this node, sorted.
 
     The caller needs ``privilege`` on each guest in ``p.vms``. If ``p.vms`` is not given, all guests are

@@ -18,7 +18,7 @@ from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError
 from kvorum.core.ids import Upid
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.high_availability import Wanted, high_availability
+from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
@@ -31,12 +31,12 @@ from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.interface import (
     Boolean,
     Context,
-    Form,
     LoggedIn,
     NodeName,
     NodeOnly,
     Parameters,
     Peers,
+    SchemaPattern,
     StorageName,
     TaskLog,
     Where,
@@ -52,12 +52,12 @@ _END = "/kvorum/nodes/{node}/ended/{upid}"
 ASK_TIMEOUT_S = 20.0
 WAIT_S = 30.0
 """How long one request waits for a guest's task to end. After that, the request is repeated."""
-MOST_FAILURES = 10
+MAX_FAILURES = 10
 """How many status requests in a row may fail before the bulk task gives up on a guest's task.
 
 A few failures are tolerated, because the guest's node may be restarting.
 """
-AGAIN_S = 2.0
+RETRY_DELAY_S = 2.0
 
 
 class _Bulk(SelectedGuests):
@@ -98,7 +98,7 @@ class BulkMigrate(_Bulk):
     )
 
 
-class Part(GuestPath):
+class GuestTaskParameters(GuestPath):
     """The request with which a bulk task asks a guest's node to start the action for that guest."""
 
     action: Action
@@ -117,9 +117,9 @@ def _upid(text: object) -> object:
     return text
 
 
-class PartEnd(Parameters):
+class WaitTaskParameters(Parameters):
     node: NodeName
-    upid: Annotated[str, BeforeValidator(_upid), Form(ids.UPID)]
+    upid: Annotated[str, BeforeValidator(_upid), SchemaPattern(ids.UPID)]
 
 
 @method("POST", f"{_BASE}/start", permission=LoggedIn(), protected=True, task=True)
@@ -141,7 +141,7 @@ async def suspend(ctx: Context, p: BulkSuspend) -> Work:
     if p.statestorage is not None and not p.to_disk:
         raise ParameterError({"statestorage": "can only be used with 'to-disk'"})
     if p.to_disk:
-        _require_disk(ctx, p)
+        _require_suspend_to_disk(ctx, p)
     given = {"to_disk": p.to_disk, "statestorage": p.statestorage or ""}
     return _work(ctx, p, "suspend", given, wanted="running")
 
@@ -155,7 +155,7 @@ async def migrate(ctx: Context, p: BulkMigrate) -> Work:
 
 
 @method("POST", _PART, permission=NodeOnly(), where=Where.NODE, protected=True)
-async def part(ctx: Context, p: Part) -> str:
+async def start_guest_task(ctx: Context, p: GuestTaskParameters) -> str:
     """Start the task for one guest on this node, and return its UPID."""
     manager = ctx.service(GuestManager)
     manager.registry.file(p.vmid)
@@ -173,7 +173,7 @@ async def part(ctx: Context, p: Part) -> str:
 
 
 @method("GET", _END, permission=NodeOnly(), where=Where.NODE, protected=True)
-async def part_end(ctx: Context, p: PartEnd) -> str | None:
+async def wait_guest_task(ctx: Context, p: WaitTaskParameters) -> str | None:
     """Wait for a guest's task to end. Returns its status, or nothing if it is still running after 30 s."""
     try:
         return (await ctx.service(TaskRunner).wait(p.upid, WAIT_S)).status
@@ -181,7 +181,7 @@ async def part_end(ctx: Context, p: PartEnd) -> str | None:
         return None
 
 
-def _request_to_ha(ctx: Context, p: Part) -> Work | None:
+def _request_to_ha(ctx: Context, p: GuestTaskParameters) -> Work | None:
     """Returns a task that asks HA to carry out the action, or ``None`` if this node must do it itself.
 
     The result is ``None`` if HA does not manage the guest. It is also ``None`` for suspending and resuming,
@@ -190,7 +190,7 @@ def _request_to_ha(ctx: Context, p: Part) -> Work | None:
     running = ctx.service(GuestManager).running(p.vmid)
     if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):
         return None
-    work = high_availability(ctx).work(Wanted(p.action, p.vmid, p.user, p.timeout, p.target))
+    work = high_availability(ctx).work(HaRequest(p.action, p.vmid, p.user, p.timeout, p.target))
     if work is not None and p.action == "migrate" and running is not None and not p.online:
         raise GuestError(f"can't migrate running VM {p.vmid} without --online")
     return work
@@ -207,14 +207,14 @@ async def _start(manager: GuestManager, vmid: int, log: TaskLog) -> None:
         log.line(f"VM {vmid} is already running")
 
 
-async def _shut_down(manager: GuestManager, p: Part, log: TaskLog) -> None:
+async def _shut_down(manager: GuestManager, p: GuestTaskParameters, log: TaskLog) -> None:
     if manager.running(p.vmid) is None:
         log.line(f"VM {p.vmid} is not running")
     else:
         await manager.shutdown(p.vmid, timeout=p.timeout, force=p.force_stop)
 
 
-async def _suspend(ctx: Context, p: Part, log: TaskLog) -> None:
+async def _suspend(ctx: Context, p: GuestTaskParameters, log: TaskLog) -> None:
     manager = ctx.service(GuestManager)
     if manager.running(p.vmid) is None:
         log.line(f"VM {p.vmid} is not running")
@@ -224,7 +224,7 @@ async def _suspend(ctx: Context, p: Part, log: TaskLog) -> None:
         await manager.suspend(p.vmid)
 
 
-def _require_disk(ctx: Context, p: BulkSuspend) -> None:
+def _require_suspend_to_disk(ctx: Context, p: BulkSuspend) -> None:
     """Raise ``PermissionDenied`` if the caller may not save these guests' memory to disk."""
     storage = "/storage" if p.statestorage is None else f"/storage/{p.statestorage}"
     places = ["/vms"] if p.vms is None else [f"/vms/{vmid}" for vmid in p.vms]
@@ -233,7 +233,7 @@ def _require_disk(ctx: Context, p: BulkSuspend) -> None:
         ctx.require(path, privilege)
 
 
-def _options(ctx: Context, p: Part) -> MigrationOptions:
+def _options(ctx: Context, p: GuestTaskParameters) -> MigrationOptions:
     return MigrationOptions(
         vmid=p.vmid,
         target=p.target,
@@ -272,7 +272,8 @@ def _work(
     vmids = [
         vmid
         for vmid, node in places.items()
-        if node != target and (_concerned(told.get((node, vmid)), wanted) if p.vms is None else vmid in p.vms)
+        if node != target
+        and (_should_include(told.get((node, vmid)), wanted) if p.vms is None else vmid in p.vms)
     ]
     peers, store, user = ctx.service(Peers), ctx.store, ctx.identity.name
 
@@ -284,7 +285,7 @@ def _work(
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
         upid = str(await peers.call(node, "POST", path, question, timeout=ASK_TIMEOUT_S))
         log.line(f"VM {vmid}: {action} on node '{node}': {upid}")
-        status = await _end_of(peers, node, upid)
+        status = await _wait_for_task(peers, node, upid)
         if status != OK:
             raise KvorumError(status)
 
@@ -292,10 +293,10 @@ def _work(
     return Work(f"bulk{action}", "", lambda log: walk(vmids, at_once, one, log))
 
 
-async def _end_of(peers: Peers, node: str, upid: str) -> str:
+async def _wait_for_task(peers: Peers, node: str, upid: str) -> str:
     """Wait for a guest's task to end, and return its exit status.
 
-    Raises ``KvorumError`` if the request to the task's node fails ``MOST_FAILURES`` times in a row.
+    Raises ``KvorumError`` if the request to the task's node fails ``MAX_FAILURES`` times in a row.
     """
     failures = 0
     while True:
@@ -304,16 +305,16 @@ async def _end_of(peers: Peers, node: str, upid: str) -> str:
             status = await peers.call(node, "GET", path, timeout=WAIT_S + ASK_TIMEOUT_S)
         except KvorumError:
             failures += 1
-            if failures == MOST_FAILURES:
+            if failures == MAX_FAILURES:
                 raise
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_DELAY_S)
             continue
         failures = 0
         if status is not None:
             return str(status)
 
 
-def _concerned(record: GuestRecord | None, wanted: str) -> bool:
+def _should_include(record: GuestRecord | None, wanted: str) -> bool:
     """Returns whether a bulk action should include a guest, judging by the guest's status.
 
     ``record`` is the status that the guest's node has published, and ``wanted`` is the status that the action

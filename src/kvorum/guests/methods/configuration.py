@@ -22,7 +22,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, emptied, settings_of, words
 from kvorum.guests.methods.rate import import_rates_kib_s
-from kvorum.guests.methods.setting_rights import check_change, check_given
+from kvorum.guests.methods.setting_rights import check_change, check_host_resources
 from kvorum.guests.methods.settings import (
     CONFIG_OWN,
     CREATE_OWN,
@@ -39,7 +39,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import guest_replication
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.creation import Making, generated, new_identity
+from kvorum.guests.volumes.creation import VolumeCreator, new_identity, with_generated_values
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.interface import (
     Boolean,
@@ -98,17 +98,17 @@ class DestroyParameters(GuestPath):
 async def create(ctx: Context, p: CreateParameters) -> Work:
     """Create a virtual machine, or restore one from a backup."""
     if p.archive:
-        return await _restored(ctx, p, p.archive)
+        return await _restore_work(ctx, p, p.archive)
     given = {"force": p.force, "live-restore": p.live_restore}
     if alone := [name for name, value in given.items() if value]:
         raise ParameterError(dict.fromkeys(alone, "can only be used with 'archive'"))
-    check_place(ctx, p.vmid, p.pool)
+    check_may_create(ctx, p.vmid, p.pool)
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
     manager.check_quorum()
-    settings = generated(p.vmid, settings_of(p, CREATE_OWN), mac_prefix(ctx))
+    settings = with_generated_values(p.vmid, settings_of(p, CREATE_OWN), mac_prefix(ctx))
     settings = {**new_identity(manager.starter.facts.version), **settings}
-    check_given(ctx, settings)
+    check_host_resources(ctx, settings)
     check_drive_rights(ctx, p.vmid, settings, None)
     rates = import_rates_kib_s(ctx, settings, p.bwlimit)
     if owner := manager.registry.owner(p.vmid):
@@ -125,7 +125,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
             unfinished.operation(p.vmid, "create", created=True, log=log) as under_way,
         ):
             await manager.registry.create(empty.edit({"lock": CREATE_LOCK}), who)
-            made = await Making(storages, p.vmid, under_way, log.line, rates).realise(settings)
+            made = await VolumeCreator(storages, p.vmid, under_way, log.line, rates).create_volumes(settings)
             await manager.registry.edit(p.vmid, made, frozenset({"lock"}), who=who)
         if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
@@ -135,7 +135,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     return Work("qmcreate", str(p.vmid), run)
 
 
-async def _restored(ctx: Context, p: CreateParameters, archive: str) -> Work:
+async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work:
     changes = settings_of(p, CREATE_OWN)
     if drives := [key for key in changes if is_disk_key(key)]:
         raise ParameterError(
@@ -148,7 +148,7 @@ async def _restored(ctx: Context, p: CreateParameters, archive: str) -> Work:
     return await ctx.service(Restoring).work(ctx, options)
 
 
-def check_place(ctx: Context, vmid: int, pool: str | None) -> None:
+def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:
     """Check that the caller may create this guest, and that ``pool`` exists if one is given.
 
     The caller needs ``VM.Allocate`` on the guest or on the pool.
@@ -168,12 +168,12 @@ async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
     file = registry.file(p.vmid)
     config = registry.config(p.vmid)
     if p.snapshot:
-        settings = _at(config, p.snapshot).settings
+        settings = _snapshot_config(config, p.snapshot).settings
         description = config.document.section_description(p.snapshot)
     else:
         description = config.document.description
         settings = config.settings if p.current else config.applied().settings
-    trouble = {"kvorum-trouble": config.trouble} if config.trouble else {}
+    trouble = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
     return {**shown_settings(settings, description), **trouble, "digest": file.digest}
 
 
@@ -264,7 +264,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
-    config = _at(config, p.snapshot) if p.snapshot else config.applied()
+    config = _snapshot_config(config, p.snapshot) if p.snapshot else config.applied()
     numbers = {name: 3 + index for index, name in enumerate(socket_names(config))}
     drives = {}
     for key, disk in config.disks.items():
@@ -281,7 +281,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
     return [*_by_option(arguments)] if p.pretty else [*arguments]
 
 
-def _at(config: GuestConfig, snapshot: str) -> GuestConfig:
+def _snapshot_config(config: GuestConfig, snapshot: str) -> GuestConfig:
     """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
     settings = tree.snapshot(config, snapshot).settings
     return GuestConfig.parse(config.vmid, "", config.document.file).edit(settings)
@@ -307,7 +307,7 @@ def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
 
 def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
-    settings = generated(p.vmid, settings_of(p, CONFIG_OWN), mac_prefix(ctx))
+    settings = with_generated_values(p.vmid, settings_of(p, CONFIG_OWN), mac_prefix(ctx))
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
     present = ctx.service(GuestManager).registry.config(p.vmid)
     check_change(ctx, settings, delete | revert, present)

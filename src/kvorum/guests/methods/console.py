@@ -15,14 +15,20 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Conversation,
     Download,
     Privilege,
     WebSocket,
+    WebSocketHandler,
     Where,
     method,
 )
-from kvorum.tasks.consoles import ConsoleOffer, SocketQuestion, Wanted, offer, taken
+from kvorum.tasks.consoles import (
+    ConsoleOffer,
+    ConsoleSettings,
+    ConsoleSocketParameters,
+    attach_handler,
+    offer,
+)
 
 _BASE = "/nodes/{node}/qemu/{vmid}"
 _CONSOLE = Privilege("/vms/{vmid}", "VM.Console")
@@ -64,7 +70,7 @@ class TerminalParameters(GuestPath):
     )
 
 
-class GuestSocketParameters(SocketQuestion, GuestPath):
+class GuestSocketParameters(ConsoleSocketParameters, GuestPath):
     """The parameters of the websocket for a guest's console."""
 
 
@@ -95,9 +101,9 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
 
     async def talk(socket: WebSocket) -> str:
         secret = password or found["ticket"]
-        return await display.show(socket, manager, guest, secret, demanded=p.generate_password)
+        return await display.relay_vnc(socket, manager, guest, secret, demanded=p.generate_password)
 
-    found = offer(ctx, Wanted(_path(p.vmid), talk, id=str(p.vmid), greets=False))
+    found = offer(ctx, ConsoleSettings(_path(p.vmid), talk, id=str(p.vmid), greets=False))
     ca = ctx.store.read(_CA)
     answer = DisplayOffer(
         port=found["port"],
@@ -124,14 +130,14 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     port = p.serial or there[0]
     if port not in there:
         raise ParameterError({"serial": f"VM {p.vmid} has no '{port}'; it has {', '.join(there)}"})
-    wanted = Wanted(_path(p.vmid), lambda socket: ports.show(socket, guest, port), id=str(p.vmid))
+    wanted = ConsoleSettings(_path(p.vmid), lambda socket: ports.relay(socket, guest, port), id=str(p.vmid))
     return offer(ctx, wanted)
 
 
 @method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)
-async def websocket(ctx: Context, p: GuestSocketParameters) -> Conversation:
+async def websocket(ctx: Context, p: GuestSocketParameters) -> WebSocketHandler:
     """Opens the websocket of a console that was requested with ``vncproxy`` or ``termproxy``."""
-    return taken(ctx, p, _path(p.vmid))
+    return attach_handler(ctx, p, _path(p.vmid))
 
 
 @method("GET", f"/kvorum{_BASE}/screenshot", permission=_CONSOLE, where=Where.NODE, protected=True)
@@ -142,7 +148,7 @@ async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
     manager = ctx.service(GuestManager)
     guest = manager.need_running(p.vmid)
     file = manager.starter.files.path(p.vmid, "png")
-    await display.picture(guest, file)
+    await display.write_screenshot(guest, file)
     return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
 
 

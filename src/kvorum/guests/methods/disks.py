@@ -11,7 +11,7 @@ from pydantic import BeforeValidator, Field
 from kvorum.core.errors import ParameterError
 from kvorum.guests.change import ConfigChange
 from kvorum.guests.config import Disk, options
-from kvorum.guests.config.boot import joined
+from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -283,7 +283,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
                 if key.startswith("unused")
                 else Disk.parse(str(made)).with_volume(made, size)
             )
-            order, sentence = joined(config, {key: str(disk)})
+            order, sentence = boot_order_for_new_disk(config, {key: str(disk)})
             # The drive's former volume becomes unused if it belongs to the guest.
             changed = config.changed({key: str(disk), **order}, frozenset())
             await manager.registry.replace(config, changed, who=who)

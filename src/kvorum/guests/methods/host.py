@@ -18,10 +18,10 @@ async def up(ctx: Context, p: OfNode) -> str:
 
     Returns the task's UPID.
     """
-    return ctx.service(HostGuests).come_up()
+    return ctx.service(HostGuests).start_onboot_guests()
 
 
 @method("POST", f"{_BASE}/down", permission=RootOnly(), where=Where.NODE, protected=True, task=True)
 async def down(ctx: Context, p: OfNode) -> Work:
     """Shut down all guests of the node in reverse start order, even locked ones. Works without quorum."""
-    return ctx.service(HostGuests).going_down()
+    return ctx.service(HostGuests).shutdown_work()

@@ -12,14 +12,14 @@ from pydantic import Field
 
 from kvorum.core.errors import check_node
 from kvorum.guests.errors import GuestError
-from kvorum.guests.high_availability import Wanted, high_availability
+from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, storage_map
 from kvorum.guests.methods.rate import copied_storages, rate_kib_s
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -99,7 +99,9 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     local, needed = [], set()
-    for volume, each in {each.volume: each for each in named(config) if not each.snapshot}.items():
+    for volume, each in {
+        each.volume: each for each in volume_references(config) if not each.snapshot
+    }.items():
         entry, disk = storages.config().get(volume.storage), each.disk
         needed.add(volume.storage)
         if not entry.shared:
@@ -148,7 +150,7 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     if manager.running(p.vmid) is not None and not p.online:
         raise GuestError(f"can't migrate running VM {p.vmid} without --online")
     manager.check_unlocked(manager.registry.config(p.vmid))
-    wanted = Wanted("migrate", p.vmid, ctx.identity.name, target=p.target)
+    wanted = HaRequest("migrate", p.vmid, ctx.identity.name, target=p.target)
     if (work := high_availability(ctx).work(wanted)) is not None:
         return work
     _check_target_storages(ctx, targets)

@@ -103,7 +103,7 @@ def _given(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
         try:
             if key not in own:
                 _check_length(key, str(value))
-                result[key] = options.spelled(key, str(value))
+                result[key] = options.normalize(key, str(value))
         except ValueError as error:
             errors[key] = str(error).removeprefix(f"key '{key}': ")
     if errors:

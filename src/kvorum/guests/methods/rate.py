@@ -12,7 +12,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.migration.options import target_storage
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.interface import Context
 from kvorum.storage import StorageConfig, Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of
@@ -44,7 +44,7 @@ def copied_storages(
     because the migration reports that error itself.
     """
     copied: set[str] = set()
-    for here in {each.volume.storage for each in named(config) if not each.snapshot}:
+    for here in {each.volume.storage for each in volume_references(config) if not each.snapshot}:
         shared = storages.get(here).shared
         there = target_storage(targets or {}, here, shared=shared)
         if not shared or there != here:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
-from kvorum.guests.config.drives import content, is_cloudinit, is_disk_key, readable
+from kvorum.guests.config.drives import content, is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.hardware import Usb
 from kvorum.interface import Context
 
@@ -51,7 +51,7 @@ def privileges(key: str, value: str) -> frozenset[str]:
     """Returns the privileges that are needed to set this value or to remove it."""
     if not is_disk_key(key):
         return frozenset({_BY_FAMILY.get(_family(key), "VM.Config.Options")})
-    return frozenset({"VM.Config.CDROM" if _is_disc(value) else "VM.Config.Disk"})
+    return frozenset({"VM.Config.CDROM" if _counts_as_cdrom(value) else "VM.Config.Disk"})
 
 
 def check_change(
@@ -69,11 +69,13 @@ def check_change(
             if not ctx.allowed(path, privilege):
                 raise PermissionDenied(f"Permission check failed ({path}, {privilege}): '{key}'")
         for value in values:
-            _check_node(ctx, key, value)
-    check_given(ctx, settings, present)
+            _check_root_only(ctx, key, value)
+    check_host_resources(ctx, settings, present)
 
 
-def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig | None = None) -> None:
+def check_host_resources(
+    ctx: Context, settings: Mapping[str, str], present: GuestConfig | None = None
+) -> None:
     """Check that the caller may use the host devices, snippets and bridges that ``settings`` refer to.
 
     ``present`` is the guest's current configuration. Snippets and bridges that are the same in ``present``
@@ -81,7 +83,7 @@ def check_given(ctx: Context, settings: Mapping[str, str], present: GuestConfig 
     """
     had = present.settings if present is not None else {}
     for key, value in sorted(settings.items()):
-        _check_node(ctx, key, value)
+        _check_root_only(ctx, key, value)
         if key == "cicustom" and value != had.get(key):
             _check_snippets(ctx, value)
     check_cards(ctx, settings, had)
@@ -93,7 +95,7 @@ def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     If a guest has a root-only setting, only root may clone the guest. The exception is ``hookscript``. Root
     chose that script, and it gives the clone no access to the node.
     """
-    paths = {key for key, disk in readable(settings).items() if disk.file.startswith("/")}
+    paths = {key for key, disk in parse_drives(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):
         if key != "hookscript" and not is_root(ctx) and (key in paths or _root_only(key, value)):
             raise PermissionDenied(
@@ -110,7 +112,9 @@ def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str
     checked. Raises ``PermissionDenied``.
     """
     for key, value in sorted(settings.items()):
-        if _family(key) == "net" and (key not in had or _place(value) != _place(had[key])):
+        if _family(key) == "net" and (
+            key not in had or _bridge_and_vlans(value) != _bridge_and_vlans(had[key])
+        ):
             _check_bridge(ctx, key, Nic.parse(value))
 
 
@@ -118,7 +122,7 @@ def _family(key: str) -> str:
     return key.rstrip("0123456789")
 
 
-def _is_disc(value: str) -> bool:
+def _counts_as_cdrom(value: str) -> bool:
     """Returns whether a drive counts as a CD for the purpose of privileges.
 
     This is true for a cloud-init drive, and for a CD drive that holds an ISO image or has no volume.
@@ -131,7 +135,7 @@ def _is_disc(value: str) -> bool:
     return is_cloudinit(disk) or (disk.is_cdrom and (volume is None or content(volume) == "iso"))
 
 
-def _check_node(ctx: Context, key: str, value: str) -> None:
+def _check_root_only(ctx: Context, key: str, value: str) -> None:
     """Raise ``PermissionDenied`` if only root may set or remove this value, and the caller is not root."""
     if is_root(ctx) or not _root_only(key, value):
         return
@@ -140,10 +144,10 @@ def _check_node(ctx: Context, key: str, value: str) -> None:
 
 
 def _root_only(key: str, value: str) -> bool:
-    return _family(key) in _ROOT_ONLY or _of_node(key, value)
+    return _family(key) in _ROOT_ONLY or _is_host_passthrough(key, value)
 
 
-def _of_node(key: str, value: str) -> bool:
+def _is_host_passthrough(key: str, value: str) -> bool:
     """Returns whether a ``usbN`` or ``serialN`` setting passes a host device through to the guest."""
     if not value or _family(key) not in ("usb", "serial"):
         return False
@@ -161,7 +165,7 @@ def _check_snippets(ctx: Context, value: str) -> None:
             raise PermissionDenied(f"Permission check failed ({path}, Datastore.Allocate): '{volume}'")
 
 
-def _place(value: str) -> tuple[str | None, str, str]:
+def _bridge_and_vlans(value: str) -> tuple[str | None, str, str]:
     """Returns the bridge and the VLANs of a card."""
     nic = Nic.parse(value)
     return nic.bridge, nic.options.get("tag", ""), nic.options.get("trunks", "")

@@ -6,7 +6,7 @@ from pydantic import Field
 
 from kvorum.core.errors import Conflict
 from kvorum.guests.config import reading
-from kvorum.guests.high_availability import Wanted, high_availability
+from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import shown_settings
 from kvorum.guests.methods.parameters import GuestPath
@@ -114,7 +114,7 @@ async def delete(ctx: Context, p: DeleteParameters) -> Work:
 async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     """Rollback VM state to specified snapshot."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    manager, ha, start = ctx.service(GuestManager), high_availability(ctx), Wanted("start", p.vmid, who)
+    manager, ha, start = ctx.service(GuestManager), high_availability(ctx), HaRequest("start", p.vmid, who)
     _, found = await snapshots.check_rollback(p.vmid, p.snapname)
     if found.wakes and manager.running(p.vmid) is None and ha.work(start) is not None:
         raise Conflict(

@@ -6,7 +6,7 @@ from pydantic import Field
 
 from kvorum.access import Authentication, SpiceTicket
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
-from kvorum.guests.console.spice import SpiceSessions, show
+from kvorum.guests.console.spice import SpiceSessions, relay_channel
 from kvorum.guests.console.viewer_file import SpiceConfig, spice_config
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -14,10 +14,10 @@ from kvorum.guests.methods.parameters import GuestPath
 from kvorum.interface import (
     Anyone,
     Context,
-    Conversation,
     Privilege,
     ViewerFile,
     WebSocket,
+    WebSocketHandler,
     Where,
     Work,
     method,
@@ -79,7 +79,7 @@ async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
 
 @method("GET", f"/kvorum{_BASE}/spicesocket", permission=Anyone(), where=Where.NODE, protected=True,
         websocket=True)  # fmt: skip
-async def channel(ctx: Context, p: SpiceSocketParameters) -> Conversation:
+async def channel(ctx: Context, p: SpiceSocketParameters) -> WebSocketHandler:
     """Opens a websocket for one channel of a SPICE session. The node's spiceproxy calls this method.
 
     The ticket identifies the session. The user who created the session must still have ``VM.Console`` on the
@@ -94,7 +94,7 @@ async def channel(ctx: Context, p: SpiceSocketParameters) -> Conversation:
     guest = manager.need_running(p.vmid)
 
     async def talk(socket: WebSocket) -> None:
-        if reason := await show(socket, manager, guest, session):
+        if reason := await relay_channel(socket, manager, guest, session):
             raise KvorumError(reason)
 
     return talk

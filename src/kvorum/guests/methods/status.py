@@ -14,11 +14,11 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.hibernate.state import SUSPENDED
-from kvorum.guests.high_availability import Wanted, high_availability
+from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, refused
 from kvorum.guests.preconditions import check_running, check_start
-from kvorum.guests.snapshots.state_volume import place as place_of_memory
+from kvorum.guests.snapshots.state_volume import default_state_storage as place_of_memory
 from kvorum.guests.status.row import Row, guest_row
 from kvorum.interface import (
     Boolean,
@@ -181,7 +181,7 @@ async def current(ctx: Context, p: GuestPath) -> Row:
         config = manager.registry.config(p.vmid)
         row["agent"] = config.agent.enabled
         row["serial"] = bool(config.serials)
-        if lacking := manager.starter.resources.unlimited(config):
+        if lacking := manager.starter.resources.unenforced_limits_warning(config):
             row["kvorum-limits"] = lacking
     return {**row, "ha": high_availability(ctx).status(p.vmid)}
 
@@ -195,7 +195,7 @@ async def start(ctx: Context, p: StartParameters) -> Work:
     manager = ctx.service(GuestManager)
     manager.check_known(p.vmid)
     manager.check_quorum()
-    if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
+    if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
         return work
     check_start(manager, p.vmid, skiplock=p.skiplock)
 
@@ -213,7 +213,7 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
     """Stop virtual machine. The qemu process will exit immediately."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "stop")
-    wanted = Wanted("stop", p.vmid, ctx.identity.name)
+    wanted = HaRequest("stop", p.vmid, ctx.identity.name)
     if not p.without_quorum and (work := high_availability(ctx).work(wanted)) is not None:
         return work
 
@@ -244,7 +244,7 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     """Shut down the VM: press its power button and wait. With ``forceStop``, stop it after the timeout."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "shutdown")
-    wanted = Wanted("shutdown", p.vmid, ctx.identity.name, p.timeout)
+    wanted = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
     if not p.without_quorum and (work := high_availability(ctx).work(wanted)) is not None:
         return work
     if not manager.held(p.vmid):
@@ -302,7 +302,7 @@ async def reboot(ctx: Context, p: RebootParameters) -> Work:
 )  # fmt: skip
 async def suspend(ctx: Context, p: SuspendParameters) -> Work:
     """Suspend virtual machine. Its memory stays in QEMU, or is saved to disk with ``todisk``."""
-    require_right_to_disk(ctx, p.vmid, "todisk", p.todisk, "statestorage", p.statestorage)
+    require_suspend_to_disk(ctx, p.vmid, "todisk", p.todisk, "statestorage", p.statestorage)
     manager, who = ctx.service(GuestManager), ctx.identity.name
     check_running(manager, p.vmid, skiplock=p.skiplock)
     if p.todisk:
@@ -329,7 +329,7 @@ async def resume(ctx: Context, p: ResumeParameters) -> Work:
     manager = ctx.service(GuestManager)
     if manager.registry.config(p.vmid).lock == SUSPENDED and manager.running(p.vmid) is None:
         manager.check_quorum()
-        if (work := high_availability(ctx).work(Wanted("start", p.vmid, ctx.identity.name))) is not None:
+        if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
             return work
         return Work("qmresume", str(p.vmid), lambda log: manager.start(p.vmid, say=log.line))
     check_running(manager, p.vmid, skiplock=p.skiplock)
@@ -355,7 +355,7 @@ def _check_can_end(
         )
 
 
-def require_right_to_disk(
+def require_suspend_to_disk(
     ctx: Context, vmid: int, flag: str, to_disk: bool, place: str, storage: str | None
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.

@@ -13,20 +13,20 @@ from collections.abc import Mapping
 
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.guests.cloudinit.drive import new_drive
+from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import (
     base_owner,
     content,
+    content_type_error,
     is_cloudinit,
     is_disk_key,
-    misuse,
     owner,
-    readable,
+    parse_drives,
 )
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods.setting_rights import is_root
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.interface import Context
 
 ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
@@ -59,18 +59,18 @@ def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestCo
         _check_source(ctx, vmid, key, VolumeId.parse(source))
     volume = disk.volume
     made = not disk.is_cdrom and (source or disk.new_size_gib is not None)
-    if volume is None or made or new_drive(disk) is not None:
+    if volume is None or made or new_drive_storage(disk) is not None:
         return
-    if why := misuse(disk):
+    if why := content_type_error(disk):
         raise ParameterError({key: why})
-    has = named(present) if present is not None else []
+    has = volume_references(present) if present is not None else []
     has = [each for each in has if each.volume == volume and not each.snapshot]
     writable = any(not each.key.startswith("unused") and not _only_read(each.disk) for each in has)
     if not writable and not (_only_read(disk) and any(_only_read(each.disk) for each in has)):
         check_volume(ctx, vmid, volume, ATTACH)
     base = base_owner(volume)
     if base not in (None, vmid) and not has:
-        _need_owners(ctx, base, volume, COPY)
+        _require_on_owner(ctx, base, volume, COPY)
 
 
 def _only_read(disk: Disk) -> bool:
@@ -98,14 +98,14 @@ def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> N
     ``Datastore.Allocate`` on the storage.
     """
     if content(volume) == "images" and (whose := owner(volume)) != vmid:
-        _need_owners(ctx, whose, volume, privilege)
+        _require_on_owner(ctx, whose, volume, privilege)
 
 
 def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
     """Check that the caller may resize a drive's volume. Raises ``PermissionDenied`` and ``GuestError``."""
     if (disk := config.disks.get(key)) is None:
         return
-    if why := misuse(disk):
+    if why := content_type_error(disk):
         raise GuestError(f"VM {config.vmid}: {key}: {why}")
     if disk.volume is not None:
         check_volume(ctx, config.vmid, disk.volume, ATTACH)
@@ -118,15 +118,15 @@ def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str])
     Raises ``PermissionDenied`` if a privilege is missing, and ``GuestError`` for a volume of the wrong
     content type.
     """
-    for key, disk in readable(settings).items():
+    for key, disk in parse_drives(settings).items():
         if disk.volume is None or is_cloudinit(disk):
             continue
-        if why := misuse(disk):
+        if why := content_type_error(disk):
             raise GuestError(f"VM {config.vmid} can't be cloned: {key}: {why}")
         check_volume(ctx, config.vmid, disk.volume, COPY)
 
 
-def _need_owners(ctx: Context, whose: int | None, volume: VolumeId, privilege: str) -> None:
+def _require_on_owner(ctx: Context, whose: int | None, volume: VolumeId, privilege: str) -> None:
     """Require ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the storage."""
     storage = f"/storage/{volume.storage}"
     if ctx.allowed(storage, "Datastore.Allocate"):

@@ -21,7 +21,7 @@ from kvorum.store import Change, Store
 
 ARRIVE_S = 10.0
 """How long QEMU may take to load the remaining memory after the source has sent everything."""
-LOOK_S = 0.05
+POLL_S = 0.05
 LOCK = "migrate"
 
 
@@ -54,7 +54,7 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
     return Ending.MOVED if lock_of(here.text) == LOCK else Ending.UNLOCKED
 
 
-async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
+async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
     """Wait until the store shows how the migration has ended, and return that ending.
 
     If the configuration is on the source and has no lock, the source has normally cancelled the migration.
@@ -64,7 +64,7 @@ async def decided(store: Store, vmid: int, source: str, *, locked: bool) -> Endi
     there, changed = config_path(source, vmid), asyncio.Event()
     move = _Move(there, config_path(store.node, vmid))
     told = (_noted(store.watch("nodes"), move), store.watch_membership())
-    watching = [asyncio.create_task(_tell(changes, changed)) for changes in told]
+    watching = [asyncio.create_task(_signal_changes(changes, changed)) for changes in told]
     try:
         while True:
             changed.clear()
@@ -111,25 +111,25 @@ async def _noted(changes: AsyncIterator[Change], move: _Move) -> AsyncIterator[C
         yield change
 
 
-async def _tell(changes: AsyncIterator[object], changed: asyncio.Event) -> None:
+async def _signal_changes(changes: AsyncIterator[object], changed: asyncio.Event) -> None:
     async for _ in changes:
         changed.set()
 
 
-async def is_whole(guest: RunningGuest) -> bool:
+async def is_memory_complete(guest: RunningGuest) -> bool:
     """Returns whether all of the guest's memory has arrived. Waits up to ``ARRIVE_S`` for the rest of it."""
     async with guest.monitor.listen("MIGRATION") as events:
         try:
             async with asyncio.timeout(ARRIVE_S):
                 while await guest.refresh() == "inmigrate":
                     with contextlib.suppress(TimeoutError):
-                        await events.next(LOOK_S)  # the event may come shortly before the new status
+                        await events.next(POLL_S)  # the event may come shortly before the new status
         except (TimeoutError, GuestError, DeadlineExceeded):
             return False
     return True
 
 
-async def are_disks_whole(guest: RunningGuest) -> bool:
+async def are_disks_complete(guest: RunningGuest) -> bool:
     """Returns whether the guest's disks were copied completely.
 
     The source sends memory only after the disks, so this checks whether the memory transfer has begun.

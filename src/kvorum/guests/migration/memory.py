@@ -32,7 +32,7 @@ Alive = Callable[[], None]
 """A check that raises an error if the transfer must stop, for example because the target is offline."""
 
 
-class Memory:
+class MemoryTransfer:
     """The transfer of one guest's memory."""
 
     def __init__(self, monitor: Monitor, log: TaskLog, alive: Alive) -> None:
@@ -88,7 +88,7 @@ class Memory:
                     event = await events.next(TICK_S)
                 except TimeoutError:
                     self._alive()
-                    watch.tell(await monitor.execute("query-migrate"))
+                    watch.report_progress(await monitor.execute("query-migrate"))
                     continue
                 if event.name == "STOP":
                     self._stopped_at = event.at
@@ -109,7 +109,7 @@ class Memory:
         """Record the end of the downtime. Call this when the guest runs at the target."""
         self.downtime_ms = round((time.monotonic() - self._stopped_at) * 1000) if self._stopped_at else 0
 
-    def standstill(self, ended_at: Sequence[tuple[Do, float]]) -> str:
+    def downtime_breakdown(self, ended_at: Sequence[tuple[Do, float]]) -> str:
         """Returns a log line that breaks the guest's downtime down by step, in milliseconds."""
         parts, before = [], self._stopped_at
         for step, end in ended_at:
@@ -131,7 +131,7 @@ class Memory:
             try:
                 await events.until(_has_ended, CANCEL_DEADLINE_S)
             except QmpLate:
-                await yank.break_off(self._monitor, migration=True)
+                await yank.yank_connections(self._monitor, migration=True)
                 await events.until(_has_ended, CANCEL_DEADLINE_S)
 
     async def _why(self, status: str) -> str:
@@ -151,7 +151,7 @@ class _Progress:
         self._moved = 0
         self._moved_at = time.monotonic()
 
-    def tell(self, answer: dict[str, Any]) -> None:
+    def report_progress(self, answer: dict[str, Any]) -> None:
         """Log the progress. Raises ``MigrationFailed`` if there has been no progress for too long."""
         ram = answer.get("ram")
         now = time.monotonic()
@@ -209,8 +209,8 @@ async def mirror_disks(
     if a job fails.
     """
     keys = list(targets)
-    if {_job(key) for key in keys} & (await block_nodes.present(monitor)).keys():
-        await give_up_disks(monitor, keys)  # remove what a cancelled mirror job has left behind
+    if {_job(key) for key in keys} & (await block_nodes.query_nodes(monitor)).keys():
+        await cancel_disk_jobs(monitor, keys)  # remove what a cancelled mirror job has left behind
     on = {key: await block_nodes.current(monitor, key) for key in keys}
     async with monitor.listen("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED") as events:
         for key, target in targets.items():
@@ -226,7 +226,7 @@ async def mirror_disks(
                 event = await events.next(TICK_S)
             except TimeoutError:
                 alive()
-                stall = _tell_disks(await monitor.execute("query-block-jobs"), log, stall)
+                stall = _report_disk_progress(await monitor.execute("query-block-jobs"), log, stall)
                 continue
             if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but names no cause
                 drive, why = _drive(event.data["device"]), event.data.get("error", "I/O error")
@@ -259,8 +259,8 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
 
 async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, object]]) -> None:
     """Connect to the target's existing copies of the disks, for ``send_changes``. Raises ``QmpError``."""
-    if {_job(key) for key in targets} & (await block_nodes.present(monitor)).keys():
-        await give_up_disks(monitor, list(targets))
+    if {_job(key) for key in targets} & (await block_nodes.query_nodes(monitor)).keys():
+        await cancel_disk_jobs(monitor, list(targets))
     for key, target in targets.items():
         await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})
 
@@ -287,23 +287,23 @@ async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> 
         await monitor.execute("blockdev-del", {"node-name": _job(key)})
 
 
-async def let_go_of_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
+async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
     """Close the NBD connections to the target, so that the guest's writes can't hang if the target is gone.
 
     If ``memory`` is set, also closes the connection that carries the memory. Call this before sending any
     other command to QEMU. Cancelling a block job would block QEMU's main loop while the job still waits for
     the target.
     """
-    await yank.break_off(monitor, {_job(key) for key in keys}, migration=memory)
+    await yank.yank_connections(monitor, {_job(key) for key in keys}, migration=memory)
 
 
-async def give_up_disks(monitor: Monitor, keys: Sequence[str]) -> None:
+async def cancel_disk_jobs(monitor: Monitor, keys: Sequence[str]) -> None:
     """Cancel the block jobs that copy the disks in ``keys``. This works even if the target is gone.
 
     Raises ``QmpError`` if QEMU does not answer. The next migration cancels any job that is left.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
-        await let_go_of_target(monitor, keys)
+        await disconnect_target(monitor, keys)
         jobs = {job["device"] for job in await monitor.execute("query-block-jobs")}
         waiting = {_job(key) for key in keys} & jobs
         for job in waiting:
@@ -313,12 +313,14 @@ async def give_up_disks(monitor: Monitor, keys: Sequence[str]) -> None:
             while waiting:
                 event = await events.until(lambda event: event.data["device"] in waiting, CANCEL_DEADLINE_S)
                 waiting.discard(event.data["device"])
-    for name in {_job(key) for key in keys} & (await block_nodes.present(monitor)).keys():
+    for name in {_job(key) for key in keys} & (await block_nodes.query_nodes(monitor)).keys():
         with contextlib.suppress(QmpRefused):
             await monitor.execute("blockdev-del", {"node-name": name})
 
 
-def _tell_disks(jobs: Sequence[dict[str, Any]], log: TaskLog, before: tuple[int, float]) -> tuple[int, float]:
+def _report_disk_progress(
+    jobs: Sequence[dict[str, Any]], log: TaskLog, before: tuple[int, float]
+) -> tuple[int, float]:
     """Log the mirror jobs' progress. Returns the bytes copied so far, and when that number last changed.
 
     ``before`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.

@@ -14,16 +14,16 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.request import DiskRequest, Request, plugged, with_what_waits
+from kvorum.guests.migration.request import DiskRequest, Request, copied_attached, with_pending_volumes
 from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.firmware import seen_bytes
+from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
-from kvorum.guests.volumes.references import Named, check_own, named
+from kvorum.guests.volumes.references import VolumeReference, check_own, volume_references
 from kvorum.storage import Storages
 
 SIZE_DEADLINE_S = 60.0
-MOST_NAMED = 3
+MAX_NAMED = 3
 MULTIFD_FROM_MIB = 8192
 """A guest with at least this much memory is sent over several connections at once (QEMU's multifd).
 
@@ -55,8 +55,12 @@ class Outgoing:
                 f"({', '.join(held)}); remove them first, or shut the VM down before you migrate it"
             )
         if config.template:
-            await self._check_nothing_rests_on_it(request)
-        kept = [each.volume for each in named(config) if each.snapshot and each.own and self._is_copied(each)]
+            await self._check_no_linked_clones(request)
+        kept = [
+            each.volume
+            for each in volume_references(config)
+            if each.snapshot and each.own and self._is_copied(each)
+        ]
         if kept and self._storages.of(kept[0]).capabilities.shared:
             raise GuestError(
                 f"can't migrate VM {options.vmid}: the snapshots of '{kept[0]}' can't be copied to another "
@@ -74,14 +78,14 @@ class Outgoing:
                 "remove it first, or shut the VM down before you migrate it"
             )
 
-    async def _check_nothing_rests_on_it(self, request: Request) -> None:
+    async def _check_no_linked_clones(self, request: Request) -> None:
         """Raise ``GuestError`` if the template has a local disk on which linked clones depend."""
         for disk in request.disks:
             volume = VolumeId.parse(disk.volid)
             if disk.shared or not (clones := await self._storages.of(volume).clones(volume)):
                 continue
-            named = ", ".join(f"'{clone}'" for clone in clones[:MOST_NAMED])
-            more = f" and {len(clones) - MOST_NAMED} more" if len(clones) > MOST_NAMED else ""
+            named = ", ".join(f"'{clone}'" for clone in clones[:MAX_NAMED])
+            more = f" and {len(clones) - MAX_NAMED} more" if len(clones) > MAX_NAMED else ""
             raise GuestError(
                 f"can't migrate template VM {self._options.vmid}: its disk '{volume}' is only on this "
                 f"node, and these linked clones need it: {named}{more}; move the disks of the clones to "
@@ -102,11 +106,11 @@ class Outgoing:
                 f"can't migrate VM {options.vmid}: its drive {lost[0].key} can't be read ({lost[0]}); "
                 "correct it first"
             )
-        sent = with_what_waits(config)
+        sent = with_pending_volumes(config)
         if guest is not None and not options.online:
             raise GuestError(f"can't migrate running VM {options.vmid} without --online")
-        if guest is not None and not guest.answers.is_set():
-            raise GuestError(f"can't migrate: {guest.silence}")
+        if guest is not None and not guest.responsive.is_set():
+            raise GuestError(f"can't migrate: {guest.unresponsive_message}")
         record = guest.record if guest is not None else None
         big = config.memory_mib >= MULTIFD_FROM_MIB
         return Request(
@@ -130,7 +134,7 @@ class Outgoing:
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
         found = []
-        discs = [(each.key, each.disk) for each in named(config) if each.pending and each.disc]
+        discs = [(each.key, each.disk) for each in volume_references(config) if each.pending and each.disc]
         for key, disk in (*config.disks.items(), *config.unused.items(), *discs):
             volume = disk.volume
             if volume is None:
@@ -143,7 +147,7 @@ class Outgoing:
                     storage=self._target_storage(volume),
                     format=kind.format(volume),
                     size=disk.size_bytes or 0,
-                    shared=not self._goes_over(volume, disk),
+                    shared=not self._needs_copy(volume, disk),
                 )
             )
         return found
@@ -152,7 +156,7 @@ class Outgoing:
         """Returns the target's storage for a volume."""
         return self._options.storage(volume.storage, shared=self._storages.of(volume).capabilities.shared)
 
-    def _goes_over(self, volume: VolumeId, disk: Disk) -> bool:
+    def _needs_copy(self, volume: VolumeId, disk: Disk) -> bool:
         """Returns whether the target needs a volume of its own in place of ``volume``.
 
         This is false for a volume that stays on its shared storage. It is also false for CDs, except for
@@ -162,13 +166,13 @@ class Outgoing:
         seen = capabilities.shared and self._target_storage(volume) == volume.storage
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
 
-    def _is_copied(self, each: Named) -> bool:
+    def _is_copied(self, each: VolumeReference) -> bool:
         """Returns whether the target would need a copy of a volume. Cloud-init drives never need one."""
         if is_cloudinit(each.disk):
             return False
-        return self._goes_over(each.volume, each.disk)
+        return self._needs_copy(each.volume, each.disk)
 
-    def leaving(self, request: Request) -> list[VolumeId]:
+    def volumes_to_remove(self, request: Request) -> list[VolumeId]:
         """Returns the guest's own volumes that must be removed from this node after the migration."""
         there = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
         return [volume for volume in there if owner(volume) == self._options.vmid]
@@ -181,8 +185,10 @@ class Outgoing:
                 volume = VolumeId.parse(disk.volid)
                 async with asyncio.timeout(SIZE_DEADLINE_S):
                     size = await self._storages.of(volume).size(volume)
-                size = seen_bytes(disk.key, size)
-                if disk.key in plugged(request) and (guest := self._manager.running(self._options.vmid)):
+                size = guest_visible_bytes(disk.key, size)
+                if disk.key in copied_attached(request) and (
+                    guest := self._manager.running(self._options.vmid)
+                ):
                     size = await block_nodes.size(guest.monitor, disk.key)
                 if disk.key == "tpmstate0":
                     size = max(size, TPM_BYTES)  # swtpm truncates its file to the needed size

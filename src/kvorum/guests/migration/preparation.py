@@ -20,9 +20,9 @@ from kvorum.guests.migration.request import (
     DiskRequest,
     Request,
     TargetFacts,
-    beside,
     copied,
-    plugged,
+    copied_attached,
+    copied_unused,
     problems,
 )
 from kvorum.guests.migration.session import Session
@@ -124,7 +124,7 @@ class Preparation:
         template = config.template
         if template:  # QEMU only serves the disks; they become base volumes when they are complete
             config = config.edit({}, frozenset({"template"}))
-            volumes = {key: str(self._storages.of(v).based(v)) for key, v in session.volumes.items()}
+            volumes = {key: str(self._storages.of(v).name_as_base(v)) for key, v in session.volumes.items()}
         starter = self._manager.starter
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
@@ -138,7 +138,7 @@ class Preparation:
                 incoming=True,
                 only_disks=not request.online,
                 source=request.source,
-                sizes={disk.key: disk.size for disk in request.disks if disk.key in plugged(request)},
+                sizes={disk.key: disk.size for disk in request.disks if disk.key in copied_attached(request)},
                 announcer=session.announcer if request.online else None,
             )
             session.guest = guest
@@ -151,8 +151,8 @@ class Preparation:
             folder = secret.folder(starter.files.directory, request.vmid)
             await durable.in_thread(secret.write, folder, starter.resources, request.vmid, request.key)
             await secret.add(monitor, folder, "server")
-        for key in beside(request):
-            await self._open_beside(guest, key, config.unused[key])
+        for key in copied_unused(request):
+            await self._open_unused(guest, key, config.unused[key])
         disk_port = await self._export_disks(session, address) if session.volumes else 0
         if not request.online:
             return Answer(address=address, disk_port=disk_port, volumes=volumes)
@@ -173,7 +173,7 @@ class Preparation:
             )
         return Answer(address=address, memory_port=ports[0], disk_port=disk_port, volumes=volumes)
 
-    async def _open_beside(self, guest: RunningGuest, key: str, disk: Disk) -> None:
+    async def _open_unused(self, guest: RunningGuest, key: str, disk: Disk) -> None:
         """Have QEMU open an unused volume of the guest, so that the source can write to it over NBD."""
         drive = await self._manager.starter.drive(guest.vmid, key, disk)
         assert drive is not None
@@ -187,7 +187,7 @@ class Preparation:
         with socket.socket(family, socket.SOCK_STREAM) as server:
             server.bind((address, 0))
             server.listen(16)
-            await monitor.give(server.fileno(), "getfd", {"fdname": "nbd-listen"})
+            await monitor.send_fd(server.fileno(), "getfd", {"fdname": "nbd-listen"})
             port = int(server.getsockname()[1])
         await monitor.execute(
             "nbd-server-start",

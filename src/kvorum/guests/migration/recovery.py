@@ -15,7 +15,7 @@ from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.commit import settle
-from kvorum.guests.migration.memory import give_up_disks
+from kvorum.guests.migration.memory import cancel_disk_jobs
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import lock_of
 
@@ -113,7 +113,7 @@ async def _stop_sending(guest: RunningGuest) -> None:
     if status in _UNDER_WAY:
         await guest.monitor.execute("migrate_cancel")
     jobs = [job["device"] for job in await guest.monitor.execute("query-block-jobs")]
-    await give_up_disks(guest.monitor, [job.removeprefix("mirror-") for job in jobs])
+    await cancel_disk_jobs(guest.monitor, [job.removeprefix("mirror-") for job in jobs])
 
 
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:

@@ -10,10 +10,10 @@ from collections.abc import Collection, Mapping
 import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import carries_itself
+from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.migration import network
 from kvorum.guests.qemu import spice
-from kvorum.guests.volumes.references import named, renamed
+from kvorum.guests.volumes.references import renamed, volume_references
 
 
 class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +37,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     token: str
     """The token that identifies this migration. The source's later calls must include it."""
     config: str
-    """The text of the guest's configuration on the source, as prepared by ``with_what_waits``."""
+    """The text of the guest's configuration on the source, as prepared by ``with_pending_volumes``."""
     online: bool
     running: bool = True
     """Whether the guest is running. A paused guest stays paused at the target."""
@@ -60,16 +60,16 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Maps the keys of replicated disks to their volumes on the target. Only their changes are sent."""
 
 
-def with_what_waits(config: GuestConfig) -> GuestConfig:
+def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
     A pending volume is one that only a pending change names. A target with an older version of Kvorum ignores
     pending changes, so without these entries it would not receive the volumes.
     """
     there = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
-    for each in named(config):
+    for each in volume_references(config):
         if each.pending and not each.disc and each.disk.file not in there:
-            config = config.keep(each.disk)
+            config = config.with_unused(each.disk)
             there.add(each.disk.file)
     return config
 
@@ -92,16 +92,16 @@ def copied(request: Request) -> list[str]:
         for disk in request.disks
         if not disk.shared
         and disk.key not in request.copies
-        and not carries_itself(disk.key, Disk.parse(disk.volid), running=request.online)
+        and not migrates_without_copy(disk.key, Disk.parse(disk.volid), running=request.online)
     ]
 
 
-def plugged(request: Request) -> list[str]:
+def copied_attached(request: Request) -> list[str]:
     """Returns the keys from ``copied`` that are attached to the guest, which means all except ``unusedN``."""
     return [key for key in copied(request) if not key.startswith("unused")]
 
 
-def beside(request: Request) -> list[str]:
+def copied_unused(request: Request) -> list[str]:
     """Returns the ``unusedN`` keys from ``copied``. The guest's QEMU does not have these volumes open."""
     return [key for key in copied(request) if key.startswith("unused")]
 

@@ -60,9 +60,9 @@ def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
         out.write(f"{_USER}:{key}\n")
     group = path / "dh-params.pem"
     group.write_text(_GROUP)
-    resources.own(vmid, group)
-    resources.own(vmid, file)
-    resources.own(vmid, path, 0o700)
+    resources.chown_to_guest(vmid, group)
+    resources.chown_to_guest(vmid, file)
+    resources.chown_to_guest(vmid, path, 0o700)
 
 
 def remove(path: Path) -> None:

@@ -28,10 +28,10 @@ from kvorum.guests.migration.commit import move_configuration, settle
 from kvorum.guests.migration.copies import Copies, Copy
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.memory import (
-    Memory,
+    MemoryTransfer,
+    cancel_disk_jobs,
+    disconnect_target,
     finish_disks,
-    give_up_disks,
-    let_go_of_target,
     mirror_disks,
     nbd_targets,
     open_copies,
@@ -43,16 +43,16 @@ from kvorum.guests.migration.outgoing import Outgoing
 from kvorum.guests.migration.recovery import note_paused
 from kvorum.guests.migration.request import (
     Answer,
-    beside,
     copied,
+    copied_attached,
+    copied_unused,
     moved_text,
-    plugged,
 )
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.migration.target_node import TargetNode
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
-from kvorum.guests.snapshots.quiesce import go_on
+from kvorum.guests.snapshots.quiesce import resume_and_thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
@@ -92,10 +92,10 @@ class Migration:
         self._text = ""
         """The configuration's text after this migration locked it. ``Request.config`` may differ."""
         self._answer: Answer | None = None
-        self._known: Copy | None = None
+        self._replica: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""
         self._under_way: VolumeOperation | None = None
-        self._memory: Memory | None = None
+        self._memory: MemoryTransfer | None = None
         self._ended_at: list[tuple[Do, float]] = []
         self._began = time.monotonic()
         self._request = self._outgoing.request(self._guest, self._token)
@@ -106,13 +106,13 @@ class Migration:
         vmid = self._options.vmid
         commit = config_path(self._options.target, vmid)
         if self._s.copies is not None and any(not disk.shared for disk in self._request.disks):
-            self._known = await self._s.copies.renew(vmid, self._options.target, self._log)
+            self._replica = await self._s.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             local = any(not disk.shared for disk in self._request.disks)
             state = begin(online=self._request.online, local_disks=local)
-            moving = self._outgoing.leaving(self._request)
+            moving = self._outgoing.volumes_to_remove(self._request)
             async with self._s.unfinished.operation(
                 vmid, "migration", volumes=moving, commit=commit, log=self._log
             ) as self._under_way:
@@ -126,7 +126,7 @@ class Migration:
         if state.committed and not local and self._guest is not None:
             self._forget_key()
             end_soon(self._manager, vmid, self._options.target)
-        self._tell_end(state)
+        self._log_result(state)
         if cancelled:
             raise asyncio.CancelledError
         if not state.committed:
@@ -140,14 +140,14 @@ class Migration:
 
         If the replicated disks are no longer usable (``Copies.is_current``), whole disks are sent instead.
         """
-        if self._known is None or self._s.copies is None:
+        if self._replica is None or self._s.copies is None:
             return
-        if not await self._s.copies.is_current(self._options.vmid, self._known):
+        if not await self._s.copies.is_current(self._options.vmid, self._replica):
             self._log.line("the disks were used after the last replication, so they are copied completely")
-            self._known = None
+            self._replica = None
             return
         local = {disk.key for disk in self._request.disks if not disk.shared}
-        found = {key: volume for key, volume in self._known.volumes.items() if key in local}
+        found = {key: volume for key, volume in self._replica.volumes.items() if key in local}
         self._request = msgspec.structs.replace(self._request, copies=found)
         self._log.line(f"the target already has a copy of {', '.join(found)}; only changes are sent")
 
@@ -209,7 +209,7 @@ class Migration:
             case Do.RESUME_TARGET:
                 await self._resume_target()
             case Do.STOP_SOURCE:
-                guest, _ = self._need()
+                guest, _ = self._need_guest_and_answer()
                 await self._manager.end(guest.vmid, f"migrated to '{self._options.target}'")
                 self._forget_key()
             case Do.FREE_DISKS:
@@ -218,10 +218,10 @@ class Migration:
                 await self._undo(do)
 
     async def _mirror(self) -> None:
-        guest, answer = self._need()
-        await self._copy_beside()
+        guest, answer = self._need_guest_and_answer()
+        await self._copy_unused()
         await open_copies(guest.monitor, nbd_targets(answer, list(self._request.copies)))
-        targets = nbd_targets(answer, plugged(self._request))
+        targets = nbd_targets(answer, copied_attached(self._request))
         await self._target.while_online(
             mirror_disks(
                 guest.monitor, targets, self._target.check_online, self._log, self._options.rate_kib_s
@@ -229,10 +229,10 @@ class Migration:
         )
 
     async def _finish_disks(self) -> None:
-        guest, _ = self._need()
-        await finish_disks(guest.monitor, plugged(self._request))
-        if self._known is not None:
-            await send_changes(guest.monitor, self._request.copies, self._known.record)
+        guest, _ = self._need_guest_and_answer()
+        await finish_disks(guest.monitor, copied_attached(self._request))
+        if self._replica is not None:
+            await send_changes(guest.monitor, self._request.copies, self._replica.record)
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
@@ -247,7 +247,7 @@ class Migration:
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
         if self._under_way is not None and self._under_way.noted:
-            await durable.in_thread(self._under_way.commits, self._moved().data)
+            await durable.in_thread(self._under_way.record_commit, self._moved().data)
         if network := self._request.network:
             self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
 
@@ -260,14 +260,14 @@ class Migration:
         guest = self._guest
         match do:
             case Do.CANCEL_MEMORY if guest is not None and self._memory is not None:
-                await let_go_of_target(guest.monitor, self._sent_to(), memory=not self._target.is_online)
+                await disconnect_target(guest.monitor, self._sent_to(), memory=not self._target.is_online)
                 await self._memory.cancel()
             case Do.CANCEL_DISKS if guest is not None:
-                await give_up_disks(guest.monitor, self._sent_to())
+                await cancel_disk_jobs(guest.monitor, self._sent_to())
             case Do.ABORT_TARGET:
                 await self._target.call("abort", {}, 30.0)
             case Do.RESUME_SOURCE if guest is not None and self._request.running:
-                await go_on(self._manager, guest, self._log)
+                await resume_and_thaw(self._manager, guest, self._log)
             case Do.UNLOCK:
                 await self._manager.registry.edit(
                     self._options.vmid, {}, frozenset({"lock"}), who=self._options.who
@@ -314,7 +314,7 @@ class Migration:
             await secret.add(guest.monitor, folder, "client")
         config = self._manager.registry.config(options.vmid)
         limits_kib_s = (options.rate_kib_s, config.number("migrate_speed", 0) << 10)
-        self._memory = Memory(guest.monitor, self._log, self._target.check_online)
+        self._memory = MemoryTransfer(guest.monitor, self._log, self._target.check_online)
         await self._memory.set_up(
             channels=request.channels,
             downtime_ms=int(float(config.text("migrate_downtime", "0.1")) * 1000),
@@ -327,7 +327,7 @@ class Migration:
         secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
 
     async def _send(self) -> None:
-        _, answer = self._need()
+        _, answer = self._need_guest_and_answer()
         assert self._memory is not None
         await self._memory.send(answer.address, answer.memory_port)
 
@@ -343,9 +343,9 @@ class Migration:
         finally:
             secret.remove(folder)
 
-    async def _copy_beside(self) -> None:
+    async def _copy_unused(self) -> None:
         """Copy a running guest's unused volumes with qemu-img, because its QEMU does not have them open."""
-        if keys := beside(self._request):
+        if keys := copied_unused(self._request):
             folder = secret.folder(self._manager.starter.files.directory, self._options.vmid)
             await self._copy_disks(keys, folder)
 
@@ -373,25 +373,25 @@ class Migration:
     async def _free(self) -> None:
         if self._guest is not None and not self._guest.process.ended.is_set():
             raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
-        if self._known is not None and self._s.copies is not None:
+        if self._replica is not None and self._s.copies is not None:
             config = GuestConfig.parse(self._options.vmid, self._text)
             try:
-                await self._s.copies.keep(config, self._known)
+                await self._s.copies.keep(config, self._replica)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
-        for volume in self._outgoing.leaving(self._request):
+        for volume in self._outgoing.volumes_to_remove(self._request):
             await self._s.storages.of(volume).free(volume)
 
     def _sent_to(self) -> list[str]:
         """Returns the keys of the disks for which the guest's QEMU may have a connection to the target."""
-        return [*plugged(self._request), *self._request.copies]
+        return [*copied_attached(self._request), *self._request.copies]
 
-    def _need(self) -> tuple[RunningGuest, Answer]:
+    def _need_guest_and_answer(self) -> tuple[RunningGuest, Answer]:
         if self._guest is None or self._answer is None:
             raise MigrationFailed("the VM does not run, or the target was not prepared")
         return self._guest, self._answer
 
-    def _tell_end(self, state: State) -> None:
+    def _log_result(self, state: State) -> None:
         seconds = time.monotonic() - self._began
         if not state.committed:
             return
@@ -407,7 +407,7 @@ class Migration:
         downtime = ""
         if self._memory is not None:
             downtime = f", downtime {self._memory.downtime_ms} ms"
-            self._log.line(self._memory.standstill(self._ended_at))
+            self._log.line(self._memory.downtime_breakdown(self._ended_at))
         self._log.line(f"migration finished successfully (duration {seconds:.1f} s){downtime}")
 
 

@@ -31,7 +31,7 @@ from kvorum.guests.migration import arrival, secret
 from kvorum.guests.migration.arrival import Ending
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.preparation import Preparation
-from kvorum.guests.migration.request import Answer, Request, beside, moved_text
+from kvorum.guests.migration.request import Answer, Request, copied_unused, moved_text
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
@@ -90,7 +90,7 @@ class Incoming:
             answer = await self._preparation.listen(session)
             self._follow_store(session, locked=False)
         except BaseException:
-            await asyncio.shield(self._take_back(session, source_has_it=True))
+            await asyncio.shield(self._roll_back(session, source_has_it=True))
             raise
         return answer
 
@@ -107,7 +107,7 @@ class Incoming:
         """Remove the QEMU and the volumes of a cancelled migration. Does nothing if the migration is over."""
         session = self._sessions.get(vmid)
         if session is not None and session.request.token == token and not session.resumed:
-            await self._take_back(session, source_has_it=True)
+            await self._roll_back(session, source_has_it=True)
 
     async def recover(self, waiting: list[RunningGuest]) -> None:
         """Complete or undo the migrations that a restart of the daemon has interrupted."""
@@ -155,7 +155,7 @@ class Incoming:
             raise GuestError(f"VM {vmid} is no longer being migrated to node '{self._manager.store.node}'")
         return session
 
-    async def _let_run(self, session: Session, *, sent: bool) -> bool:
+    async def _resume_once(self, session: Session, *, sent: bool) -> bool:
         """Resume the guest after the commit. Returns ``False`` if another call has already resumed it.
 
         If several calls overlap, the later ones wait for the first. Set ``sent`` if the source has certainly
@@ -168,7 +168,7 @@ class Incoming:
             try:
                 if session.guest is not None and session.request.online:
                     await self._run(session, session.guest, sent)
-                self._manager.tell()
+                self._manager.notify_change()
             except BaseException:
                 session.resumed = False
                 raise
@@ -176,7 +176,7 @@ class Incoming:
 
     async def _run(self, session: Session, guest: RunningGuest, sent: bool) -> None:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
-        if not sent and not await arrival.is_whole(guest):
+        if not sent and not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         session.announcer.announce()
         if session.volumes:
@@ -185,11 +185,11 @@ class Incoming:
         if session.request.running:
             with contextlib.suppress(QmpError):  # the status below tells whether QEMU has ended
                 await guest.resume()  # takes effect once QEMU has loaded the memory
-        if not await arrival.is_whole(guest):
+        if not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         if session.request.running and guest.status != "running":
             await guest.resume()
-        self._manager.starter.note(
+        self._manager.starter.update_record(
             guest, msgspec.structs.replace(guest.record, incoming=False, begun=time.time(), may_wait=True)
         )
 
@@ -212,7 +212,7 @@ class Incoming:
         """
         guest = session.guest
         if guest is not None and session.request.online:
-            for key in beside(session.request):
+            for key in copied_unused(session.request):
                 with contextlib.suppress(QmpError):
                     await guest.monitor.execute("blockdev-del", {"node-name": node_name(key)})
             with contextlib.suppress(KvorumError):
@@ -225,7 +225,7 @@ class Incoming:
         await self._end(session)
 
     async def _resume(self, session: Session, *, sent: bool) -> None:
-        if not await self._let_run(session, sent=sent):
+        if not await self._resume_once(session, sent=sent):
             return
         if not session.request.online:
             await self._close(session)
@@ -267,7 +267,9 @@ class Incoming:
 
     async def _end_by_store(self, session: Session, locked: bool) -> None:
         store, request = self._manager.store, session.request
-        found = asyncio.create_task(arrival.decided(store, request.vmid, request.source, locked=locked))
+        found = asyncio.create_task(
+            arrival.wait_for_ending(store, request.vmid, request.source, locked=locked)
+        )
         try:
             silent = False
             while not found.done():
@@ -297,7 +299,7 @@ class Incoming:
         match found:
             case Ending.GIVEN_UP | Ending.GONE:
                 has_it = found is Ending.GIVEN_UP or self._manager.store.membership.is_online(request.source)
-                await self._take_back(session, source_has_it=has_it)
+                await self._roll_back(session, source_has_it=has_it)
             case Ending.MOVED:
                 await self._boot_again(session, committed=False)
             case Ending.COMMITTED | Ending.UNLOCKED:
@@ -316,7 +318,7 @@ class Incoming:
         whole = committed or not session.volumes
         if guest is not None and alive:
             online = session.request.online and not session.request.copies
-            whole = whole or (online and await arrival.are_disks_whole(guest))
+            whole = whole or (online and await arrival.are_disks_complete(guest))
             await self._manager.end(vmid, "its memory was transferred only partly")
         session.resumed = True  # so that its disks are kept
         if whole and not committed:
@@ -377,7 +379,7 @@ class Incoming:
         except GuestError:
             return False
 
-    async def _take_back(self, session: Session, *, source_has_it: bool) -> None:
+    async def _roll_back(self, session: Session, *, source_has_it: bool) -> None:
         """Remove everything that was created on this node for a migration that has failed.
 
         Set ``source_has_it`` if the source certainly still has the guest's complete disks. Otherwise the

@@ -33,20 +33,22 @@ log = logging.getLogger(__name__)
 SOCKET = "nbd"
 BACKUP = "backup"
 """The ``purpose`` that a backup passes to ``take``. The guest's lock during a backup has the same name."""
-ENDING_S = 0.5
+QEMU_EXIT_WAIT_S = 0.5
 _BEGIN = "begin to read the disks for "
-Wanted = Callable[[str, Disk], bool]
-PATIENCE_S = 5.0
+DiskFilter = Callable[[str, Disk], bool]
+READER_GRACE_S = 5.0
 """How long an operation that needs the disks waits for the reader to finish."""
 WATCH_S = 1.0
 END_TRIES = 3
-LEAST_FREE = 0.05
-LEAST_FREE_BYTES = 1 << 30
+MIN_FREE_FRACTION = 0.05
+MIN_FREE_BYTES = 1 << 30
 """The free space that scratch files must leave on their file system.
 
-On a file system smaller than 20 GiB, they only have to leave 5 % free (``LEAST_FREE``).
+On a file system smaller than 20 GiB, they only have to leave 5 % free (``MIN_FREE_FRACTION``).
 """
-_BESIDE = frozenset({"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"})
+_DISKLESS_PURPOSES = frozenset(
+    {"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"}
+)
 """The purposes (see ``GuestManager.exclusive``) of operations that don't need the guest's disks."""
 
 
@@ -99,7 +101,7 @@ class PointInTime:
     """The space that overwritten blocks take in the scratch files. It is measured once a second."""
 
 
-class _Open:
+class _ActivePoint:
     """An active point in time, with the resources to release when it ends."""
 
     def __init__(self, point: PointInTime, guest: RunningGuest | None) -> None:
@@ -128,11 +130,11 @@ class PointsInTime:
         self._manager = manager
         self._storages = storages
         self._scratch = scratch
-        self._open: dict[int, _Open] = {}
-        self._left: set[int] = set()
+        self._open: dict[int, _ActivePoint] = {}
+        self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes of an earlier point in time."""
         self._uses: Counter[int] = Counter()
-        manager.on_hold(self._give_way)
+        manager.on_hold(self._release_disks)
 
     def reading(self, vmid: int) -> str:
         """Returns the purpose for which a guest's disks are being read; empty if they are not."""
@@ -145,7 +147,7 @@ class PointsInTime:
         """
         return self._uses[vmid]
 
-    async def recorded(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
+    async def dirty_bytes(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
         """Returns how many bytes the dirty bitmap ``record`` marks as written on the disks ``keys``.
 
         A bitmap's name consists of the tracker's name, a dot, and the id of the point at which it started.
@@ -154,7 +156,9 @@ class PointsInTime:
         guest = self._manager.running(vmid)
         if guest is None:
             return None
-        found = [each.get(record) for each in (await running.records(guest.monitor, list(keys))).values()]
+        found = [
+            each.get(record) for each in (await running.dirty_bitmaps(guest.monitor, list(keys))).values()
+        ]
         return None if None in found else sum(filter(None, found))
 
     @contextlib.asynccontextmanager
@@ -195,17 +199,17 @@ class PointsInTime:
     async def forget(self, vmid: int, tracker: str) -> None:
         """Remove the dirty bitmaps of ``tracker``. Raises ``GuestError``."""
         guest = self._manager.running(vmid)
-        if guest is not None and guest.answers.is_set():
+        if guest is not None and guest.responsive.is_set():
             await running.forget(guest.monitor, list(guest.config.disks), tracker)
 
-    async def end_earlier(self, guest: RunningGuest) -> None:
+    async def remove_stale_nodes(self, guest: RunningGuest) -> None:
         """Remove an earlier daemon's point-in-time block nodes from QEMU. Raises ``KvorumError``."""
         if not guest.record.incoming:
             await self._end(guest)
 
     async def _begin(
-        self, vmid: int, purpose: str, task_log: TaskLog, wanted: Wanted, tracker: str, base: str
-    ) -> _Open:
+        self, vmid: int, purpose: str, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
+    ) -> _ActivePoint:
         async with self._manager.exclusive(vmid, f"{_BEGIN}{purpose}"):
             if vmid in self._open:
                 raise GuestLocked(
@@ -222,7 +226,7 @@ class PointsInTime:
             if guest is not None and guest.record.incoming:
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
             point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
-            opened = self._open[vmid] = _Open(point, guest)
+            opened = self._open[vmid] = _ActivePoint(point, guest)
             try:
                 server = self._listen(opened)
                 if guest is None:
@@ -234,7 +238,7 @@ class PointsInTime:
                 raise
             return opened
 
-    def _listen(self, opened: _Open) -> socket.socket:
+    def _listen(self, opened: _ActivePoint) -> socket.socket:
         files, vmid = self._manager.starter.files, opened.point.vmid
         try:
             files.prepare()
@@ -245,7 +249,9 @@ class PointsInTime:
         opened.behind.callback(server.close)
         return server
 
-    async def _begin_stopped(self, opened: _Open, disks: Mapping[str, Disk], server: socket.socket) -> None:
+    async def _begin_stopped(
+        self, opened: _ActivePoint, disks: Mapping[str, Disk], server: socket.socket
+    ) -> None:
         nodes = {}
         for key, disk in disks.items():
             assert disk.volume is not None
@@ -259,7 +265,7 @@ class PointsInTime:
 
     async def _begin_running(
         self,
-        opened: _Open,
+        opened: _ActivePoint,
         guest: RunningGuest,
         disks: Mapping[str, Disk],
         server: socket.socket,
@@ -286,7 +292,7 @@ class PointsInTime:
         by_blocks = running.mixes_blocks(guest)
         point.disks.update({key: PointDisk(key, path, usable.get(key, ""), by_blocks) for key in disks})
 
-    async def _close(self, opened: _Open, lost: str = "") -> None:
+    async def _close(self, opened: _ActivePoint, lost: str = "") -> None:
         try:
             await opened.close(lost)
         finally:
@@ -297,7 +303,7 @@ class PointsInTime:
 
     async def _end(self, guest: RunningGuest) -> None:
         """Remove a point's block nodes from QEMU. If this fails, the next operation on the disks retries."""
-        self._left.add(guest.vmid)
+        self._with_stale_nodes.add(guest.vmid)
         for left in reversed(range(END_TRIES)):
             try:
                 await running.end(guest.monitor)
@@ -308,46 +314,46 @@ class PointsInTime:
                 if not left:
                     log.error("VM %d: QEMU still keeps a point in time of its disks: %s", guest.vmid, error)
                     return
-        self._left.discard(guest.vmid)
+        self._with_stale_nodes.discard(guest.vmid)
 
-    async def _give_way(self, vmid: int, purpose: str) -> None:
+    async def _release_disks(self, vmid: int, purpose: str) -> None:
         """Make a guest's disks available to another operation by ending the point in time that uses them.
 
-        The reader first gets ``PATIENCE_S`` to finish, unless the guest is being started. The point is left
-        alone if the guest has the lock ``backup``.
+        The reader first gets ``READER_GRACE_S`` to finish, unless the guest is being started. The point is
+        left alone if the guest has the lock ``backup``.
         """
-        if purpose in _BESIDE or (purpose.startswith(_BEGIN) and vmid in self._open):
+        if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN) and vmid in self._open):
             return
         self._uses[vmid] += not purpose.startswith(_BEGIN)
         guest, opened = self._manager.running(vmid), self._open.get(vmid)
         if opened is not None and self._manager.registry.lock(vmid) != BACKUP:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(0 if purpose == "start" else PATIENCE_S):
+                async with asyncio.timeout(0 if purpose == "start" else READER_GRACE_S):
                     await opened.point.ended.wait()
             await self._close(
                 opened, f"reading its disks was cancelled, because another operation needs them ({purpose})"
             )
-        elif opened is None and vmid in self._left and guest is not None:
+        elif opened is None and vmid in self._with_stale_nodes and guest is not None:
             await self._end(guest)
 
-    async def _watch(self, opened: _Open) -> None:
+    async def _watch(self, opened: _ActivePoint) -> None:
         """End the point before its scratch files fill their file system."""
         while opened.scratch:
             await asyncio.sleep(WATCH_S)
             files = [file.fileno() for file in opened.scratch]
             space, opened.point.scratch_bytes = await asyncio.to_thread(_space, files)
             free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
-            if free < min(LEAST_FREE * total, LEAST_FREE_BYTES):
+            if free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
                 await asyncio.shield(self._close(opened, self._no_room()))
                 return
 
-    async def _why(self, opened: _Open, error: NbdError) -> str:
+    async def _why(self, opened: _ActivePoint, error: NbdError) -> str:
         """Returns the reason why a disk can't be read any more."""
         if opened.point.lost:
             return opened.point.lost
         if opened.guest is None:
             return str(error)
-        if await opened.guest.process.wait(ENDING_S):
+        if await opened.guest.process.wait(QEMU_EXIT_WAIT_S):
             return "the VM stopped while its disks were being read"
         return f"{self._no_room()} ({error})"
 

@@ -93,10 +93,10 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
     if not keys:
         return
     monitor = guest.monitor
-    await monitor.give(server, "getfd", {"fdname": "point-server"})
+    await monitor.send_fd(server, "getfd", {"fdname": "point-server"})
     address = {"type": "fd", "data": {"str": "point-server"}}
     commands: list[Command] = [("nbd-server-start", {"addr": address, "max-connections": 0})]
-    present = await block_nodes.present(monitor) if records else {}
+    present = await block_nodes.query_nodes(monitor) if records else {}
     for key in keys:
         view = VIEW + key
         if key != "tpmstate0":
@@ -127,7 +127,7 @@ async def end(monitor: Monitor) -> None:
 
     The dirty bitmaps stay. Can be called again. Raises ``QmpError``.
     """
-    present = await block_nodes.present(monitor)
+    present = await block_nodes.query_nodes(monitor)
     if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in present):
         return
     with contextlib.suppress(QmpRefused):
@@ -140,9 +140,9 @@ async def end(monitor: Monitor) -> None:
     await _execute(monitor, [*commands, *_removing(present, FILTER), *_removing(present, SCRATCH)])
 
 
-async def records(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:
+async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:
     """Returns the usable dirty bitmaps of each disk, as ``{disk key: {bitmap name: dirty bytes}}``."""
-    return _records(await block_nodes.present(monitor), keys)
+    return _dirty_bitmaps(await block_nodes.query_nodes(monitor), keys)
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
@@ -150,8 +150,8 @@ async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str =
 
     Returns the keys of the disks that have this remaining bitmap. Raises ``QmpError``.
     """
-    present = await block_nodes.present(monitor)
-    found = _records(present, keys)
+    present = await block_nodes.query_nodes(monitor)
+    found = _dirty_bitmaps(present, keys)
     old = [
         {"node": _disk_node(present, key), "name": name}
         for key, names in found.items()
@@ -162,7 +162,9 @@ async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str =
     return frozenset(key for key, names in found.items() if but in names)
 
 
-def _records(present: Mapping[str, Mapping[str, Any]], keys: Sequence[str]) -> dict[str, dict[str, int]]:
+def _dirty_bitmaps(
+    present: Mapping[str, Mapping[str, Any]], keys: Sequence[str]
+) -> dict[str, dict[str, int]]:
     found: dict[str, dict[str, int]] = {}
     for key in keys:
         node = next((present[name] for name in block_nodes.names(key) if name in present), {})
@@ -201,7 +203,7 @@ def _disk_node(present: Collection[str], key: str) -> str:
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
     """Have QEMU open a file descriptor as a block node, and then run the commands in ``then``."""
     number = _FIRST_FD_SET + fd_set(key)
-    await monitor.give(descriptor, "add-fd", {"fdset-id": number})
+    await monitor.send_fd(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}
     # The file vanishes when QEMU closes it, so it need not be durable. Without ``no-flush``, QEMU would sync
     # the file before closing it, and the guest would stall meanwhile.

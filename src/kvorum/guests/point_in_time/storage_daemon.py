@@ -16,7 +16,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.storage import Source, protocol_of
 
 PROGRAM = "qemu-storage-daemon"
-_UNTIL_WE_END = ("setpriv", "--pdeathsig", "TERM")
+_DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
 """A command prefix that ends the server if our process dies, so that its images don't stay locked."""
 END_S = 30.0
 _ENVIRONMENT = {
@@ -41,7 +41,7 @@ def listening(path: Path) -> Iterator[socket.socket]:
 
     Only the current user can connect to it.
     """
-    _make_way(path)
+    _prepare_socket_path(path)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(path))
         try:
@@ -52,7 +52,7 @@ def listening(path: Path) -> Iterator[socket.socket]:
             path.unlink(missing_ok=True)
 
 
-def _make_way(path: Path) -> None:
+def _prepare_socket_path(path: Path) -> None:
     """Create the socket's directory, and remove an old socket. Blocks."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     path.unlink(missing_ok=True)
@@ -93,7 +93,7 @@ async def serving(
             arguments += ["--monitor", "chardev=control"]
         try:
             process = await asyncio.create_subprocess_exec(
-                *_UNTIL_WE_END, PROGRAM, *arguments, stdin=asyncio.subprocess.DEVNULL,
+                *_DIE_WITH_PARENT, PROGRAM, *arguments, stdin=asyncio.subprocess.DEVNULL,
                 pass_fds=[each.fileno() for each in passed],
                 stdout=said, stderr=said, env={**os.environ, **_ENVIRONMENT},
             )  # fmt: skip

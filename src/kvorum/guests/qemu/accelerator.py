@@ -57,7 +57,7 @@ async def find(binary: str, cache: Path) -> Accelerator:
         pass
     result = await probe(binary)
     data = msgspec.json.encode(_Cached(boot, version, result))
-    await asyncio.to_thread(_keep, cache, data)
+    await asyncio.to_thread(_write_cache, cache, data)
     return result
 
 
@@ -155,7 +155,7 @@ def firmware() -> bytes:
     return bytes(image)
 
 
-def this_boot() -> str:
+def current_boot_id() -> str:
     """Returns the kernel's id of this boot. Blocks."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
@@ -165,7 +165,7 @@ def _boot_and_binary(binary: str) -> tuple[str, str]:
 
     The cached result of the KVM test is valid as long as both stay the same.
     """
-    boot = this_boot()
+    boot = current_boot_id()
     found = shutil.which(binary)  # skips directories that this user can't read
     if found is None:
         return boot, binary
@@ -173,7 +173,7 @@ def _boot_and_binary(binary: str) -> tuple[str, str]:
     return boot, f"{found}:{stat.st_size}:{stat.st_mtime_ns}"
 
 
-def _keep(cache: Path, data: bytes) -> None:
+def _write_cache(cache: Path, data: bytes) -> None:
     cache.parent.mkdir(parents=True, exist_ok=True)
     draft = cache.with_name(cache.name + ".new")
     draft.write_bytes(data)

@@ -20,7 +20,7 @@ from kvorum.guests.errors import AgentAbsent, GuestError
 
 SYNC_S = 3.0
 DEADLINE_S = 10.0
-REFUSAL_S = 5.0
+ERROR_WAIT_S = 5.0
 """How long to wait for an error after a command such as ``guest-shutdown``, which is silent on success."""
 _ANSWER_BYTES = 32 << 20
 _DELIMITER = b"\xff"
@@ -47,7 +47,7 @@ class AgentChannel:
         command: str,
         arguments: Mapping[str, object] | None = None,
         *,
-        deadline_s: float = REFUSAL_S,
+        deadline_s: float = ERROR_WAIT_S,
     ) -> None:
         """Run a command such as ``guest-shutdown``, which the agent answers only if it fails.
 

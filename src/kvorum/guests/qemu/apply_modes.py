@@ -32,7 +32,7 @@ class ApplyMode(Enum):
     """At the guest's next start."""
 
 
-def way(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
+def apply_mode(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
     """Returns when a change to a running guest's setting takes effect.
 
     ``now`` is the current configuration. ``value`` is the new value, or ``None`` to delete the setting.
@@ -44,11 +44,11 @@ def way(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
         return ApplyMode.FREE
     then = now.edit({key: value}) if value is not None else now.edit({}, frozenset({key}))
     if key in now.disks or key in then.disks:
-        return _disk_way(now, then, key)
+        return _disk_apply_mode(now, then, key)
     if key in now.nics or key in then.nics:
-        return _nic_way(now, then, key)
+        return _nic_apply_mode(now, then, key)
     if key in now.usbs or key in then.usbs:
-        return _usb_way(now, now.usbs.get(key), then.usbs.get(key))
+        return _usb_apply_mode(now, now.usbs.get(key), then.usbs.get(key))
     if key in LIMITS or (key == "affinity" and value is not None):
         return ApplyMode.PLUG
     if key == "vcpus" and "cpu" in now.hotplug:
@@ -60,7 +60,7 @@ def way(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
     return ApplyMode.LATER
 
 
-def _disk_way(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
+def _disk_apply_mode(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
     old, new = now.disks.get(key), then.disks.get(key)
     if old and new and old.is_cdrom and new.is_cdrom:
         return ApplyMode.PLUG
@@ -76,22 +76,22 @@ def _disk_way(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
     return ApplyMode.PLUG if pluggable and same and "disk" in now.hotplug else ApplyMode.LATER
 
 
-def _nic_way(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
+def _nic_apply_mode(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
     old, new = now.nics.get(key), then.nics.get(key)
-    if old and new and fixed(old) == fixed(new):
+    if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
         return ApplyMode.PLUG
     same = list(buses(now)) == list(buses(then))
     return ApplyMode.PLUG if same and "network" in now.hotplug else ApplyMode.LATER
 
 
-def _usb_way(now: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
+def _usb_apply_mode(now: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
     if old == new:
         return ApplyMode.FREE
     redirected = any(each and each.spice for each in (old, new))
     return ApplyMode.PLUG if "usb" in now.hotplug and not redirected else ApplyMode.LATER
 
 
-def fixed(nic: Nic) -> tuple[object, ...]:
+def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
     """Returns the network card's properties that can't be changed while it is plugged in.
 
     To change one of them, the card must be unplugged and replaced.

@@ -23,7 +23,7 @@ def names(key: str) -> tuple[str, str]:
     return node_name(key), f"{node_name(key)}-moved"
 
 
-async def present(monitor: Monitor) -> Mapping[str, Mapping[str, Any]]:
+async def query_nodes(monitor: Monitor) -> Mapping[str, Mapping[str, Any]]:
     """Returns all block nodes of a QEMU by name."""
     nodes = await monitor.execute("query-named-block-nodes", {"flat": True})
     return {str(node["node-name"]): node for node in nodes}
@@ -51,7 +51,7 @@ async def size(monitor: Monitor, key: str) -> int:
     return int((await _inserted(monitor, key))["image"]["virtual-size"])
 
 
-async def release(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
+async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
     """Remove the ``size`` option from a raw block node, so that the node is as large as its file.
 
     QEMU can't grow a node that has this option. ``node`` contains the options with which the node was opened.

@@ -20,14 +20,14 @@ from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.qemu import descriptors, disks, spice, usb
 from kvorum.guests.qemu.cpu import cpu_argument
 from kvorum.guests.qemu.disks import Drive, blockdev
-from kvorum.guests.qemu.firmware import board, compact, platform, uefi
+from kvorum.guests.qemu.firmware import compact, machine_options, platform, uefi
 from kvorum.guests.qemu.memory import memory
 from kvorum.guests.qemu.nic import arguments as cards
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.peripherals import iommu, peripherals
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
-CONSOLES = "none,share=force-shared"
+VNC_OPTIONS = "none,share=force-shared"
 """The value of ``-vnc``: a server without a listening port. Connections are passed to QEMU over QMP."""
 MONITORS = ("qmp", "mon")
 """The two QMP sockets of a guest: one for pvedaemon, and one for ``qm monitor`` and for emergencies."""
@@ -139,11 +139,11 @@ def command_line(
     kind = pinned or accelerator(config, facts)
     arguments = [facts.binary, "-name", f"{config.name.replace(',', ',,')},debug-threads=on"]
     arguments += ["-no-user-config", "-nodefaults", "-display", "none", "-S", "-sandbox", SANDBOX]
-    arguments += ["-vnc", CONSOLES, *spice.server(config, facts.has_spice)]
+    arguments += ["-vnc", VNC_OPTIONS, *spice.server(config, facts.has_spice)]
     for name in MONITORS:
         arguments += _socket(wiring, name)
         arguments += ["-mon", f"chardev={name},mode=control"]
-    arguments += ["-machine", f"type={machine_type(config, facts, machine)}{board(config, kind)}"]
+    arguments += ["-machine", f"type={machine_type(config, facts, machine)}{machine_options(config, kind)}"]
     arguments += ["-accel", kind]
     arguments += ["-cpu", cpu or cpu_argument(config, kind)]
     arguments += ["-smp", f"{config.cpus},sockets={config.sockets},cores={config.cores},"

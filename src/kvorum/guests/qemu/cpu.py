@@ -40,13 +40,13 @@ def cpu_argument(config: GuestConfig, accelerator: str) -> str:
     if accelerator == "kvm" and config.text("ostype") in _WINDOWS:
         vendor = cpu.options.get("hv-vendor-id")
         features += (*_HYPER_V, *((f"hv-vendor-id={vendor}",) if vendor else ()))
-    features += _widths(cpu)
+    features += _phys_bits_and_level(cpu)
     if accelerator == "kvm" and cpu.type not in ("host", "max"):
         features += ("enforce",)
     return ",".join((model, *features))
 
 
-def _widths(cpu: Cpu) -> tuple[str, ...]:
+def _phys_bits_and_level(cpu: Cpu) -> tuple[str, ...]:
     """Returns the ``-cpu`` properties for the number of physical address bits and for the CPUID level."""
     found = []
     if bits := cpu.options.get("phys-bits"):

@@ -8,7 +8,7 @@ OUTPUT_CHARACTERS = 400
 """How many characters of QEMU's last output a crash message quotes. The guest's log has the rest."""
 
 
-def sentence(vmid: int, pid: int, status: int | None, output: str) -> str:
+def crash_message(vmid: int, pid: int, status: int | None, output: str) -> str:
     """Returns a one-line crash message that names the guest, says how QEMU ended, and quotes its output.
 
     ``status`` is like ``Popen.returncode``: an exit status, or a signal as a negative number. It is ``None``
@@ -16,10 +16,10 @@ def sentence(vmid: int, pid: int, status: int | None, output: str) -> str:
     """
     words = " / ".join(line.strip() for line in output.splitlines() if line.strip())
     said = f"its last output: {words[-OUTPUT_CHARACTERS:]}" if words else "it printed nothing"
-    return f"VM {vmid}: QEMU (pid {pid}) crashed{_how(status)}; {said}"
+    return f"VM {vmid}: QEMU (pid {pid}) crashed{_describe_exit(status)}; {said}"
 
 
-def _how(status: int | None) -> str:
+def _describe_exit(status: int | None) -> str:
     if status is None:
         return ""
     if status >= 0:

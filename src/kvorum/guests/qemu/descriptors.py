@@ -4,7 +4,8 @@ QEMU runs with the guest's own uid, which may not have access to these files. Th
 change. So the daemon opens each file, and passes the descriptor to QEMU in an fd set with a fixed number
 (``-add-fd``). If the drive is read-only, the file is opened only for reading.
 
-The guest's own volumes don't need this, because they are chowned to its uid (``HostResources.own_volume``).
+The guest's own volumes don't need this, because they are chowned to its uid
+(``HostResources.chown_volume_to_guest``).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pathlib import Path
 
 from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestError, QmpError
-from kvorum.guests.qemu.disks import Drive, blockdev, fd_set, is_read_only, past_the_cache
+from kvorum.guests.qemu.disks import Drive, blockdev, bypasses_host_cache, fd_set, is_read_only
 from kvorum.guests.qemu.process import Identity
 from kvorum.guests.qemu.qmp import Monitor
 
@@ -45,12 +46,12 @@ def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) 
 def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
     """Open the file of one drive, like ``open_all``."""
     access = os.O_RDONLY if is_read_only(disk) else os.O_RDWR
-    if past_the_cache(disk, drive):
+    if bypasses_host_cache(disk, drive):
         access |= os.O_DIRECT  # QEMU requires the descriptor's flags to match the block node's cache mode
     try:
         return os.open(drive.path, access | os.O_CLOEXEC)
     except OSError as error:
-        why = obstacle(Path(drive.path), os.geteuid()) if isinstance(error, PermissionError) else ""
+        why = permission_hint(Path(drive.path), os.geteuid()) if isinstance(error, PermissionError) else ""
         raise GuestError(
             f"VM {vmid}: {key}: '{drive.path}' can't be opened: {error.strerror}{why and f'; {why}'}"
         ) from error
@@ -76,35 +77,35 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
     if drive.handed:
         descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
         try:
-            await take_back(monitor, key)  # a killed daemon may have left a descriptor in this fd set
-            await monitor.give(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
+            await remove_fd_set(monitor, key)  # a killed daemon may have left a descriptor in this fd set
+            await monitor.send_fd(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
         finally:
             os.close(descriptor)
     try:
         await monitor.execute("blockdev-add", blockdev(key, disk, drive))
     except BaseException:
         if drive.handed:
-            await take_back(monitor, key)
+            await remove_fd_set(monitor, key)
         raise
 
 
-async def take_back(monitor: Monitor, key: str) -> None:
+async def remove_fd_set(monitor: Monitor, key: str) -> None:
     """Have QEMU close the descriptor of a removed drive. Does nothing if QEMU has no such descriptor."""
     with contextlib.suppress(QmpError):
         await monitor.execute("remove-fd", {"fdset-id": fd_set(key)})
 
 
-def with_obstacle(said: str, who: Identity | None) -> str:
+def with_permission_hint(said: str, who: Identity | None) -> str:
     """Returns QEMU's error message, with the cause and the remedy appended if it says "Permission denied".
 
-    See ``obstacle`` for the appended text.
+    See ``permission_hint`` for the appended text.
     """
     match = _DENIED.search(said)
-    why = obstacle(Path(match[1]), who.uid) if match and who else ""
+    why = permission_hint(Path(match[1]), who.uid) if match and who else ""
     return f"{said}; {why}" if why else said
 
 
-def obstacle(path: Path, uid: int) -> str:
+def permission_hint(path: Path, uid: int) -> str:
     """Returns a message that explains why ``uid`` can't read ``path``, with the ``chmod`` that fixes it.
 
     Each component of the path is checked, starting at the root, and the message names the first one that

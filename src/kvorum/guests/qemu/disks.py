@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.qemu.firmware import compact
-from kvorum.guests.qemu.iothreads import served_by, threads
+from kvorum.guests.qemu.iothreads import iothread_option, threads
 from kvorum.guests.qemu.peripherals import has_virtio_serial
 from kvorum.storage import protocol_of
 
@@ -86,14 +86,14 @@ def is_read_only(disk: Disk) -> bool:
     return disk.is_cdrom or disk.flag("ro")
 
 
-def past_the_cache(disk: Disk, drive: Drive) -> bool:
+def bypasses_host_cache(disk: Disk, drive: Drive) -> bool:
     """Returns whether QEMU bypasses the host's cache (O_DIRECT)."""
     return _CACHE[disk.options.get("cache", "none")][1] and drive.direct_io
 
 
 def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
     """Returns the definition of a disk for ``-blockdev`` and ``blockdev-add``."""
-    direct, no_flush = past_the_cache(disk, drive), _CACHE[disk.options.get("cache", "none")][2]
+    direct, no_flush = bypasses_host_cache(disk, drive), _CACHE[disk.options.get("cache", "none")][2]
     read_only = is_read_only(disk)
     cache = {"direct": direct, "no-flush": no_flush}
     discard = "unmap" if disk.options.get("discard") == "on" else "ignore"
@@ -155,7 +155,7 @@ def controllers(config: GuestConfig) -> Iterator[str]:
             number = int(key[4:])
             own = keys[key].options.get("queues")
             asked = f",num_queues={own}" if own else many
-            thread = served_by(config, key)
+            thread = iothread_option(config, key)
             yield f"{model},id=virtioscsi{number},bus=pci.3,addr={hex(number + 1)}{asked}{thread}"
     elif scsi:
         wide = hardware.startswith("virtio")
@@ -193,14 +193,14 @@ def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> 
     drive = f",drive={node_name(key)}" if has_medium else ""
     cache = "" if disk.is_cdrom else f",write-cache={'on' if write_back else 'off'}"
     rotation = ",rotation_rate=1" if disk.flag("ssd") and bus != "virtio" else ""
-    tail = f"{drive},id={key}{cache}{_told(disk)}{rotation}"
+    tail = f"{drive},id={key}{cache}{_identity_and_error_properties(disk)}{rotation}"
     if bus == "virtio":
         where = f"bus=pci.0,addr={hex(10 + number)}" if number < 6 else f"bus=pci.2,addr={hex(number - 5)}"
         many = f",num-queues={queues(config)}" if queues(config) else ""
-        return f"virtio-blk-pci,{where}{tail}{many}{served_by(config, key)}"
+        return f"virtio-blk-pci,{where}{tail}{many}{iothread_option(config, key)}"
     if bus == "scsi":
         model = "scsi-cd" if disk.is_cdrom else "scsi-hd"
-        return f"{model},{_scsi_place(config.text('scsihw', 'lsi'), number)}{tail}"
+        return f"{model},{_scsi_disk_address(config.text('scsihw', 'lsi'), number)}{tail}"
     model = "ide-cd" if disk.is_cdrom else "ide-hd"
     if bus == "sata":
         return f"{model},bus=ahci0.{number}{tail}"
@@ -209,14 +209,14 @@ def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> 
     return f"{model},bus=ide.{number // 2},unit={number % 2}{tail}"
 
 
-def _told(disk: Disk) -> str:
+def _identity_and_error_properties(disk: Disk) -> str:
     """Returns the ``-device`` properties for a disk's identity (such as ``serial``) and error handling."""
-    names = {name: disk.named(name) for name in ("serial", "model", "vendor", "product", "wwn")}
+    names = {name: disk.decoded_option(name) for name in ("serial", "model", "vendor", "product", "wwn")}
     errors = {name: disk.options.get(name, "") for name in ("rerror", "werror")}
     return "".join(f",{name}={value}" for name, value in (names | errors).items() if value)
 
 
-def _scsi_place(hardware: str, number: int) -> str:
+def _scsi_disk_address(hardware: str, number: int) -> str:
     if hardware == "virtio-scsi-single":
         return f"bus=virtioscsi{number}.0,channel=0,scsi-id=0,lun={number}"
     if hardware.startswith("virtio"):

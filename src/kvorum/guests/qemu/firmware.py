@@ -49,7 +49,7 @@ class Uefi:
         return cls(disk.flag("pre-enrolled-keys"))
 
     @classmethod
-    def present(cls, config: GuestConfig, disk: Disk) -> Uefi:
+    def of_existing(cls, config: GuestConfig, disk: Disk) -> Uefi:
         """Returns the OVMF variant for an existing ``efidisk0``. Raises ``GuestConfigError`` like ``of``.
 
         If the disk has the outdated ``efitype=2m``, the error explains how to replace the disk.
@@ -80,14 +80,14 @@ def check_installed(config: GuestConfig) -> None:
     if not config.efi:
         return
     efidisk = config.disks.get("efidisk0")
-    code = WITHOUT_VARIABLES if efidisk is None else Uefi.present(config, efidisk).code
+    code = WITHOUT_VARIABLES if efidisk is None else Uefi.of_existing(config, efidisk).code
     if not Path(code).exists():
         raise GuestConfigError(
             f"VM {config.vmid}: bios: ovmf: '{code}' does not exist; install Debian's package ovmf"
         )
 
 
-def seen_bytes(key: str, size_bytes: int) -> int:
+def guest_visible_bytes(key: str, size_bytes: int) -> int:
     """Returns how many bytes of a volume the guest sees. This is the whole volume, except for ``efidisk0``.
 
     The UEFI variable store in ``efidisk0`` needs an exact size, but some storages round up the size of
@@ -96,7 +96,7 @@ def seen_bytes(key: str, size_bytes: int) -> int:
     return min(size_bytes, VARIABLES_BYTES) if key == "efidisk0" else size_bytes
 
 
-def board(config: GuestConfig, kind: str) -> str:
+def machine_options(config: GuestConfig, kind: str) -> str:
     """Returns the options that follow the machine type in the value of ``-machine``."""
     text = "" if config.flag("acpi", True) else ",acpi=off"
     if not config.flag("allow-ksm", True):
@@ -105,7 +105,7 @@ def board(config: GuestConfig, kind: str) -> str:
         text += ",kernel-irqchip=split"
     efidisk = config.disks.get("efidisk0")
     if config.efi and efidisk is not None:
-        if Uefi.present(config, efidisk).secure:
+        if Uefi.of_existing(config, efidisk).secure:
             if not config.machine.is_q35:
                 raise GuestConfigError(
                     f"VM {config.vmid}: efidisk0: pre-enrolled-keys=1 needs System Management Mode, "
@@ -123,7 +123,7 @@ def uefi(config: GuestConfig, variables: dict[str, object] | None) -> list[str]:
     efidisk = config.disks.get("efidisk0")
     if efidisk is None or variables is None:
         return ["-bios", WITHOUT_VARIABLES]
-    variant = Uefi.present(config, efidisk)
+    variant = Uefi.of_existing(config, efidisk)
     code = {
         "driver": "raw",
         "node-name": "pflash0",

@@ -1,7 +1,7 @@
 """Defines ``RunningGuest``, which holds a guest's QEMU process and its QMP connection.
 
 The module ``starter`` creates the instances. A guest counts as running as long as its process exists, even if
-QEMU does not answer (see ``RunningGuest.answers``).
+QEMU does not answer (see ``RunningGuest.responsive``).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import logging
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.qemu import io_errors
-from kvorum.guests.qemu.heartbeat import keep_asking
+from kvorum.guests.qemu.heartbeat import run_heartbeat
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.qemu.qmp import DEADLINE_S, Monitor
 from kvorum.guests.qemu.runtime import RunRecord
@@ -34,8 +34,8 @@ _STATUS_EVENTS = {
 class RunningGuest:
     """The running QEMU of one guest.
 
-    ``status`` is QEMU's run state, such as ``running``, ``paused``, ``io-error`` or ``inmigrate``. QEMU's
-    events keep it up to date.
+    ``status`` is QEMU's run state, such as ``running``, ``record_pause``, ``io-error`` or ``inmigrate``.
+    QEMU's events keep it up to date.
     """
 
     def __init__(
@@ -57,43 +57,43 @@ class RunningGuest:
         self.status = "prelaunch"
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
-        self.trouble = ""
+        self.io_error_message = ""
         """The cause and remedy if QEMU has paused the guest after an I/O error; otherwise empty."""
-        self.answers = asyncio.Event()
+        self.responsive = asyncio.Event()
         """An event that is set while QEMU answers. While it is clear, ``status`` may be out of date."""
-        self._tasks = {asyncio.create_task(keep_asking(self, address), name=f"heartbeat {self.vmid}")}
+        self._tasks = {asyncio.create_task(run_heartbeat(self, address), name=f"heartbeat {self.vmid}")}
         if not monitor.closed.is_set():
-            self.answers.set()
+            self.responsive.set()
             self._begin_following()
 
     def _begin_following(self) -> None:
         self._tasks.add(asyncio.create_task(self._follow(), name=f"guest {self.vmid}"))
 
-    async def connected(self, monitor: Monitor) -> None:
+    async def switch_monitor(self, monitor: Monitor) -> None:
         """Switch to a new QMP connection, replacing a lost or missing one. Raises like ``refresh``."""
         self.monitor = monitor
         self._begin_following()
         await self.refresh()
         log.warning("VM %d: QEMU (pid %d) answers again: %s", self.vmid, self.process.pid, self.status)
 
-    async def until_it_answers(self) -> bool:
+    async def wait_until_responsive(self) -> bool:
         """Wait until QEMU answers. Returns false if the process ends first."""
-        waiting = [asyncio.create_task(event.wait()) for event in (self.answers, self.process.ended)]
+        waiting = [asyncio.create_task(event.wait()) for event in (self.responsive, self.process.ended)]
         try:
             await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            return self.answers.is_set()
+            return self.responsive.is_set()
         finally:
             for task in waiting:
                 task.cancel()
 
-    def fell_silent(self) -> None:
+    def mark_unresponsive(self) -> None:
         """Record that QEMU has not answered for too long."""
-        if self.answers.is_set():
-            self.answers.clear()
-            log.warning("%s", self.silence)
+        if self.responsive.is_set():
+            self.responsive.clear()
+            log.warning("%s", self.unresponsive_message)
 
     @property
-    def silence(self) -> str:
+    def unresponsive_message(self) -> str:
         """The error message to show while QEMU does not answer. It advises running ``qm stop``."""
         pid, vmid = self.process.pid, self.vmid
         return f"VM {vmid}: QEMU (pid {pid}) is running but does not answer; run 'qm stop {vmid}' to stop it"
@@ -101,8 +101,10 @@ class RunningGuest:
     async def refresh(self, deadline_s: float = DEADLINE_S) -> str:
         """Ask QEMU for the status. Raises like ``Monitor.execute``."""
         self.status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
-        if self.status == "io-error" and not self.trouble:
-            self._stands_still(io_errors.found(self.config, await self.monitor.execute("query-block")))
+        if self.status == "io-error" and not self.io_error_message:
+            self._record_io_error(
+                io_errors.message_from_status(self.config, await self.monitor.execute("query-block"))
+            )
         return self.status
 
     async def resume(self) -> None:
@@ -141,7 +143,8 @@ class RunningGuest:
         if not await self.process.wait(deadline_s) and not await self.process.kill(KILL_DEADLINE_S):
             pid = self.process.pid
             raise GuestError(
-                f"VM {self.vmid}: QEMU (pid {pid}) did not end after SIGKILL: {self.process.why_it_stays()}"
+                f"VM {self.vmid}: QEMU (pid {pid}) did not end after SIGKILL: "
+                f"{self.process.why_still_alive()}"
             )
 
     async def detach(self) -> None:
@@ -171,13 +174,15 @@ class RunningGuest:
                         case "SHUTDOWN":
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
                         case "BLOCK_IO_ERROR":
-                            if event.data["action"] == "stop" and not self.trouble:  # a STOP event follows
-                                self._stands_still(io_errors.told(self.config, event.data))
-                        case "STOP" if self.trouble:
+                            if (
+                                event.data["action"] == "stop" and not self.io_error_message
+                            ):  # a STOP event follows
+                                self._record_io_error(io_errors.message_from_event(self.config, event.data))
+                        case "STOP" if self.io_error_message:
                             self.status = "io-error"
                         case status:
-                            self.status, self.trouble = _STATUS_EVENTS[status], ""
+                            self.status, self.io_error_message = _STATUS_EVENTS[status], ""
 
-    def _stands_still(self, why: str) -> None:
-        self.trouble = why
+    def _record_io_error(self, why: str) -> None:
+        self.io_error_message = why
         log.error("VM %d is paused: %s", self.vmid, why)

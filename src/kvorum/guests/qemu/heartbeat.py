@@ -20,17 +20,17 @@ if TYPE_CHECKING:
     from kvorum.guests.qemu.guest import RunningGuest
 
 ASK_EVERY_S = 15.0
-SILENT_AFTER_S = 10.0
+UNRESPONSIVE_AFTER_S = 10.0
 """How long QEMU may take to answer before it counts as unresponsive.
 
 Even a healthy QEMU can be blocked for some seconds by a snapshot.
 """
-LOST_PAUSE_S = 5.0
+RECONNECT_DELAY_S = 5.0
 """How long to wait before reconnecting after the QMP connection is lost.
 
 QEMU closes its sockets before it exits, so a lost connection may just mean that QEMU is about to exit.
 """
-_PATIENCE_S = 1e8
+_NO_DEADLINE_S = 1e8
 
 
 class NoMonitor(Monitor):
@@ -47,7 +47,7 @@ class NoMonitor(Monitor):
         """Raises ``QmpLate``."""
         raise QmpLate(f"{self.name}: QEMU does not answer, so '{command}' can't be run")
 
-    async def give(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
+    async def send_fd(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
         """Raises ``QmpLate``."""
         return await self.execute(command)
 
@@ -55,20 +55,20 @@ class NoMonitor(Monitor):
         """Does nothing, because no connection is open."""
 
 
-async def keep_asking(guest: RunningGuest, address: str) -> None:
-    """Keep ``guest.answers`` up to date until the process ends. ``address`` is the QMP socket's path."""
+async def run_heartbeat(guest: RunningGuest, address: str) -> None:
+    """Keep ``guest.responsive`` up to date until the process ends. ``address`` is the QMP socket's path."""
     loop = asyncio.get_running_loop()
     while not guest.process.ended.is_set():
-        waiting = loop.call_later(SILENT_AFTER_S, guest.fell_silent)
+        waiting = loop.call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
         try:
             if guest.monitor.closed.is_set():
-                await guest.connected(await Monitor.connect(f"VM {guest.vmid}", address, _PATIENCE_S))
+                await guest.switch_monitor(await Monitor.connect(f"VM {guest.vmid}", address, _NO_DEADLINE_S))
             else:
-                await guest.monitor.execute("query-status", deadline_s=_PATIENCE_S)
-            guest.answers.set()
+                await guest.monitor.execute("query-status", deadline_s=_NO_DEADLINE_S)
+            guest.responsive.set()
         except QmpError:
-            if not await guest.process.wait(LOST_PAUSE_S):
-                guest.fell_silent()
+            if not await guest.process.wait(RECONNECT_DELAY_S):
+                guest.mark_unresponsive()
             continue
         finally:
             waiting.cancel()

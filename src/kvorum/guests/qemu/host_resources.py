@@ -24,7 +24,7 @@ from kvorum.guests.config.drives import owner
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.nic import tap
 from kvorum.guests.qemu.nic.arguments import Link
-from kvorum.guests.qemu.process import Identity, control_groups, of_users
+from kvorum.guests.qemu.process import Identity, control_groups, find_by_uid_range
 from kvorum.systemd import Systemd
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ LIMITS = ("cpulimit", "cpuunits")
 """Settings that the guest's systemd scope enforces."""
 DEFAULT_WEIGHT = 100
 """The default ``CPUWeight`` of systemd."""
-BEHIND_WEIGHT = 10
+BACKGROUND_WEIGHT = 10
 """The ``CPUWeight`` and ``IOWeight`` of background processes that must not slow down guests."""
 
 
@@ -99,14 +99,14 @@ class HostResources(ABC):
         return links
 
     @abstractmethod
-    async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
+    async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         """Move the processes into the guest's systemd scope before the guest runs. Raises ``KvorumError``."""
 
     async def limit(self, config: GuestConfig) -> None:
         """Set a running guest's CPU limits, or remove them. Raises ``KvorumError``."""
         return
 
-    async def put_behind_guests(self, pid: int, name: str) -> None:
+    async def lower_priority(self, pid: int, name: str) -> None:
         """Lower a process's CPU and I/O weight, so that guests take precedence when the node is busy.
 
         The process is moved into a systemd scope of its own. ``name`` describes the process, and becomes part
@@ -114,7 +114,7 @@ class HostResources(ABC):
         """
         return
 
-    def qemus(self) -> dict[int, int]:
+    def qemu_pids(self) -> dict[int, int]:
         """Returns the pids of the guests' QEMU processes on this node, by VM id. Blocks.
 
         The processes are recognized by their uids, so a QEMU is found even if its ``RunRecord`` is lost. If
@@ -122,12 +122,12 @@ class HostResources(ABC):
         """
         return {}
 
-    def unlimited(self, config: GuestConfig) -> str:
+    def unenforced_limits_warning(self, config: GuestConfig) -> str:
         """Returns a warning if this node can't enforce the guest's CPU or network limits, else ``""``."""
         wanted = [key for key in LIMITS if key in config.settings]
         return f"{' and '.join(wanted)} need a node with systemd" if wanted else ""
 
-    def own_volume(self, vmid: int, volume: VolumeId, path: Path) -> None:
+    def chown_volume_to_guest(self, vmid: int, volume: VolumeId, path: Path) -> None:
         """Make the guest's uid the owner of a volume's file.
 
         Raises ``GuestError`` if the volume does not belong to the guest. Only the VM id in the volume's name
@@ -135,9 +135,9 @@ class HostResources(ABC):
         """
         if owner(volume) != vmid:
             raise GuestError(f"'{volume}' does not belong to VM {vmid}, so its file is not given to it")
-        self.own(vmid, path)
+        self.chown_to_guest(vmid, path)
 
-    def own(self, vmid: int, path: Path, mode: int = 0o600) -> None:
+    def chown_to_guest(self, vmid: int, path: Path, mode: int = 0o600) -> None:
         """Make the guest's uid the owner of a file or directory. By default, nobody else has access."""
         identity = self.identity(vmid)
         try:
@@ -164,7 +164,7 @@ class PlainHostResources(HostResources):
             raise GuestError(f"{key}: VLANs need a bridge; remove 'tag' and 'trunks'")
         return Link()
 
-    async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
+    async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         return
 
 
@@ -187,8 +187,8 @@ class SystemHostResources(HostResources):
             groups = ()
         return Identity(uid, uid, groups)
 
-    def qemus(self) -> dict[int, int]:
-        found = of_users(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
+    def qemu_pids(self) -> dict[int, int]:
+        found = find_by_uid_range(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
         return {_vmid_of(uid, control_groups(pid)): pid for pid, uid in found.items()}
 
     def bridge_exists(self, bridge: str) -> bool:
@@ -206,7 +206,7 @@ class SystemHostResources(HostResources):
         self._one_way |= taps.one_way
         return Link(taps.fds, tuple(fd for fd in vhosts if fd is not None), taps.mtu)
 
-    async def admit(self, config: GuestConfig, pids: Sequence[int]) -> None:
+    async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests
 
         scope = f"{config.vmid}.scope"
@@ -221,7 +221,7 @@ class SystemHostResources(HostResources):
             scope, pids, description=f"VM {config.vmid} ({config.name})", properties=properties
         )
 
-    async def put_behind_guests(self, pid: int, name: str) -> None:
+    async def lower_priority(self, pid: int, name: str) -> None:
         from dbus_fast import Variant
 
         # A nice value would not help, because it only ranks processes within one scope. Between scopes, the
@@ -229,8 +229,8 @@ class SystemHostResources(HostResources):
         properties = {
             "Slice": Variant("s", "qemu.slice"),
             "CollectMode": Variant("s", "inactive-or-failed"),
-            "CPUWeight": Variant("t", BEHIND_WEIGHT),
-            "IOWeight": Variant("t", BEHIND_WEIGHT),
+            "CPUWeight": Variant("t", BACKGROUND_WEIGHT),
+            "IOWeight": Variant("t", BACKGROUND_WEIGHT),
         }
         await self._systemd.start_scope(
             f"kvorum-{name}-{pid}.scope", [pid], description=f"Kvorum: {name}", properties=properties
@@ -239,7 +239,7 @@ class SystemHostResources(HostResources):
     async def limit(self, config: GuestConfig) -> None:
         await self._systemd.set_properties(f"{config.vmid}.scope", _limits(config))
 
-    def unlimited(self, config: GuestConfig) -> str:
+    def unenforced_limits_warning(self, config: GuestConfig) -> str:
         wanted = [key for key in LIMITS if key in config.settings]
         sentences = []
         if wanted and "cpu" not in _controllers():

@@ -19,8 +19,8 @@ from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.hardware import Usb
 from kvorum.guests.errors import GuestError, QmpError, RemovalRequested
 from kvorum.guests.qemu import block_nodes, usb
-from kvorum.guests.qemu.apply_modes import ApplyMode, fixed, way
-from kvorum.guests.qemu.descriptors import take_back
+from kvorum.guests.qemu.apply_modes import ApplyMode, apply_mode, fixed_nic_properties
+from kvorum.guests.qemu.descriptors import remove_fd_set
 from kvorum.guests.qemu.disks import controllers, disk_device, node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import LIMITS, close_links
@@ -28,22 +28,22 @@ from kvorum.guests.qemu.iothreads import thread_name, thread_of
 from kvorum.guests.qemu.memory import dimms
 from kvorum.guests.qemu.nic.arguments import nic_device
 from kvorum.guests.qemu.plug import (
-    bring_memory_back,
     change_cpus,
     change_memory,
     cpu_count,
     remove,
+    replug_dimms,
     unplug,
 )
-from kvorum.guests.qemu.process import bind
+from kvorum.guests.qemu.process import set_affinity
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.qemu.throttle import limited
 
-__all__ = ["ApplyMode", "Hotplug", "way"]
+__all__ = ["ApplyMode", "Hotplug", "apply_mode"]
 
 TRAY_TRIES = 5
 _EMPTY = ("none", "cdrom")
-_WHOLE = frozenset(
+_INTEGER_PROPERTIES = frozenset(
     {
         "bootindex",
         "channel",
@@ -60,7 +60,7 @@ _WHOLE = frozenset(
         "wwn",
     }
 )
-_SWITCHES = frozenset({"mq"})
+_BOOLEAN_PROPERTIES = frozenset({"mq"})
 
 
 class Hotplug:
@@ -81,12 +81,12 @@ class Hotplug:
         """Apply a change of the setting ``key`` to the running QEMU.
 
         ``now`` is the configuration before the change, and ``then`` is the configuration after it. Call this
-        only if ``way`` returns ``PLUG`` for the change.
+        only if ``apply_mode`` returns ``PLUG`` for the change.
         """
         if key in LIMITS:
             await self._starter.resources.limit(then)
         elif key == "affinity":
-            await asyncio.to_thread(bind, self._guest.process.pid, then.affinity)
+            await asyncio.to_thread(set_affinity, self._guest.process.pid, then.affinity)
         elif key == "vcpus":
             wanted = then.number("vcpus", 0) or then.cores * then.sockets
             with self._leaving(key):
@@ -129,10 +129,10 @@ class Hotplug:
         elif key.startswith("usb"):
             await self._drop_descriptor(key)
         else:
-            await self._forget(key)
+            await self._remove_block_nodes(key)
             with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
                 await self._end_thread(thread_name(key))
-        self._note(key, False)
+        self._set_leaving(key, False)
 
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
         """Complete a change that timed out while it waited for the guest to release a device.
@@ -144,21 +144,21 @@ class Hotplug:
         self._catching_up = key
         try:
             if key == "memory" and then.memory_mib == now.memory_mib:
-                await bring_memory_back(self._monitor, then, await self._devices())
+                await replug_dimms(self._monitor, then, await self._devices())
             elif key in ("memory", "vcpus"):
                 await self.change(now, then, key)
             else:
                 await self._replace(now, then, key)
         finally:
             self._catching_up = ""
-        self._note(key, False)
+        self._set_leaving(key, False)
 
     async def _replace(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
         """Remove the back end of a device that is gone, and plug its replacement."""
         without = now.edit({}, frozenset({key}))
         await self.change(now, without, key)
         if key in then.settings:
-            async with _or_back(lambda: self.change(without, now, key)):
+            async with _restore_on_error(lambda: self.change(without, now, key)):
                 await self.change(without, then, key)
 
     @contextlib.contextmanager
@@ -168,25 +168,25 @@ class Hotplug:
         The entry stays if the block raises ``RemovalRequested``, because the guest may still release the
         device later.
         """
-        self._note(key, True)
+        self._set_leaving(key, True)
         try:
             yield
         except GuestError as error:
-            self._note(key, isinstance(error, RemovalRequested))
+            self._set_leaving(key, isinstance(error, RemovalRequested))
             raise
-        self._note(key, False)
+        self._set_leaving(key, False)
 
-    def _note(self, key: str, leaving: bool) -> None:
+    def _set_leaving(self, key: str, leaving: bool) -> None:
         if key == self._catching_up and not leaving:
             return
         record = self._guest.record
         keys = {*record.leaving, key} if leaving else {*record.leaving} - {key}
         if keys != {*record.leaving}:
             noted = msgspec.structs.replace(record, leaving=tuple(sorted(keys)))
-            self._starter.note(self._guest, noted)
+            self._starter.update_record(self._guest, noted)
 
     @contextlib.asynccontextmanager
-    async def _bringing(self, controllers: Iterable[str]) -> AsyncIterator[None]:
+    async def _with_controllers(self, controllers: Iterable[str]) -> AsyncIterator[None]:
         """Plug the missing controllers before the ``with`` block, and unplug them again if the block fails.
 
         This clean-up fails if the guest keeps a controller. In that case, a ``GuestError`` reports the
@@ -213,7 +213,7 @@ class Hotplug:
                     ) from error
             raise
 
-    async def _take_out(self, key: str) -> None:
+    async def _undo_plug(self, key: str) -> None:
         """Unplug a device after a failed hot-plug, because QEMU may have added it despite the error."""
         with contextlib.suppress(GuestError):
             if key in await self._devices():
@@ -241,10 +241,10 @@ class Hotplug:
             with self._leaving(key):
                 for device in sorted(_ids(now) - _ids(then)) or (key,):
                     await unplug(self._monitor, device)
-            await self._forget(key)
+            await self._remove_block_nodes(key)
             await self._end_thread(thread_of(now, key))
         if new:
-            async with _or_back(lambda: self._plug_disk(now, key, old) if old else None):
+            async with _restore_on_error(lambda: self._plug_disk(now, key, old) if old else None):
                 await self._plug_disk(then, key, new)
 
     async def _plug_disk(self, then: GuestConfig, key: str, disk: Disk) -> None:
@@ -255,17 +255,17 @@ class Hotplug:
         try:
             if drive is not None:
                 await self._starter.add_drive(self._guest, key, disk, drive)
-            async with self._bringing(controllers(then)):
+            async with self._with_controllers(controllers(then)):
                 await self._monitor.execute(
                     "device_add", _properties(disk_device(then, key, disk, drive is not None))
                 )
                 if limited(disk):
                     await self._guest.limit(key, disk)
         except BaseException:
-            await self._take_out(key)
+            await self._undo_plug(key)
             with contextlib.suppress(QmpError):
                 await self._monitor.execute("blockdev-del", {"node-name": node_name(key)})
-                await take_back(self._monitor, key)
+                await remove_fd_set(self._monitor, key)
             with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
                 await self._end_thread(thread)
             raise
@@ -279,7 +279,7 @@ class Hotplug:
         return any(each["id"] == thread for each in await self._monitor.execute("query-iothreads"))
 
     async def _medium(self, key: str, old: Disk, new: Disk) -> None:
-        async with _or_back(lambda: self._insert(key, old)):
+        async with _restore_on_error(lambda: self._insert(key, old)):
             if old.file not in _EMPTY:
                 await self._with_open_tray(key, "blockdev-remove-medium", {"id": key})
             await self._insert(key, new)
@@ -291,7 +291,7 @@ class Hotplug:
         """
         drive = await self._starter.drive(self._guest.vmid, key, disk)
         try:
-            await self._forget(key)
+            await self._remove_block_nodes(key)
             if drive is not None:
                 await self._starter.add_drive(self._guest, key, disk, drive)
                 medium = {"id": key, "node-name": node_name(key)}
@@ -302,7 +302,7 @@ class Hotplug:
                 if drive is not None:
                     await self._with_open_tray(key, "blockdev-remove-medium", {"id": key})
             with contextlib.suppress(QmpError):
-                await self._forget(key)
+                await self._remove_block_nodes(key)
             with contextlib.suppress(QmpError):
                 await self._monitor.execute("blockdev-close-tray", {"id": key})
             raise
@@ -318,18 +318,18 @@ class Hotplug:
                 if not left or "is not open" not in str(error):
                     raise
 
-    async def _forget(self, key: str) -> None:
+    async def _remove_block_nodes(self, key: str) -> None:
         """Have QEMU close a drive's file by removing its block nodes, if there are any."""
-        present = await block_nodes.present(self._monitor)
+        present = await block_nodes.query_nodes(self._monitor)
         for name in block_nodes.names(key):
             if name in present:
                 await remove(self._monitor, "blockdev-del", {"node-name": name})
-                await take_back(self._monitor, key)
+                await remove_fd_set(self._monitor, key)
 
     # Network cards
 
     async def _nic(self, key: str, old: Nic | None, new: Nic | None) -> None:
-        if old and new and fixed(old) == fixed(new):
+        if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
             await self._guest.set_cable(key, new)
             return
         if old:
@@ -337,7 +337,7 @@ class Hotplug:
                 await unplug(self._monitor, key)
             await remove(self._monitor, "netdev_del", {"id": key})
         if new:
-            async with _or_back(lambda: self._plug_nic(key, old) if old else None):
+            async with _restore_on_error(lambda: self._plug_nic(key, old) if old else None):
                 await self._plug_nic(key, new)
 
     async def _plug_nic(self, key: str, nic: Nic) -> None:
@@ -347,7 +347,7 @@ class Hotplug:
             for name, descriptors in (("fd", link.fds), ("vhostfd", link.vhost_fds)):
                 given = [f"{key}-{name}{number}" for number in range(len(descriptors))]
                 for one, descriptor in zip(given, descriptors, strict=True):
-                    await self._monitor.give(descriptor, "getfd", {"fdname": one})
+                    await self._monitor.send_fd(descriptor, "getfd", {"fdname": one})
                 if given:
                     netdev[name if len(given) == 1 else f"{name}s"] = ":".join(given)
             if link.vhost_fds:
@@ -359,7 +359,7 @@ class Hotplug:
             await self._monitor.execute("device_add", _properties(nic_device(key, nic, link)))
             await self._guest.set_cable(key, nic)
         except BaseException:
-            await self._take_out(key)
+            await self._undo_plug(key)
             with contextlib.suppress(QmpError):
                 await self._monitor.execute("netdev_del", {"id": key})
             raise
@@ -376,7 +376,7 @@ class Hotplug:
                     await unplug(self._monitor, key if then.usbs else usb.CONTROLLER_ID)
                 await self._drop_descriptor(key)
             if opened is not None:
-                async with _or_back(lambda: self._usb(then, key, None, old) if old else None):
+                async with _restore_on_error(lambda: self._usb(then, key, None, old) if old else None):
                     await self._plug_usb(key, opened)
         finally:
             if opened is not None:
@@ -384,12 +384,12 @@ class Hotplug:
 
     async def _plug_usb(self, key: str, descriptor: int) -> None:
         given = {"fdset-id": usb.fd_set(key), "opaque": key}
-        await self._monitor.give(descriptor, "add-fd", given)
+        await self._monitor.send_fd(descriptor, "add-fd", given)
         try:
-            async with self._bringing([usb.CONTROLLER]):
+            async with self._with_controllers([usb.CONTROLLER]):
                 await self._monitor.execute("device_add", _properties(usb.device(key)))
         except BaseException:
-            await self._take_out(key)
+            await self._undo_plug(key)
             await self._drop_descriptor(key)
             raise
 
@@ -400,7 +400,7 @@ class Hotplug:
 
 
 @contextlib.asynccontextmanager
-async def _or_back(again: Callable[[], Awaitable[None] | None]) -> AsyncIterator[None]:
+async def _restore_on_error(again: Callable[[], Awaitable[None] | None]) -> AsyncIterator[None]:
     """If the ``with`` block fails, call ``again`` to plug the previous device back in, and re-raise."""
     try:
         yield
@@ -421,5 +421,11 @@ def _properties(device: str) -> dict[str, object]:
     properties: dict[str, object] = {"driver": driver}
     for pair in pairs:
         key, _, value = pair.partition("=")
-        properties[key] = int(value, 0) if key in _WHOLE else value == "on" if key in _SWITCHES else value
+        properties[key] = (
+            int(value, 0)
+            if key in _INTEGER_PROPERTIES
+            else value == "on"
+            if key in _BOOLEAN_PROPERTIES
+            else value
+        )
     return properties

@@ -15,14 +15,14 @@ from kvorum.guests.qemu.block_nodes import names
 _NO_SPACE = "no space left"
 
 
-def told(config: GuestConfig, data: Mapping[str, Any]) -> str:
+def message_from_event(config: GuestConfig, data: Mapping[str, Any]) -> str:
     """Returns a message that explains a BLOCK_IO_ERROR event and tells the admin what to do."""
     key = _disk(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
     reason = f"{data.get('operation', 'an access')} failed: {data.get('reason', 'I/O error')}"
-    return _sentence(config, key, _NO_SPACE if data.get("nospace") else reason)
+    return _format_message(config, key, _NO_SPACE if data.get("nospace") else reason)
 
 
-def found(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
+def message_from_status(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
     """Returns a message that explains which I/O error has paused a guest and tells the admin what to do.
 
     ``devices`` is the answer to ``query-block``. Use this if the daemon has missed the BLOCK_IO_ERROR event,
@@ -33,8 +33,8 @@ def found(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
         if status != "ok":
             inserted = device.get("inserted") or {}
             key = _disk(config, str(inserted.get("node-name", "")), str(device.get("qdev", "")))
-            return _sentence(config, key, _NO_SPACE if status == "nospace" else "I/O error")
-    return _sentence(config, "", "I/O error")
+            return _format_message(config, key, _NO_SPACE if status == "nospace" else "I/O error")
+    return _format_message(config, "", "I/O error")
 
 
 def _disk(config: GuestConfig, node: str, path: str) -> str:
@@ -43,7 +43,7 @@ def _disk(config: GuestConfig, node: str, path: str) -> str:
     return next((key for key in config.disks if node in names(key) or key in parts), "")
 
 
-def _sentence(config: GuestConfig, key: str, what: str) -> str:
+def _format_message(config: GuestConfig, key: str, what: str) -> str:
     disk = config.disks.get(key)
     where = f"{key} ('{disk.file}')" if disk is not None else "one of its disks"
     mend = "free some space on its storage" if what == _NO_SPACE else "check its storage"

@@ -29,13 +29,13 @@ def threads(config: GuestConfig) -> list[str]:
     return [name for key in config.bus_disks if (name := thread_of(config, key)) is not None]
 
 
-def served_by(config: GuestConfig, key: str) -> str:
+def iothread_option(config: GuestConfig, key: str) -> str:
     """Returns the ``,iothread=…`` suffix for a disk's ``-device`` argument; empty if it has no thread."""
     name = thread_of(config, key)
     return f",iothread={name}" if name else ""
 
 
-def without_meaning(config: GuestConfig) -> str:
+def ignored_iothread_warning(config: GuestConfig) -> str:
     """Returns a warning that lists the disks whose ``iothread`` has no effect; empty if there are none."""
     asked = [key for key, disk in config.bus_disks.items() if disk.flag("iothread")]
     lacking = [key for key in asked if thread_of(config, key) is None]

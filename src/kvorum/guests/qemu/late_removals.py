@@ -16,7 +16,7 @@ from kvorum.guests.change import Changes
 from kvorum.guests.errors import QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.heartbeat import LOST_PAUSE_S
+from kvorum.guests.qemu.heartbeat import RECONNECT_DELAY_S
 
 log = logging.getLogger(__name__)
 
@@ -49,14 +49,14 @@ class LateRemovals:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow(self, guest: RunningGuest) -> None:
-        while await guest.until_it_answers():
+        while await guest.wait_until_responsive():
             with contextlib.suppress(QmpLost):
                 async with guest.monitor.listen("DEVICE_DELETED") as events:
                     while True:
                         await self._catch_up(guest)
                         await events.next()
             # If QEMU keeps running, only the connection was lost, and the heartbeat will reconnect.
-            if await guest.process.wait(LOST_PAUSE_S):
+            if await guest.process.wait(RECONNECT_DELAY_S):
                 return
 
     async def _catch_up(self, guest: RunningGuest) -> None:

@@ -23,7 +23,7 @@ SLOTS = _EACH * _SIZES
 
 Even with the gaps for alignment, all DIMMs fit below 1 TiB, which is the limit of a CPU with 40 address bits.
 """
-_MOST_MIB = STATIC_MIB + sum(_EACH * (_FIRST_MIB << size) for size in range(_SIZES))
+_MAX_MIB = STATIC_MIB + sum(_EACH * (_FIRST_MIB << size) for size in range(_SIZES))
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
         found.append(Dimm(len(found), _FIRST_MIB << (len(found) // _EACH)))
         left -= found[-1].mib
     if left:
-        possible = config.memory_mib - left if left < 0 else _MOST_MIB
+        possible = config.memory_mib - left if left < 0 else _MAX_MIB
         raise GuestConfigError(
             f"VM {config.vmid}: memory: {config.memory_mib} MiB is not possible with memory hotplug, "
             f"which adds modules of at least {_FIRST_MIB} MiB to {STATIC_MIB} MiB; set {possible} MiB"
@@ -64,7 +64,7 @@ def memory(config: GuestConfig) -> list[str]:
     """Returns the arguments for the memory's size, the NUMA nodes and the DIMMs."""
     modules = dimms(config)
     base = config.memory_mib - sum(dimm.mib for dimm in modules)
-    pluggable = f",slots={SLOTS},maxmem={_MOST_MIB}M" if "memory" in config.hotplug else ""
+    pluggable = f",slots={SLOTS},maxmem={_MAX_MIB}M" if "memory" in config.hotplug else ""
     arguments = ["-m", f"size={base}M{pluggable}"]
     for key, node in _nodes(config, base).items():
         arguments += ["-object", _backend(f"ram-{key}", node), "-numa", _numa(key, node)]

@@ -22,7 +22,7 @@ A guest that lacks the driver for a device never releases the device.
 """
 
 _REFUSED = ("DEVICE_UNPLUG_GUEST_ERROR", "MEM_UNPLUG_ERROR")
-_ASKED_BEFORE = "in the process of unplug"
+_UNPLUG_IN_PROGRESS = "in the process of unplug"
 _ABSENT = ("not found", "Failed to find")
 
 
@@ -41,7 +41,7 @@ async def unplug(monitor: Monitor, device: str) -> None:
         except QmpRefused as error:
             if error.kind == "DeviceNotFound":
                 return
-            if _ASKED_BEFORE not in str(error):
+            if _UNPLUG_IN_PROGRESS not in str(error):
                 raise
         except QmpLate as error:
             raise RemovalRequested(
@@ -122,18 +122,18 @@ async def cpu_count(monitor: Monitor) -> int:
 
 async def _cpu_slots(monitor: Monitor) -> list[dict[str, object]]:
     """Returns the used and free CPU slots, in the order in which QEMU fills them."""
-    return sorted(await monitor.execute("query-hotpluggable-cpus"), key=_place)
+    return sorted(await monitor.execute("query-hotpluggable-cpus"), key=_topology_ids)
 
 
 async def _plug_cpu(monitor: Monitor, slot: dict[str, object]) -> None:
     place = slot["props"]
     assert isinstance(place, dict)
-    name = "cpu-" + "-".join(str(number) for number in _place(slot))
+    name = "cpu-" + "-".join(str(number) for number in _topology_ids(slot))
     place = {key: value for key, value in place.items() if key != "node-id"}
     await monitor.execute("device_add", {"driver": slot["type"], "id": name, **place})
 
 
-def _place(slot: dict[str, object]) -> tuple[int, ...]:
+def _topology_ids(slot: dict[str, object]) -> tuple[int, ...]:
     place = slot["props"]
     assert isinstance(place, dict)
     keys = ("socket-id", "die-id", "module-id", "core-id", "thread-id")
@@ -162,7 +162,7 @@ async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -
         raise
 
 
-async def bring_memory_back(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
+async def replug_dimms(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
     """Plug released DIMMs back in if ``config`` still requires them. Raises ``GuestError``.
 
     ``present`` contains the ids of the devices that QEMU currently has.

@@ -97,7 +97,7 @@ class Process:
             self.signal(signal.SIGKILL)
         return await self.wait(deadline_s)
 
-    def why_it_stays(self) -> str:
+    def why_still_alive(self) -> str:
         """Returns why a killed process has not ended, judging by its state in /proc."""
         if state(self.pid) != "D":
             return "the kernel has not ended the process yet"
@@ -147,7 +147,7 @@ def state(pid: int) -> str:
         return ""
 
 
-def of_users(first: int, last: int, name: str) -> dict[int, int]:
+def find_by_uid_range(first: int, last: int, name: str) -> dict[int, int]:
     """Returns the processes whose uid is between ``first`` and ``last``, as a mapping from pid to uid.
 
     A process is included only if its name begins with ``name``.
@@ -170,7 +170,7 @@ def control_groups(pid: int) -> str:
         return ""
 
 
-def bind(pid: int, cpus: Iterable[int]) -> None:
+def set_affinity(pid: int, cpus: Iterable[int]) -> None:
     """Restrict all threads of a process to these CPUs of the host. Raises ``GuestError``."""
     wanted = frozenset(cpus)
     for task in Path(f"/proc/{pid}/task").iterdir():

@@ -31,21 +31,21 @@ from kvorum.guests.errors import QmpError, QmpLate, QmpLost, QmpRefused
 log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
-PATIENCE_S = 30.0
+GRACE_PERIOD_S = 30.0
 """The grace period after a command has timed out, in seconds.
 
 While that command is still unanswered, the deadlines of later commands are extended to the end of the grace
 period. They get the extra time because they often clean up after the command that timed out. Out-of-band
 commands and deadlines shorter than ``DEADLINE_S`` are not extended.
 """
-MOST_UNANSWERED = 6
+MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.
 
 When eight commands are queued, QEMU stops reading from the socket, so even out-of-band commands don't get
 through (monitor/qmp.c in QEMU).
 """
 _EVENT_QUEUE = 1000
-_TAKEN_BACK_BY: Mapping[str, tuple[str, str, str]] = {
+_UNDO_COMMANDS: Mapping[str, tuple[str, str, str]] = {
     "device_add": ("device_del", "id", "id"),
     "netdev_add": ("netdev_del", "id", "id"),
     "object-add": ("object-del", "id", "id"),
@@ -127,12 +127,12 @@ class Monitor:
         self._subscriptions: set[Subscription] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._ending = asyncio.Lock()
-        self._giving = asyncio.Lock()
-        self._places = asyncio.Semaphore(MOST_UNANSWERED)
+        self._send_fd_lock = asyncio.Lock()
+        self._command_slots = asyncio.Semaphore(MAX_UNANSWERED)
         self._late: dict[asyncio.Task[Any], str] = {}
         """Commands that QEMU may still carry out although their callers have got an error."""
         self._late_since = 0.0
-        self._taking_back: set[asyncio.Task[None]] = set()
+        self._undo_tasks: set[asyncio.Task[None]] = set()
 
     @classmethod
     async def connect(cls, name: str, address: str, deadline_s: float = DEADLINE_S) -> Monitor:
@@ -173,12 +173,12 @@ class Monitor:
         if self.closed.is_set():
             raise QmpLost(f"{self.name}: the connection to QEMU was lost; QEMU may have ended")
         if self._late and not oob and deadline_s >= DEADLINE_S:
-            deadline_s = max(deadline_s, self._late_since + PATIENCE_S - time.monotonic())
+            deadline_s = max(deadline_s, self._late_since + GRACE_PERIOD_S - time.monotonic())
         end = time.monotonic() + deadline_s
         try:
             if not oob:
                 async with asyncio.timeout(deadline_s):
-                    await self._places.acquire()
+                    await self._command_slots.acquire()
             answer = self._send(command, arguments, oob)
             try:
                 await asyncio.wait({answer}, timeout=max(0.0, end - time.monotonic()))
@@ -195,14 +195,14 @@ class Monitor:
         except (QMPError, OSError, EOFError) as error:
             raise QmpLost(f"{self.name}: the connection to QEMU was lost during '{command}'") from error
 
-    async def give(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
+    async def send_fd(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
         """Pass a file descriptor to QEMU with ``getfd`` or ``add-fd``. The caller's descriptor stays open.
 
         Descriptors are passed one at a time, because QEMU keeps only the last one that it received. If an
         earlier ``getfd`` or ``add-fd`` has timed out and is still unanswered, the call fails with
         ``QmpLate``. Other errors are the same as for ``execute``.
         """
-        async with self._giving:
+        async with self._send_fd_lock:
             if {"getfd", "add-fd"} & set(self._late.values()):
                 raise QmpLate(
                     f"{self.name}: QEMU has not received an earlier file descriptor yet; try again later"
@@ -230,7 +230,7 @@ class Monitor:
     async def close(self) -> None:
         """End the session. QEMU and its guest continue to run."""
         await self._disconnect()
-        tasks = [*self._tasks, *self._taking_back, *self._late]
+        tasks = [*self._tasks, *self._undo_tasks, *self._late]
         for task in tasks:
             if task is not asyncio.current_task():
                 task.cancel()
@@ -242,7 +242,7 @@ class Monitor:
 
         answer = asyncio.create_task(ask(), name=f"qmp {self.name} {command}")
         if not oob:
-            answer.add_done_callback(lambda _: self._places.release())
+            answer.add_done_callback(lambda _: self._command_slots.release())
         return answer
 
     def _await_late(self, answer: asyncio.Task[Any], command: str, arguments: Mapping[str, object]) -> None:
@@ -256,20 +256,20 @@ class Monitor:
             if answer.cancelled() or answer.exception() is not None:
                 return
             log.info("%s: QEMU answered '%s' late", self.name, command)
-            if command in _TAKEN_BACK_BY:
-                undoing, name, given = _TAKEN_BACK_BY[command]
+            if command in _UNDO_COMMANDS:
+                undoing, name, given = _UNDO_COMMANDS[command]
                 told = answer.result()
                 value = told[given] if isinstance(told, dict) and given in told else arguments.get(given)
-                task = asyncio.create_task(self._take_back(undoing, {name: value}))
-                self._taking_back.add(task)
-                task.add_done_callback(self._taking_back.discard)
+                task = asyncio.create_task(self._undo(undoing, {name: value}))
+                self._undo_tasks.add(task)
+                task.add_done_callback(self._undo_tasks.discard)
 
         if not self._late:
             self._late_since = time.monotonic()
         self._late[answer] = command
         answer.add_done_callback(came)
 
-    async def _take_back(self, command: str, arguments: Mapping[str, object]) -> None:
+    async def _undo(self, command: str, arguments: Mapping[str, object]) -> None:
         with contextlib.suppress(QmpError):  # the caller may have removed it already
             await self.execute(command, arguments)
 

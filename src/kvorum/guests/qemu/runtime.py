@@ -66,7 +66,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """
 
 
-def found_record(vmid: int, pid: int) -> RunRecord:
+def rebuild_record(vmid: int, pid: int) -> RunRecord:
     """Rebuild the lost ``RunRecord`` of a running QEMU from its process data and command line."""
     process = psutil.Process(pid)
     words = process.cmdline()

@@ -28,7 +28,7 @@ def wanted(config: GuestConfig) -> bool:
 def server(config: GuestConfig, available: bool) -> list[str]:
     """Returns the arguments for the SPICE server. Raises ``GuestConfigError`` if QEMU lacks SPICE support."""
     if not wanted(config):
-        _refuse_parts(config)
+        _refuse_spice_devices(config)
         return []
     if not available:
         raise GuestConfigError(
@@ -78,7 +78,7 @@ def redirected_usb(key: str, port: int) -> Iterator[str]:
     yield from ("-device", f"usb-redir,id={key},chardev={key}-redir,bus=xhci.0,port={port}")
 
 
-def _refuse_parts(config: GuestConfig) -> None:
+def _refuse_spice_devices(config: GuestConfig) -> None:
     """Raise ``GuestConfigError`` if the guest uses SPICE audio or SPICE USB redirection.
 
     Call this for guests without a SPICE display, because both features need such a display.

@@ -20,7 +20,7 @@ import psutil
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import misuse, owner
+from kvorum.guests.config.drives import content_type_error, owner
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.guests.qemu import descriptors, tpm, usb
 from kvorum.guests.qemu.commandline import (
@@ -32,17 +32,17 @@ from kvorum.guests.qemu.commandline import (
     socket_names,
 )
 from kvorum.guests.qemu.disks import Drive
-from kvorum.guests.qemu.firmware import check_installed, seen_bytes
+from kvorum.guests.qemu.firmware import check_installed, guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.host_resources import HostResources, close_links
 from kvorum.guests.qemu.nic.announce import Announcer
 from kvorum.guests.qemu.nic.arguments import Link
-from kvorum.guests.qemu.process import Process, bind, last_output, start_time
+from kvorum.guests.qemu.process import Process, last_output, set_affinity, start_time
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.guests.qemu.runtime import RunFiles, RunRecord, found_record
+from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record
 from kvorum.guests.qemu.throttle import limited
-from kvorum.storage import StorageError, StorageKind, Storages, guests_take_direct_io
+from kvorum.storage import StorageError, StorageKind, Storages, supports_guest_direct_io
 
 log = logging.getLogger(__name__)
 
@@ -55,7 +55,7 @@ already running during this wait, so the deadline must be short.
 """
 
 
-class How(TypedDict):
+class StartOptions(TypedDict):
     """The arguments of ``command_line`` that differ between a normal start, a migration and a resume."""
 
     machine: str
@@ -108,34 +108,34 @@ class QemuStarter:
         ``StartFailed`` with QEMU's last output if QEMU does not start. Raises another ``KvorumError`` if
         something that the guest needs is missing.
         """
-        await self._check_alone(config.vmid, source)
+        await self._check_not_running(config.vmid, source)
         if config.template:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
         drives = await self._drives(config, sizes)
         self.files.prepare()
         files = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
         try:
-            begun = await self._begin(
+            begun = await self._launch(
                 config, drives, files, only_disks, announcer,
                 machine=machine, pinned=pinned, cpu=cpu, incoming=incoming,
             )  # fmt: skip
         finally:
             descriptors.close_all(files)
         try:
-            return await self._settle(config, begun, machine, pinned, incoming)
+            return await self._finish_start(config, begun, machine, pinned, incoming)
         except BaseException:
             await asyncio.shield(_kill(begun))
             self.files.remove(config.vmid)
             raise
 
-    async def _begin(
+    async def _launch(
         self,
         config: GuestConfig,
         drives: Mapping[str, Drive],
         files: Mapping[str, int],
         only_disks: bool,
         announcer: Announcer | None,
-        **how: Unpack[How],
+        **how: Unpack[StartOptions],
     ) -> list[Process]:
         """Open the guest's taps, USB devices and sockets, and start QEMU. Returns the started processes.
 
@@ -153,7 +153,7 @@ class QemuStarter:
             numbers = {name: server.fileno() for name, server in sockets.items()}
             taps = [fd for link in links.values() for fd in (*link.fds, *link.vhost_fds)]
             identity = self.resources.identity(config.vmid)
-            with tpm.line() as (ours, theirs):
+            with tpm.socket_pair() as (ours, theirs):
                 has_tpm = "tpmstate0" in drives and not only_disks
                 wiring = Wiring(numbers, drives, links, ours.fileno() if has_tpm else None, devices, files)
                 arguments = command_line(config, self.facts, wiring, **how)
@@ -175,12 +175,12 @@ class QemuStarter:
                 server.close()
         return begun
 
-    async def _check_alone(self, vmid: int, source: str) -> None:
+    async def _check_not_running(self, vmid: int, source: str) -> None:
         """Raise ``GuestError`` if the guest already has a QEMU, even one that hangs or has no
         ``RunRecord``.
         """
         record = self.files.read(vmid)
-        pid = record.pid if record else (await asyncio.to_thread(self.resources.qemus)).get(vmid)
+        pid = record.pid if record else (await asyncio.to_thread(self.resources.qemu_pids)).get(vmid)
         if pid:
             raise GuestError(
                 f"VM {vmid} already running: its QEMU (pid {pid}) runs on this node; run 'qm stop "
@@ -189,17 +189,17 @@ class QemuStarter:
         if self.on_begin is not None:
             await self.on_begin(vmid, source)
 
-    def note_unrecorded(self) -> None:
+    def rebuild_missing_records(self) -> None:
         """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it. Blocks."""
-        for vmid, pid in self.resources.qemus().items():
+        for vmid, pid in self.resources.qemu_pids().items():
             if self.files.read(vmid) is None:
                 with contextlib.suppress(psutil.Error):
-                    self.files.write(found_record(vmid, pid))
+                    self.files.write(rebuild_record(vmid, pid))
 
     async def attach(self, config: GuestConfig) -> RunningGuest | None:
         """Attach to a guest's QEMU after the daemon has restarted. Returns ``None`` if no QEMU is running.
 
-        Attaches even if QEMU does not answer; see ``RunningGuest.answers``.
+        Attaches even if QEMU does not answer; see ``RunningGuest.responsive``.
         """
         record = self.files.read(config.vmid)
         if record is None:
@@ -219,19 +219,19 @@ class QemuStarter:
             process.detach()
             raise
         guest = RunningGuest(config, record, process, monitor, helper, address)
-        if guest.answers.is_set():
+        if guest.responsive.is_set():
             try:
                 await guest.refresh(ATTACH_DEADLINE_S)
             except GuestError:
-                guest.answers.clear()
+                guest.responsive.clear()
         return guest
 
-    def note(self, guest: RunningGuest, record: RunRecord) -> None:
+    def update_record(self, guest: RunningGuest, record: RunRecord) -> None:
         """Replace a guest's run record, both in memory and in the file that a restarted daemon reads."""
         guest.record = record
         self.files.write(record)
 
-    async def _settle(
+    async def _finish_start(
         self, config: GuestConfig, begun: Sequence[Process], machine: str, pinned: str, incoming: bool
     ) -> RunningGuest:
         """Complete a start: move QEMU and swtpm into the guest's systemd scope, and connect by QMP.
@@ -255,7 +255,7 @@ class QemuStarter:
         )
         self.files.write(record)
         try:
-            await self.resources.admit(config, [one.pid for one in begun])
+            await self.resources.move_to_scope(config, [one.pid for one in begun])
             address = str(self.files.path(vmid, "qmp"))
             monitor = await Monitor.connect(f"VM {vmid}", address, READY_DEADLINE_S)
         except Exception as error:
@@ -265,13 +265,15 @@ class QemuStarter:
             if helper is not None and helper.ended.is_set():
                 output += "\nswtpm: " + last_output(self.files.path(vmid, "tpm.log"))
             if process.ended.is_set() or output:
-                said = descriptors.with_obstacle(_brief(output) or str(error), self.resources.identity(vmid))
+                said = descriptors.with_permission_hint(
+                    _brief(output) or str(error), self.resources.identity(vmid)
+                )
                 raise StartFailed(f"VM {vmid}: QEMU did not start: {said}") from error
             raise
         guest = RunningGuest(config, record, process, monitor, helper, address)
         await guest.refresh()
         if config.affinity:
-            await asyncio.to_thread(bind, process.pid, config.affinity)
+            await asyncio.to_thread(set_affinity, process.pid, config.affinity)
         for key, nic in config.nics.items():
             if nic.link_down:
                 await guest.set_cable(key, nic)
@@ -313,7 +315,7 @@ class QemuStarter:
         """
         if disk.file in ("none", "cdrom"):
             return None
-        if why := misuse(disk):
+        if why := content_type_error(disk):
             raise GuestError(f"VM {vmid}: {key}: {why}")
         volume = disk.volume
         if volume is None:
@@ -322,7 +324,7 @@ class QemuStarter:
             kind = self.storages.of(volume)
             async with asyncio.timeout(READY_DEADLINE_S):
                 await kind.activate()
-            await kind.ready(volume)
+            await kind.wait_until_ready(volume)
             path, format = kind.path(volume), kind.format(volume)
         if volume is not None and format == "vmdk":
             raise GuestError(f"VM {vmid}: {key}: {_how_to_convert(vmid, key, disk, volume)}")
@@ -336,7 +338,7 @@ class QemuStarter:
             )
         handed = volume is None or owner(volume) != vmid or not kind.capabilities.owners
         if volume is not None and not handed:
-            await asyncio.to_thread(self.resources.own_volume, vmid, volume, path)
+            await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, path)
         elif key == "tpmstate0":
             raise GuestError(
                 f"VM {vmid}: {key}: swtpm can't open '{disk.file}', because its user can't get access to "
@@ -350,7 +352,7 @@ class QemuStarter:
         backing = None
         if volume is not None and format == "qcow2" and (base := kind.parent(volume)) is not None:
             backing = await self.drive_of_base(vmid, key, base)
-        size = await asyncio.to_thread(_smaller, path, key, size_bytes) if format == "raw" else 0
+        size = await asyncio.to_thread(_size_limit, path, key, size_bytes) if format == "raw" else 0
         return Drive(str(path), format, direct, backing, handed, size)
 
     async def add_drive(self, guest: RunningGuest, key: str, disk: Disk, drive: Drive) -> None:
@@ -358,7 +360,7 @@ class QemuStarter:
         try:
             await descriptors.add_node(guest.monitor, guest.vmid, key, disk, drive)
         except QmpRefused as error:
-            said = descriptors.with_obstacle(str(error), self.resources.identity(guest.vmid))
+            said = descriptors.with_permission_hint(str(error), self.resources.identity(guest.vmid))
             raise QmpRefused(said, error.kind) from error
 
     async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
@@ -376,7 +378,7 @@ class QemuStarter:
 def _is_base(kind: StorageKind, volume: VolumeId) -> bool:
     """Returns whether a volume's name marks it as a template's disk, which is the base of linked clones."""
     try:
-        return kind.based(volume) == volume
+        return kind.name_as_base(volume) == volume
     except StorageError:
         return False
 
@@ -396,17 +398,17 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
     )
 
 
-def _smaller(path: Path, key: str, size_bytes: int) -> int:
+def _size_limit(path: Path, key: str, size_bytes: int) -> int:
     """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it. Blocks."""
     with path.open("rb") as file:
         whole = file.seek(0, os.SEEK_END)
-    seen = seen_bytes(key, size_bytes or whole)
+    seen = guest_visible_bytes(key, size_bytes or whole)
     return seen if seen < whole else 0
 
 
 def _direct_io(path: Path, format: str) -> bool | None:
     """Returns whether QEMU can use a file with O_DIRECT, or ``None`` if the file does not exist."""
-    return guests_take_direct_io(path, format) if path.exists() else None
+    return supports_guest_direct_io(path, format) if path.exists() else None
 
 
 def _brief(output: str) -> str:

@@ -6,7 +6,7 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import THROTTLES
 
 _MEGABYTE = 1 << 20
-_ALWAYS = ("bps", "bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr")
+_REQUIRED_LIMITS = ("bps", "bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr")
 
 
 def limits(disk: Disk) -> dict[str, int]:
@@ -15,14 +15,14 @@ def limits(disk: Disk) -> dict[str, int]:
     Limits and bursts are in bytes/s or operations/s, and burst lengths are in seconds. 0 means no limit. The
     disk's ``mbps`` options are in MiB/s, and are converted to bytes/s.
     """
-    found = dict.fromkeys(_ALWAYS, 0)
+    found = dict.fromkeys(_REQUIRED_LIMITS, 0)
     for name in THROTTLES & disk.options.keys():
         value = float(disk.options[name])
         if name.endswith(("_rd_length", "_wr_length")):  # an alias
             name = name.replace("_length", "_max_length")
         if name.startswith("mbps"):
             found[f"bps{name.removeprefix('mbps')}"] = int(value * _MEGABYTE)
-        elif value or name in _ALWAYS:
+        elif value or name in _REQUIRED_LIMITS:
             found[name] = int(value)
     return found
 

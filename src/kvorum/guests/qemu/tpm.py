@@ -32,7 +32,7 @@ def arguments(disk: Disk, state: str, control_fd: int) -> list[str]:
 
 
 @contextmanager
-def line() -> Iterator[tuple[socket.socket, socket.socket]]:
+def socket_pair() -> Iterator[tuple[socket.socket, socket.socket]]:
     """Yield a socket pair that connects QEMU and swtpm.
 
     The daemon's copies of the sockets are closed after the ``with`` block. If they stayed open, swtpm would

@@ -16,7 +16,7 @@ from kvorum.guests.qemu.qmp import Monitor
 YANK_DEADLINE_S = 3.0
 
 
-async def break_off(monitor: Monitor, nodes: Collection[str] = (), *, migration: bool = False) -> None:
+async def yank_connections(monitor: Monitor, nodes: Collection[str] = (), *, migration: bool = False) -> None:
     """Close the network connections of the given block nodes.
 
     If ``migration`` is true, also closes the connection of the running migration. Errors are ignored, because

@@ -116,7 +116,7 @@ class Disks:
             await kind.delete_snapshot(volume, name)
             return
         monitor = self._guest.monitor
-        node, present = await block_nodes.current(monitor, key), await block_nodes.present(monitor)
+        node, present = await block_nodes.current(monitor, key), await block_nodes.query_nodes(monitor)
         inside = present[node]["image"].get("snapshots", ())
         if any(snapshot["name"] == name for snapshot in inside):
             arguments = {"device": node, "name": name}

@@ -36,18 +36,18 @@ _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 _SAVING = {"events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,
            "auto-converge": False}  # fmt: skip
-_AT_REST = frozenset({"pause-before-switchover", "mapped-ram"})
+_CAPABILITIES_TO_RESET = frozenset({"pause-before-switchover", "mapped-ram"})
 """The migration capabilities to switch off after saving or loading. Live migration expects them to be off."""
 
 
-class Saving:
+class MemorySaver:
     """Saves one guest's memory to a file."""
 
     def __init__(self, monitor: Monitor, log: TaskLog) -> None:
         self._monitor = monitor
         self._log = log
 
-    async def until_still(self, path: Path) -> None:
+    async def save_until_paused(self, path: Path) -> None:
         """Save memory while the guest runs. Returns once the guest is paused, before the last pages are sent.
 
         Raises ``GuestError`` if QEMU makes no progress for 60 seconds, or if it fails, for example because
@@ -68,7 +68,7 @@ class Saving:
                     event = await events.next(TICK_S)
                 except TimeoutError:
                     answer = await monitor.execute("query-migrate")
-                    now = self._tell(answer)
+                    now = self._report_progress(answer)
                     if now != moved:
                         moved, moved_at = now, time.monotonic()
                     elif time.monotonic() - moved_at > STALL_S:
@@ -100,7 +100,7 @@ class Saving:
             )
         self._log.progress(1.0)
 
-    def _tell(self, answer: dict[str, Any]) -> int:
+    def _report_progress(self, answer: dict[str, Any]) -> int:
         """Report the progress. Returns how many bytes have been written."""
         ram = answer.get("ram") or {}
         total, left, moved = (int(ram.get(key, 0)) for key in ("total", "remaining", "transferred"))
@@ -110,7 +110,7 @@ class Saving:
         return moved
 
 
-async def give_up(monitor: Monitor) -> None:
+async def cancel_and_reset(monitor: Monitor) -> None:
     """Cancel the saving of memory if it is still under way, and reset QEMU's migration capabilities."""
     async with monitor.listen("MIGRATION") as events:
         status = (await monitor.execute("query-migrate")).get("status", "none")
@@ -119,7 +119,9 @@ async def give_up(monitor: Monitor) -> None:
             with contextlib.suppress(QmpLate):
                 await events.until(lambda e: e.data["status"] in _ENDED, CANCEL_DEADLINE_S)
     now = await monitor.execute("query-migrate-capabilities")
-    left = [each["capability"] for each in now if each["state"] and each["capability"] in _AT_REST]
+    left = [
+        each["capability"] for each in now if each["state"] and each["capability"] in _CAPABILITIES_TO_RESET
+    ]
     if left:
         await _capabilities(monitor, dict.fromkeys(left, False))
 
@@ -144,7 +146,7 @@ async def load(monitor: Monitor, path: Path, memory_mib: int, say: Callable[[str
             ) from None
     if end.data["status"] != "completed":
         raise GuestError(await _why(monitor, "the memory could not be loaded", str(end.data["status"])))
-    await give_up(monitor)
+    await cancel_and_reset(monitor)
 
 
 async def _capabilities(monitor: Monitor, wanted: dict[str, bool]) -> None:

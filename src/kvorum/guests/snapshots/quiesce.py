@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 
 FREEZE_DEADLINE_S = 60.0
 TRIES = 3
-LATER_S = 10.0
-_going_on: set[asyncio.Task[None]] = set()
+RETRY_INTERVAL_S = 10.0
+_retry_tasks: set[asyncio.Task[None]] = set()
 
 
 class Quiesce:
@@ -42,11 +42,11 @@ class Quiesce:
     async def __aenter__(self) -> Quiesce:
         self._ran = await self._guest.refresh() == "running"
         if self._ran:
-            _note(self._manager, self._guest, True)
+            _set_needs_resume(self._manager, self._guest, True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await asyncio.shield(self._go_on())
+        await asyncio.shield(self._resume_and_thaw())
 
     @property
     def runs(self) -> bool:
@@ -70,19 +70,21 @@ class Quiesce:
         if self._ran:
             await self._guest.pause()
 
-    def stay(self) -> None:
+    def leave_paused(self) -> None:
         """Leave the guest paused when the ``with`` block ends. The caller must then resume or stop it."""
         self._ran = False
 
-    async def _go_on(self) -> None:
+    async def _resume_and_thaw(self) -> None:
         manager, guest = self._manager, self._guest
         if self._ran:
-            await go_on(manager, guest, self._log, frozen=self._frozen)
+            await resume_and_thaw(manager, guest, self._log, frozen=self._frozen)
         elif self._frozen:
             await _thaw(manager, guest.vmid, self._log)
 
 
-async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, frozen: bool = False) -> None:
+async def resume_and_thaw(
+    manager: GuestManager, guest: RunningGuest, said: TaskLog, *, frozen: bool = False
+) -> None:
     """Resume a paused guest, and thaw its file systems if they are frozen.
 
     If QEMU or the guest agent fails, logs a warning and retries in the background for as long as QEMU runs.
@@ -94,7 +96,7 @@ async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, fr
 
     done = True
     try:
-        await insist(resume)
+        await retry_qmp(resume)
     except QmpLost:
         frozen = False  # QEMU has ended
     except KvorumError as error:
@@ -103,25 +105,26 @@ async def go_on(manager: GuestManager, guest: RunningGuest, said: TaskLog, *, fr
     resumed = done
     if frozen:
         done = await _thaw(manager, guest.vmid, said) and done
-    _note(manager, guest, not done)
+    _set_needs_resume(manager, guest, not done)
     if not done:
-        task = asyncio.create_task(_go_on_later(manager, guest, resumed), name=f"resume {guest.vmid}")
-        _going_on.add(task)
-        task.add_done_callback(_going_on.discard)
+        task = asyncio.create_task(_retry_resume(manager, guest, resumed), name=f"resume {guest.vmid}")
+        _retry_tasks.add(task)
+        task.add_done_callback(_retry_tasks.discard)
 
 
-async def _go_on_later(manager: GuestManager, guest: RunningGuest, resumed: bool) -> None:
-    """Try to resume and thaw a guest every ``LATER_S`` seconds, until this succeeds or QEMU has ended.
+async def _retry_resume(manager: GuestManager, guest: RunningGuest, resumed: bool) -> None:
+    """Try to resume and thaw a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has
+    ended.
 
     Each attempt takes the guest's mutex, so it can't disturb another operation. ``resumed`` says that only
     the thaw is left. If such a guest is paused, somebody else has paused it, so the thaw waits until it runs.
     """
     while manager.running(guest.vmid) is guest and guest.record.standing:
-        await asyncio.sleep(LATER_S)
+        await asyncio.sleep(RETRY_INTERVAL_S)
         try:
             async with manager.exclusive(guest.vmid, "resume"):
                 if not resumed or await guest.refresh() == "running":
-                    await let_go_on(manager, guest)
+                    await resume_if_left_paused(manager, guest)
         except QmpLost:
             return
         except KvorumError as error:
@@ -129,7 +132,7 @@ async def _go_on_later(manager: GuestManager, guest: RunningGuest, resumed: bool
             log.info("VM %d can't be resumed yet: %s", guest.vmid, error)
 
 
-async def let_go_on(manager: GuestManager, guest: RunningGuest) -> None:
+async def resume_if_left_paused(manager: GuestManager, guest: RunningGuest) -> None:
     """Resume a guest that an interrupted operation has left paused. Raises ``KvorumError``.
 
     Leaves a migrating or migrated guest alone, because it may already run on the target.
@@ -138,22 +141,22 @@ async def let_go_on(manager: GuestManager, guest: RunningGuest) -> None:
         return
     if not manager.registry.exists(guest.vmid) and await guest.refresh() == "postmigrate":
         return
-    await insist(lambda: memory.give_up(guest.monitor))
+    await retry_qmp(lambda: memory.cancel_and_reset(guest.monitor))
     if await guest.refresh() != "running":
         await guest.resume()
     if guest.config.agent.freezes and not await _thaw(manager, guest.vmid, DaemonLog()):
         raise GuestError(f"VM {guest.vmid}: the guest agent did not confirm that the file systems are thawed")
-    _note(manager, guest, False)
+    _set_needs_resume(manager, guest, False)
     log.info("VM %d: resumed; an interrupted operation had paused it", guest.vmid)
 
 
-def _note(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
+def _set_needs_resume(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
     """Set ``RunRecord.standing``, which tells a restarted daemon to resume the guest."""
     if guest.record.standing != standing and manager.running(guest.vmid) is guest:
-        manager.starter.note(guest, msgspec.structs.replace(guest.record, standing=standing))
+        manager.starter.update_record(guest, msgspec.structs.replace(guest.record, standing=standing))
 
 
-async def insist(work: Callable[[], Awaitable[None]]) -> None:
+async def retry_qmp(work: Callable[[], Awaitable[None]]) -> None:
     """Call ``work``, and retry if QEMU refuses or times out. Raises the error of the third failed attempt."""
     for left in reversed(range(TRIES)):
         try:

@@ -26,15 +26,15 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.snapshots.quiesce import Quiesce
-from kvorum.guests.snapshots.state_volume import begin_qemu, kept_in, make_state, saving
+from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.snapshots.tree import Snapshot, Step
-from kvorum.guests.volumes.settling import Settler, alive, quiet, to_its_end
+from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, make_last
+from kvorum.storage import Storages, make_durable
 
 
-class Snapshots(Settler):
+class Snapshots(Recoverer):
     """The snapshots of this node's guests. Callers must check the user's permissions."""
 
     settles = "snapshots"
@@ -98,7 +98,7 @@ class Snapshots(Settler):
                     await self._take_running(guest, config, name, log)
                 await self._registry.replace(noted, tree.taken(noted, name, kept), who=who)
             except BaseException:
-                await to_its_end(self._settle(vmid, log))
+                await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
             log.line(f"snapshot '{name}' of VM {vmid} is taken")
 
@@ -135,7 +135,7 @@ class Snapshots(Settler):
         disks = Disks(self._storages, guest.vmid, guest)
         began = time.monotonic()
         async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
-            await saver.until_still(path)
+            await saver.save_until_paused(path)
             still_at = time.monotonic()
             await disks.take(tree.disks(config), name)
             await saver.finish()
@@ -143,8 +143,8 @@ class Snapshots(Settler):
             f"memory saved in {time.monotonic() - began:.1f} s; the VM was paused for "
             f"{(time.monotonic() - still_at) * 1000:.0f} ms of it"
         )
-        await asyncio.to_thread(make_last, path)
-        return kept_in(volume, guest, config)
+        await asyncio.to_thread(make_durable, path)
+        return state_settings(volume, guest, config)
 
     # Rolling back
 
@@ -180,7 +180,7 @@ class Snapshots(Settler):
                 await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
-                await to_its_end(self._settle(vmid, log))
+                await run_to_completion(self._finish_or_undo(vmid, log))
             now = self._registry.config(vmid)
             if now.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
@@ -196,7 +196,7 @@ class Snapshots(Settler):
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
-    async def _go_back(self, config: GuestConfig, found: Snapshot, log: TaskLog) -> None:
+    async def _apply_rollback(self, config: GuestConfig, found: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
         if self._manager.running(vmid) is not None:
@@ -211,8 +211,8 @@ class Snapshots(Settler):
         starter = self._manager.starter
         path = self._storages.of(volume).path(volume)
         await hooks.run(self._storages, config, Phase.PRE_START, log.line)
-        await asyncio.to_thread(starter.resources.own_volume, config.vmid, volume, path)
-        guest = await begin_qemu(
+        await asyncio.to_thread(starter.resources.chown_volume_to_guest, config.vmid, volume, path)
+        guest = await start_incoming_qemu(
             self._manager,
             config,
             found.settings.get("runningmachine", ""),
@@ -222,15 +222,15 @@ class Snapshots(Settler):
             await memory.load(guest.monitor, path, config.memory_mib, log.line)
             await guest.resume()
         except BaseException:
-            await to_its_end(guest.stop("its memory could not be loaded"))
+            await run_to_completion(guest.stop("its memory could not be loaded"))
             log.warn(
                 f"VM {config.vmid} is rolled back to '{found.name}' and stopped: its "
                 "memory could not be loaded"
             )
             raise
-        starter.note(guest, msgspec.structs.replace(guest.record, standing=False))
+        starter.update_record(guest, msgspec.structs.replace(guest.record, standing=False))
         log.line(f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})")
-        await hooks.run_gently(self._storages, config, Phase.POST_START, log.line)
+        await hooks.run_or_warn(self._storages, config, Phase.POST_START, log.line)
 
     # Deleting
 
@@ -257,7 +257,7 @@ class Snapshots(Settler):
                 await self._delete(marked, tree.snapshot(marked, name), log, force=force)
             except BaseException:
                 self.left.set()
-                await to_its_end(quiet(self._unlock(vmid), log))
+                await run_to_completion(warn_on_error(self._unlock(vmid), log))
                 raise
             log.line(f"snapshot '{name}' of VM {vmid} is deleted")
 
@@ -286,18 +286,18 @@ class Snapshots(Settler):
 
     # Clean-up
 
-    async def settle_earlier(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Complete or undo interrupted operations. This needs quorum."""
-        await self._settle_each(
+        await self._recover_each(
             "a snapshot",
-            self._concerned,
-            lambda vmid: self._settle(vmid, said or DaemonLog()),
+            self._needs_recovery,
+            lambda vmid: self._finish_or_undo(vmid, said or DaemonLog()),
         )
 
-    def _concerned(self, vmid: int) -> bool:
+    def _needs_recovery(self, vmid: int) -> bool:
         return tree.unsettled(self._registry.config(vmid))
 
-    async def _settle(self, vmid: int, log: TaskLog) -> None:
+    async def _finish_or_undo(self, vmid: int, log: TaskLog) -> None:
         """Complete or undo one guest's recorded operations. If it fails, logs a warning and retries later."""
         await alive(self._manager, vmid)  # wait for a dying QEMU, so the storage can take over its disks
         try:
@@ -309,11 +309,11 @@ class Snapshots(Settler):
                 match found.step:
                     case Step.TAKE:
                         await self._disks(vmid).delete(found.disks, found.name, log)
-                        after = tree.given_up(config, found.name)
+                        after = tree.without_incomplete(config, found.name)
                         await self._registry.replace(config, after, who="root@pam")
                         log.line(f"snapshot '{found.name}' of VM {vmid} was not completed, so it was removed")
                     case Step.ROLL_BACK:
-                        await self._go_back(config, found, log)
+                        await self._apply_rollback(config, found, log)
                     case Step.DELETE:
                         await self._delete(config, found, log)
         except (KvorumError, TimeoutError) as error:

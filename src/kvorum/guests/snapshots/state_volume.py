@@ -15,12 +15,12 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.cpu import cpu_argument
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
-from kvorum.guests.snapshots.memory import Saving
-from kvorum.guests.snapshots.quiesce import insist
-from kvorum.guests.volumes.settling import quiet, to_its_end
+from kvorum.guests.snapshots.memory import MemorySaver
+from kvorum.guests.snapshots.quiesce import retry_qmp
+from kvorum.guests.volumes.settling import run_to_completion, warn_on_error
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages
-from kvorum.storage.kind import Reserving
+from kvorum.storage.kind import OnReserve
 
 SPARE_MIB = 256
 """The extra space in a memory volume, for the state of the guest's devices and display."""
@@ -31,15 +31,15 @@ async def make_state(
     storages: Storages,
     config: GuestConfig,
     name: str,
-    reserving: Reserving,
+    reserving: OnReserve,
     log: TaskLog,
     storage: str = "",
 ) -> tuple[VolumeId, Path]:
     """Create a volume to which the guest's QEMU can save its memory. Returns the volume's id and path.
 
-    The volume is created on ``storage``. If that is empty, ``place`` chooses the storage.
+    The volume is created on ``storage``. If that is empty, ``default_state_storage`` chooses the storage.
     """
-    vmid, kind = config.vmid, storages.get(storage or place(config))
+    vmid, kind = config.vmid, storages.get(storage or default_state_storage(config))
     if not kind.capabilities.owners:
         raise StorageError(
             f"storage '{kind.id}' can't store the memory of VM {vmid}, because a {kind.type} storage has "
@@ -50,20 +50,20 @@ async def make_state(
     volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", reserving)
     log.line(f"saving the memory of VM {vmid} to '{volume}'")
     path = kind.path(volume)
-    await asyncio.to_thread(manager.starter.resources.own_volume, vmid, volume, path)
+    await asyncio.to_thread(manager.starter.resources.chown_volume_to_guest, vmid, volume, path)
     return volume, path
 
 
 @contextlib.asynccontextmanager
-async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[Saving]:
-    """Yield a ``Saving`` for the guest's memory, and always reset QEMU's migration state afterwards."""
+async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[MemorySaver]:
+    """Yield a ``MemorySaver`` for the guest's memory, and always reset QEMU's migration state afterwards."""
     try:
-        yield Saving(guest.monitor, log)
+        yield MemorySaver(guest.monitor, log)
     finally:
-        await to_its_end(quiet(insist(lambda: memory.give_up(guest.monitor)), log))
+        await run_to_completion(warn_on_error(retry_qmp(lambda: memory.cancel_and_reset(guest.monitor)), log))
 
 
-def kept_in(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[str, str]:
+def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[str, str]:
     """Returns the settings that describe saved memory.
 
     They name the memory's volume, and the machine type and CPU model that QEMU needs to load it.
@@ -75,19 +75,21 @@ def kept_in(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[
     }
 
 
-async def begin_qemu(manager: GuestManager, config: GuestConfig, machine: str, cpu: str) -> RunningGuest:
+async def start_incoming_qemu(
+    manager: GuestManager, config: GuestConfig, machine: str, cpu: str
+) -> RunningGuest:
     """Start a QEMU that waits for saved memory, with this machine type and CPU.
 
     Sets ``RunRecord.standing``, which records that the guest still has to be resumed.
     """
     starter = manager.starter
     guest = await starter.start(config, machine=machine, cpu=cpu, incoming=True)
-    starter.note(guest, msgspec.structs.replace(guest.record, incoming=False, standing=True))
+    starter.update_record(guest, msgspec.structs.replace(guest.record, incoming=False, standing=True))
     manager.adopt(guest)
     return guest
 
 
-def place(config: GuestConfig) -> str:
+def default_state_storage(config: GuestConfig) -> str:
     """Returns the default storage for a guest's saved memory.
 
     This is the guest's ``vmstatestorage`` if it is set, or else the storage of its first disk. A guest with

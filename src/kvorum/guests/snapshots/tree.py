@@ -18,7 +18,7 @@ from enum import Enum
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, readable
+from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
 from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.errors import GuestConfigError, GuestError
@@ -202,7 +202,7 @@ def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestCon
     return whole.edit({"parent": name}, _locked(whole, Step.TAKE))
 
 
-def given_up(config: GuestConfig, name: str) -> GuestConfig:
+def without_incomplete(config: GuestConfig, name: str) -> GuestConfig:
     """Returns the configuration without an incomplete snapshot, and without the lock."""
     return _with(config, name, {}, "").edit({}, _locked(config, Step.TAKE))
 
@@ -245,7 +245,7 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
     there = {disk.file for disk in after.disks.values()}
     after = after.edit({}, frozenset(key for key, disk in kept.items() if disk.file in there))
     waiting = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
-    return _keeping(after, [*config.disks.values(), *waiting])
+    return _with_unused(after, [*config.disks.values(), *waiting])
 
 
 def deleted(config: GuestConfig, name: str) -> GuestConfig:
@@ -264,7 +264,7 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
     after = after.edit(parent, orphan | _locked(config, Step.DELETE))
     others = [disk for each in snapshots(after).values() for disk in each.disks.values()]
     named = {disk.file for disk in others}
-    return _keeping(after, [disk for disk in found.disks.values() if disk.file not in named])
+    return _with_unused(after, [disk for disk in found.disks.values() if disk.file not in named])
 
 
 def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
@@ -274,7 +274,9 @@ def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
 
 def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str, Disk]:
     written = {
-        k: d for k, d in readable(settings).items() if not (d.is_cdrom or d.flag("ro")) and d.file != "none"
+        k: d
+        for k, d in parse_drives(settings).items()
+        if not (d.is_cdrom or d.flag("ro")) and d.file != "none"
     }
     return {key: disk for key, disk in written.items() if is_foreign(vmid, disk) == foreign}
 
@@ -298,7 +300,7 @@ def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
     return {**rest, "parent": parent} if parent else rest
 
 
-def _keeping(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
+def _with_unused(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
     """Returns the configuration with an ``unusedN`` entry for the volume of each of these drives.
 
     Skips a volume if the guest does not own it, or if a setting already names it.
@@ -307,6 +309,6 @@ def _keeping(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
     named = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *waiting)}
     for disk in drives:
         if disk.file not in named and owned(config.vmid, disk) is not None:
-            config = config.keep(disk)
+            config = config.with_unused(disk)
             named.add(disk.file)
     return config

@@ -36,7 +36,7 @@ class Records:
     ) -> None:
         self._registry = registry
         self._running = running
-        self._leaves = leaves
+        self._is_migrating_away = leaves
         self._usage: dict[int, ProcessUsage] = {}
         self._shares: dict[int, float] = {}
         self._traffic: dict[int, Traffic] = {}
@@ -97,7 +97,7 @@ class Records:
     def _is_stray(self, vmid: int) -> bool:
         guest, registry = self._running.get(vmid), self._registry
         waits = guest is None or guest.record.incoming  # it waits for memory from another node
-        return not (waits or registry.exists(vmid) or self._leaves(vmid))
+        return not (waits or registry.exists(vmid) or self._is_migrating_away(vmid))
 
     def _whereabouts(self, vmid: int) -> str:
         """Returns the message for a guest that runs here while its configuration is missing or elsewhere."""
@@ -116,8 +116,8 @@ class Records:
         record = self._switched_off.of(config.vmid, config)
         if guest is None:
             return record
-        silence = "" if self._answers(guest) else guest.silence
-        troubles = [text for text in (silence, guest.trouble, wrong, config.trouble) if text]
+        silence = "" if self._answers(guest) else guest.unresponsive_message
+        troubles = [text for text in (silence, guest.io_error_message, wrong, config.fault_summary) if text]
         used, moved = self._usage.get(config.vmid), self._traffic.get(config.vmid, Traffic())
         return msgspec.structs.replace(
             record,
@@ -139,7 +139,7 @@ class Records:
 
     def _answers(self, guest: RunningGuest) -> bool:
         used = self._usage.get(guest.vmid)
-        return guest.answers.is_set() and not (used is not None and used.stopped)
+        return guest.responsive.is_set() and not (used is not None and used.stopped)
 
 
 def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:
@@ -154,5 +154,5 @@ def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:
         template=config.template,
         lock=config.lock or "",
         tags=config.text("tags"),
-        trouble=config.trouble,
+        trouble=config.fault_summary,
     )

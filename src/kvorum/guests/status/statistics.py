@@ -28,7 +28,7 @@ TTL_S = 15.0
 _COMPRESSED = b"\x78"
 """The first byte of zlib's format (RFC 1950). No MessagePack list begins with it."""
 _LARGEST_BYTES = 16 << 20
-_SHORT = 100
+_MAX_TEXT_LENGTH = 100
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 _PAGE = os.sysconf("SC_PAGE_SIZE")
@@ -106,7 +106,7 @@ def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes
     if len(told) > VALUE_BYTES:
         told = encode(records)
     if len(told) > VALUE_BYTES:
-        records = [_without_texts(record) for record in records]
+        records = [_shortened(record) for record in records]
         told = encode(records)
     while len(told) > VALUE_BYTES:
         records = records[: int(0.95 * len(records) * VALUE_BYTES / len(told))]
@@ -146,9 +146,9 @@ def _compressed(records: Sequence[GuestRecord]) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(records), 1)
 
 
-def _without_texts(record: GuestRecord) -> GuestRecord:
+def _shortened(record: GuestRecord) -> GuestRecord:
     return msgspec.structs.replace(
-        record, tags="", trouble=record.trouble[:_SHORT], name=record.name[:_SHORT]
+        record, tags="", trouble=record.trouble[:_MAX_TEXT_LENGTH], name=record.name[:_MAX_TEXT_LENGTH]
     )
 
 

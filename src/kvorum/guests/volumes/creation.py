@@ -1,6 +1,6 @@
 """Creates the volumes of a guest's new and imported disks.
 
-Before ``Making`` creates a volume, it records the volume in the current ``VolumeOperation``. When that
+Before ``VolumeCreator`` creates a volume, it records the volume in the current ``VolumeOperation``. When that
 operation ends, the volume is removed again unless a guest's configuration names it.
 """
 
@@ -19,7 +19,7 @@ from types import MappingProxyType
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit, hashed
-from kvorum.guests.cloudinit.drive import new_drive
+from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk, Nic
 from kvorum.guests.config.devices import STATE_DISKS, render_size
 from kvorum.guests.config.drives import is_disk_key
@@ -40,13 +40,13 @@ MAC_PREFIX = "BC:24:11"
 Log = Callable[[str], None]
 
 
-def generated(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -> dict[str, str]:
+def with_generated_values(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -> dict[str, str]:
     """Returns the settings with their generated values filled in.
 
     A network card without a MAC address gets a random one, ``vmgenid: 1`` becomes a UUID, and the cloud-init
     password is replaced by its hash. The alias ``cdrom`` becomes ``ide2``.
     """
-    result = _spelled_out(changes)
+    result = _expand_cdrom_alias(changes)
     if changes.get("vmgenid") == "1":
         result["vmgenid"] = str(uuid.uuid4())
     if "cipassword" in changes:
@@ -58,7 +58,7 @@ def generated(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -
     return result
 
 
-def _spelled_out(changes: Mapping[str, str]) -> dict[str, str]:
+def _expand_cdrom_alias(changes: Mapping[str, str]) -> dict[str, str]:
     """Replace the alias ``cdrom`` by ``ide2``. Raises ``ParameterError`` if both are given."""
     result = dict(changes)
     if (medium := result.pop("cdrom", None)) is not None:
@@ -95,7 +95,7 @@ def _random_mac(prefix: str) -> str:
     return ":".join(known + rest)
 
 
-class Making:
+class VolumeCreator:
     """Creates a guest's volumes. ``rates_kib_s`` maps drive keys to speed limits for importing images."""
 
     def __init__(
@@ -112,17 +112,17 @@ class Making:
         self._log = log
         self._rates_kib_s = rates_kib_s
 
-    async def realise(self, changes: Mapping[str, str]) -> dict[str, str]:
+    async def create_volumes(self, changes: Mapping[str, str]) -> dict[str, str]:
         """Create every new or imported disk. Returns the settings with the volumes' names and sizes."""
         result = dict(changes)
         for key in sorted(changes):
             if is_disk_key(key):
-                result[key] = str(await self._one(key, Disk.parse(changes[key])))
+                result[key] = str(await self._create_volume(key, Disk.parse(changes[key])))
         return result
 
-    async def _one(self, key: str, disk: Disk) -> Disk:
+    async def _create_volume(self, key: str, disk: Disk) -> Disk:
         volume = disk.volume
-        if (storage := new_drive(disk)) is not None:
+        if (storage := new_drive_storage(disk)) is not None:
             made = await CloudInit(self._storages).allocate(self._vmid, storage, self._under_way.reserving)
             return await self._sized(Disk(str(made), {**disk.options, "media": "cdrom"}), made)
         if volume is None:
@@ -139,7 +139,7 @@ class Making:
                 self._vmid, source, format, reserving=reserving, rate_bytes_s=rate_bytes_s
             )
         elif size_gib is not None and key in STATE_DISKS:
-            return await self._state(key, disk, kind)
+            return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
             size_bytes = _whole_kib(size_gib * (1 << 30))
             made = await kind.allocate(self._vmid, size_bytes, format, reserving=reserving)
@@ -163,7 +163,7 @@ class Making:
             options["size"] = render_size(size)
         return replace(disk, options=options)
 
-    async def _state(self, key: str, disk: Disk, kind: StorageKind) -> Disk:
+    async def _create_state_disk(self, key: str, disk: Disk, kind: StorageKind) -> Disk:
         """Create a fixed-size volume for the UEFI variables or the TPM's state. Ignores a requested size."""
         format, reserving = disk.options.get("format"), self._under_way.reserving
         if key == "tpmstate0":
@@ -197,6 +197,6 @@ def source_of(storages: Storages, text: str) -> Path | Part:
     ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
     """
     if not text.startswith("/"):
-        return storages.importable(VolumeId.parse(text))
+        return storages.import_source(VolumeId.parse(text))
     path = Path(text)
     return part(path.parent, path.name) if path.parent.suffix.lower() == ".ova" else path

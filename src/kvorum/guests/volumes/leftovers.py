@@ -21,19 +21,19 @@ from kvorum.guests.disk_move.rescan import all_volumes, names_in
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import config_path, owners
-from kvorum.guests.volumes.settling import Settler
+from kvorum.guests.volumes.settling import Recoverer
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.storage import HalfMade, Storages, Volume
+from kvorum.storage import IncompleteVolumes, Storages, Volume
 
 Say = Callable[[str], None]
-_MADE_HERE = re.compile(r".*[:/](?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
+_GUEST_VOLUME_NAME = re.compile(r".*[:/](?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
 """Matches the names that Kvorum gives to guests' volumes.
 
 Volumes with other names were created by users or other programs, and are never reported as unused. For
 example, the Kubernetes CSI plugin creates ``vm-9998-pvc-…`` although there is no VM 9998.
 """
-_WAITS = (
+_CLEANUP_HINT = (
     "the node cleans up when the cluster has quorum and the storage answers, or when you run "
     "'qm disk cleanup'"
 )
@@ -84,14 +84,14 @@ class Leftovers:
         manager: GuestManager,
         storages: Storages,
         unfinished: Unfinished,
-        half_made: HalfMade,
-        settlers: Sequence[Settler],
+        half_made: IncompleteVolumes,
+        settlers: Sequence[Recoverer],
     ) -> None:
         self._manager = manager
         self._storages = storages
         self._unfinished = unfinished
         self._half_made = half_made
-        self._settlers = settlers
+        self._recoverers = settlers
         self.keepers: list[Keeper] = []
 
     async def found(self) -> list[Leftover]:
@@ -109,9 +109,9 @@ class Leftovers:
         volume that can't be removed, and a line for every other leftover.
         """
         self._manager.check_quorum()
-        await self._half_made.settle(log.line)
-        for settler in self._settlers:
-            await settler.settle_earlier(log)
+        await self._half_made.remove_leftovers(log.line)
+        for settler in self._recoverers:
+            await settler.recover_interrupted(log)
         for left in await self._found(log.warn):
             if left.kind == "orphan" and orphans:
                 await self._remove(left, log)
@@ -161,17 +161,19 @@ class Leftovers:
     async def _noted(self) -> list[Leftover]:
         """Returns the leftovers of interrupted operations, from their on-disk records."""
         left = []
-        for made in await self._half_made.noted():
+        for made in await self._half_made.list_leftovers():
             if isinstance(made, str):
                 left.append(Leftover(kind="noted", why=made))
                 continue
             name = made.volume or made.file
-            left.append(Leftover(kind="noted", volume=name, why=f"'{name}' was not completed; {_WAITS}"))
+            left.append(
+                Leftover(kind="noted", volume=name, why=f"'{name}' was not completed; {_CLEANUP_HINT}")
+            )
         for _, note in await self._unfinished.noted():
             if isinstance(note, str):
                 left.append(Leftover(kind="noted", why=note))
                 continue
-            why = f"{note.purpose} of VM {note.vmid} was not completed; {_WAITS}"
+            why = f"{note.purpose} of VM {note.vmid} was not completed; {_CLEANUP_HINT}"
             volumes = [*note.volumes, *(old for old, _ in note.handed)] or [""]
             left += [Leftover(kind="noted", vmid=note.vmid, volume=name, why=why) for name in volumes]
         return left
@@ -210,7 +212,7 @@ def strays(
     found = []
     for volume in sorted(volumes, key=lambda each: each.volid):
         vmid, volid = volume.vmid, volume.volid
-        if not vmid or volid in known or vmid in busy or not _MADE_HERE.fullmatch(volid):
+        if not vmid or volid in known or vmid in busy or not _GUEST_VOLUME_NAME.fullmatch(volid):
             continue
         kind, mend = "unnamed", f"run: qm disk rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:

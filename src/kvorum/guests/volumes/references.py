@@ -3,7 +3,7 @@
 A volume can be named by a drive, a pending change, a snapshot, or the setting for saved memory. Every
 operation that loops over a guest's volumes gets them from this module::
 
-    for each in named(config):
+    for each in volume_references(config):
         if each.foreign:
             ...  # it belongs to somebody else, so don't move, rename or remove it
 """
@@ -25,7 +25,7 @@ _MEMORY = "vmstate"
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class VolumeReference:
     """One reference to a volume in a guest's configuration."""
 
     vmid: int
@@ -81,31 +81,31 @@ class Named:
         return f"detach it (qm disk unlink {self.vmid} --idlist {self.key})"
 
 
-def named(config: GuestConfig) -> list[Named]:
+def volume_references(config: GuestConfig) -> list[VolumeReference]:
     """Returns every reference to a volume in a guest's configuration. A volume may occur several times.
 
     Skips any line in a snapshot's section that can't be parsed.
     """
-    found = [*_named(config.vmid, config.settings, "")]
+    found = [*_references(config.vmid, config.settings, "")]
     for section in config.document.sections:
         if ":" not in section:
             settings = {key: each.value for key, each in config.document.settings(section).items()}
-            found += _named(config.vmid, settings, section)
+            found += _references(config.vmid, settings, section)
     return found
 
 
 def own_volumes(config: GuestConfig) -> list[VolumeId]:
     """Returns the volumes that the guest owns, without duplicates. They are destroyed with the guest."""
-    return list(dict.fromkeys(each.volume for each in named(config) if each.own))
+    return list(dict.fromkeys(each.volume for each in volume_references(config) if each.own))
 
 
-def check_own(config: GuestConfig, what: str, concerned: Callable[[Named], bool]) -> None:
+def check_own(config: GuestConfig, what: str, concerned: Callable[[VolumeReference], bool]) -> None:
     """Raise ``GuestError`` if an operation would affect a volume that the guest does not own.
 
     ``concerned`` returns whether the operation affects a given reference to a volume. ``what`` begins the
     error message, for example "can't migrate VM 100".
     """
-    for each in named(config):
+    for each in volume_references(config):
         if each.foreign and concerned(each):
             vmid = owner(each.volume)
             whose = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
@@ -135,14 +135,14 @@ def replaced(config: GuestConfig, old: VolumeId, new: VolumeId, size_bytes: int)
     return _with_drives(config, on_new)
 
 
-def _named(vmid: int, settings: Mapping[str, str], section: str) -> Iterator[Named]:
+def _references(vmid: int, settings: Mapping[str, str], section: str) -> Iterator[VolumeReference]:
     for key, value in sorted(settings.items()):
         if key != _MEMORY and not _is_drive(key):
             continue
         with contextlib.suppress(ValueError):
             disk = Disk.parse(value)
             if disk.volume is not None:
-                yield Named(vmid, key, disk, disk.volume, section)
+                yield VolumeReference(vmid, key, disk, disk.volume, section)
 
 
 def _is_drive(key: str) -> bool:

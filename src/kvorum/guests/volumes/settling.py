@@ -20,7 +20,7 @@ QEMU_END_S = 5.0
 T = TypeVar("T")
 
 
-class Settler(ABC):
+class Recoverer(ABC):
     """Finishes or undoes the interrupted operations of one kind on this node's guests."""
 
     settles: str
@@ -33,13 +33,13 @@ class Settler(ABC):
         """An event that is set when a clean-up has failed and must be retried."""
 
     @abstractmethod
-    async def settle_earlier(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
         Sets ``left`` if something can't be finished now.
         """
 
-    async def _settle_each(
+    async def _recover_each(
         self, what: str, concerned: Callable[[int], bool], settle: Callable[[int], Awaitable[None]]
     ) -> None:
         """Call ``settle`` for each of this node's guests for which ``concerned`` returns true.
@@ -70,7 +70,7 @@ async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
     return manager.running(vmid) if guest is not None and not guest.process.ended.is_set() else None
 
 
-async def to_its_end(work: Awaitable[T]) -> T:
+async def run_to_completion(work: Awaitable[T]) -> T:
     """Await ``work`` even if the caller is cancelled. The cancellation is raised once ``work`` has ended."""
     task = asyncio.ensure_future(work)
     cancelled = False
@@ -89,7 +89,7 @@ async def to_its_end(work: Awaitable[T]) -> T:
     return task.result()
 
 
-async def quiet(work: Awaitable[None], log: TaskLog) -> None:
+async def warn_on_error(work: Awaitable[None], log: TaskLog) -> None:
     """Await ``work``. If it raises ``KvorumError`` or times out, only log a warning."""
     try:
         await work

@@ -31,7 +31,7 @@ from kvorum.guests.config.drives import is_own
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.in_use import guests_naming
-from kvorum.guests.volumes.settling import Settler
+from kvorum.guests.volumes.settling import Recoverer
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
@@ -89,7 +89,7 @@ class VolumeOperation:
         volumes = known[:-1] if volume is None else (*known, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
-    def commits(self, data: bytes) -> None:
+    def record_commit(self, data: bytes) -> None:
         """Record the digest of ``data``, the configuration that a migration will write on its target. Blocks.
 
         The clean-up looks for this digest in the store to find out whether the guest has left this node.
@@ -109,7 +109,7 @@ class VolumeOperation:
         self.note = note
 
 
-class Unfinished(Settler):
+class Unfinished(Recoverer):
     """Tracks this node's operations on guests' volumes, and cleans up after the interrupted ones."""
 
     settles = "interrupted operations on guests"
@@ -120,7 +120,7 @@ class Unfinished(Settler):
         self._intents = IntentLog(directory, Note)
         self.left = self._intents.left
         self._before_removing: list[Restore] = []
-        self._told: set[Path] = set()
+        self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
 
     def before_removing(self, restore: Restore) -> None:
@@ -150,7 +150,7 @@ class Unfinished(Settler):
 
         ``volumes`` are the volumes that the operation creates or removes. ``handed`` contains the old and new
         id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
-        guest's configuration on the target; see ``VolumeOperation.commits``.
+        guest's configuration on the target; see ``VolumeOperation.record_commit``.
 
         The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the write
         to the store that commits the operation.
@@ -172,10 +172,10 @@ class Unfinished(Settler):
                 yield under_way
             except BaseException:
                 if under_way.noted:
-                    await self._settle(intent, under_way.note, said, decided=False)
+                    await self._clean_up(intent, under_way.note, said, decided=False)
                 raise
             if under_way.noted:
-                await self._settle(intent, under_way.note, said, decided=True)
+                await self._clean_up(intent, under_way.note, said, decided=True)
 
     @property
     def under_way(self) -> list[Note]:
@@ -189,17 +189,17 @@ class Unfinished(Settler):
         """
         return await asyncio.to_thread(self._intents.unfinished)
 
-    async def settle_earlier(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Clean up after the interrupted operations. This needs quorum."""
         for intent, note in await self.noted():
-            task_log = said or DaemonLog(intent.path in self._told)
+            task_log = said or DaemonLog(intent.path in self._warned)
             if isinstance(note, str):
                 task_log.warn(note)
-                self._told.add(intent.path)
+                self._warned.add(intent.path)
                 continue
             try:
                 async with self._manager.exclusive(note.vmid, f"clean up after {note.purpose}"):
-                    await self._settle(intent, note, task_log, decided=False)
+                    await self._clean_up(intent, note, task_log, decided=False)
             except KvorumError as error:
                 (said.warn if said is not None else log.info)(str(error))
                 self.left.set()
@@ -207,26 +207,26 @@ class Unfinished(Settler):
                 task_log.warn(
                     f"'{intent.path}': can't clean up now: {error}; the node tries again every minute"
                 )
-                self._told.add(intent.path)
+                self._warned.add(intent.path)
                 self.left.set()
 
-    async def _settle(self, intent: Intent[Note], note: Note, said: TaskLog, *, decided: bool) -> None:
+    async def _clean_up(self, intent: Intent[Note], note: Note, said: TaskLog, *, decided: bool) -> None:
         """Clean up after one operation. Whatever can't be done now stays in the record for a retry.
 
         ``decided`` is true if the operation is known to be committed, because the store has acknowledged its
         final write.
         """
-        left = await self._carry_out(note, said, decided)
+        left = await self._try_clean_up(note, said, decided)
         if left is None:
             await durable.in_thread(intent.remove)
-            self._told.discard(intent.path)
+            self._warned.discard(intent.path)
             return
-        self._told.add(intent.path)
+        self._warned.add(intent.path)
         self.left.set()
         if left != note:
             await durable.in_thread(VolumeOperation(intent, note).write, left)
 
-    async def _carry_out(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
+    async def _try_clean_up(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
         """Clean up after one operation.
 
         Returns a record of the remaining work, or ``None`` if all is done.
@@ -251,7 +251,7 @@ class Unfinished(Settler):
         waiting = [pair for pair in note.handed if not await self._hand_over(what, note.vmid, *pair, said)]
         left = []
         for name in note.volumes:
-            if not is_own(note.vmid, VolumeId.parse(name)) or self._owned(VolumeId.parse(name)):
+            if not is_own(note.vmid, VolumeId.parse(name)) or self._is_referenced(VolumeId.parse(name)):
                 continue
             try:
                 kind = self._storages.of(VolumeId.parse(name))
@@ -268,12 +268,12 @@ class Unfinished(Settler):
 
     async def _hand_over(self, what: str, vmid: int, old: str, new: str, said: TaskLog) -> bool:
         """Rename a volume if a configuration names its new id. Returns ``False`` if this must be retried."""
-        if not self._owned(VolumeId.parse(new)):
+        if not self._is_referenced(VolumeId.parse(new)):
             return True
         try:
             volume = VolumeId.parse(old)
             async with asyncio.timeout(FREE_DEADLINE_S):
-                await self._storages.of(volume).hand_over(volume, vmid, _rest(new, vmid))
+                await self._storages.of(volume).hand_over(volume, vmid, _name_suffix(new, vmid))
         except (KvorumError, TimeoutError) as error:
             why = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
             said.warn(
@@ -306,7 +306,7 @@ class Unfinished(Settler):
                 return True
         return False
 
-    def _owned(self, volume: VolumeId) -> bool:
+    def _is_referenced(self, volume: VolumeId) -> bool:
         """Returns whether a guest's configuration names a volume. Checks all nodes for a shared storage."""
         return bool(guests_naming(self._store, self._storages, volume))
 
@@ -316,7 +316,7 @@ def _digest(data: bytes) -> str:
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
 
 
-def _rest(volume: str, vmid: int) -> str:
+def _name_suffix(volume: str, vmid: int) -> str:
     """Returns the part of a volume's name after the guest's id, such as ``disk-3``."""
     return volume.rpartition(f"-{vmid}-")[2].partition(".")[0]
 
@@ -328,13 +328,13 @@ class DaemonLog:
     """
 
     def __init__(self, told: bool = False) -> None:
-        self._told = told
+        self._warned = told
 
     def line(self, text: str) -> None:
         log.info("%s", text)
 
     def warn(self, text: str) -> None:
-        if not self._told:
+        if not self._warned:
             log.warning("%s", text)
 
     def progress(self, fraction: float, text: str = "") -> None:

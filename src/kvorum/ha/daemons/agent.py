@@ -35,10 +35,10 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 REPORT_S = 10.0
-PROTECTED_S = 15.0
+PROTECTION_TIMEOUT_S = 15.0
 """How many seconds a move waits for the target node to get a lease and arm its watchdog."""
-LOOK_S = 0.1
-AGAIN_S = 1.0
+POLL_S = 0.1
+RETRY_S = 1.0
 """Seconds before a failed action, or a failed connection to pve-ha-lrm, is retried."""
 
 
@@ -84,7 +84,7 @@ class GuestAgent:
     ) -> None:
         """Create the agent. ``socket`` is pve-ha-lrm's socket, and ``note`` writes to the cluster's log."""
         self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket
-        self._note = note
+        self._cluster_log = note
         self._facts = GuestFacts(store)
         self._agent = Agent(store.node)
         self._grant = Grant(0.0)
@@ -111,7 +111,7 @@ class GuestAgent:
                 with contextlib.suppress(OSError):
                     async with connected(self._socket) as link:
                         await self._talk(link)
-                await asyncio.sleep(AGAIN_S)  # poll, because no event signals that the LRM is back
+                await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
 
     async def _watch(self, prefix: str) -> None:
         async for _ in self._store.watch(prefix):
@@ -126,7 +126,7 @@ class GuestAgent:
                 self._changed.clear()
                 await self._step(link)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(AGAIN_S if self._retry_at else REPORT_S):
+                    async with asyncio.timeout(RETRY_S if self._retry_at else REPORT_S):
                         await self._changed.wait()
         finally:
             listening.cancel()
@@ -139,7 +139,7 @@ class GuestAgent:
                     if _extended(before, message) != message:
                         self._changed.set()
                 elif isinstance(message, LogText):
-                    self._note(message.text, Severity(message.severity))
+                    self._cluster_log(message.text, Severity(message.severity))
         finally:
             self._changed.set()
 
@@ -175,7 +175,7 @@ class GuestAgent:
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._granted():
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
-            for job in jobs + _strays(self._store.node, status, resources, running):
+            for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
                 self._begin(job, resources)
         managed = {sid for sid, each in resources.items() if each.request is not Request.IGNORED}
         await self._report(needed, running - managed)
@@ -195,7 +195,7 @@ class GuestAgent:
             await self._store.transact((), [record], who="root@pam")
             self._final = record
         except KvorumError:
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
         self._changed.set()
 
     def _granted(self) -> bool:
@@ -215,12 +215,12 @@ class GuestAgent:
             self._shutdowns[job.sid].set()
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
-        if self._gives_way(job):
-            self._retry_at[job.sid] = time.monotonic() + AGAIN_S  # no event signals the operation's end
+        if self._start_must_wait(job):
+            self._retry_at[job.sid] = time.monotonic() + RETRY_S  # no event signals the operation's end
             return
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
 
-    def _gives_way(self, job: Job) -> bool:
+    def _start_must_wait(self, job: Job) -> bool:
         """Returns whether a start job must wait, because the guest is busy or is already running again.
 
         A rollback or a backup may stop a guest for a while. That is not a failed start.
@@ -237,10 +237,10 @@ class GuestAgent:
             log.error("%s of %s: %s", job.action, job.sid, error)
         finally:
             del self._jobs[job.sid]
-            if succeeded or not self._gives_way(job):
+            if succeeded or not self._start_must_wait(job):
                 self._agent = decisions.finish(self._agent, job, succeeded, resources)
             if not succeeded:
-                self._retry_at[job.sid] = time.monotonic() + AGAIN_S
+                self._retry_at[job.sid] = time.monotonic() + RETRY_S
             self._changed.set()
 
     def _work(self, job: Job) -> Work:
@@ -258,7 +258,7 @@ class GuestAgent:
                 await guests.replicate(vmid, log)  # so that its next node has its latest data
 
         async def migrate(log: TaskLog) -> None:
-            await self._protected_on(job.target)
+            await self._wait_until_protected(job.target)
             await guests.migrate(vmid, job.target, log)
 
         async def relocate(log: TaskLog) -> None:
@@ -291,13 +291,13 @@ class GuestAgent:
             log.line(f"VM {vmid} is stopped at once, because a stop was ordered during its shutdown.")
         await self._guests.stop(vmid, 0, log)
 
-    async def _protected_on(self, node: str) -> None:
+    async def _wait_until_protected(self, node: str) -> None:
         """Wait until ``node`` has a lease and an armed watchdog. Raises ``KvorumError`` after a timeout."""
-        for _ in range(round(PROTECTED_S / LOOK_S)):
+        for _ in range(round(PROTECTION_TIMEOUT_S / POLL_S)):
             report = reports.lrm_reports(self._store).get(node)
             if report is not None and report.state == "active":
                 return
-            await asyncio.sleep(LOOK_S)  # poll, because the store signals no change of published values
+            await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
         raise KvorumError(
             f"The HA agent of node '{node}' is not ready; run 'systemctl status pve-ha-lrm' there."
         )
@@ -339,7 +339,7 @@ def _extended(before: Grant, now: Grant) -> Grant:
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 
 
-def _strays(
+def _stop_jobs_for_strays(
     node: str, status: ManagerStatus, resources: Mapping[str, Resource], running: set[str]
 ) -> list[Job]:
     """Returns forced-stop jobs for the guests that run on this node but belong to another node.

@@ -80,7 +80,7 @@ class DeviceVote:
         """
         self._version = 0
 
-    def see(self, membership: Membership, ballot: Ballot, now: float) -> None:
+    def update_membership(self, membership: Membership, ballot: Ballot, now: float) -> None:
         """Update ``since`` after the cluster's membership has changed."""
         # If a membership was skipped, another partition may have had the device's vote during it.
         missed = membership.version != self._version + 1

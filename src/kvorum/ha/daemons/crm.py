@@ -23,7 +23,7 @@ from kvorum.ha import changes, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.crm import Owner, Shown, Transaction, see, write
+from kvorum.ha.crm import Owner, Shown, Transaction, observe_node, write
 from kvorum.ha.daemons import records, takeover, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
@@ -46,9 +46,9 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 log = logging.getLogger(__name__)
 
 REPORT_S = 10.0
-AGAIN_S = 1.0
-LOST_S = 0.25
-LOAD_S = 10.0
+RETRY_S = 1.0
+FENCING_INTERVAL_S = 0.25
+LOAD_INTERVAL_S = 10.0
 """Seconds between two checks of the nodes' measured load, for automatic rebalancing."""
 
 
@@ -72,7 +72,7 @@ class Crm:
         self._ballots = Ballots([read_cluster(store).ballot])
         self._judge = Judge(self._ballots, self._timing)
         self._link: Link | None = None
-        self._power = PowerSwitch(store, self._tell, self._wake)
+        self._power = PowerSwitch(store, self._log_event, self._wake)
         self._changed = asyncio.Event()
         self._reported = 0.0
         self._last_report = CrmReport(0)
@@ -94,18 +94,18 @@ class Crm:
                 await self._report()
                 leads = self._leads()
                 if not leads:
-                    self._power.rest()
+                    self._power.cancel_all()
                 busy = leads and await self._round()
                 if not busy:
                     self._waiting = {}
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self._pause() if busy else REPORT_S):
+                    async with asyncio.timeout(self._next_round_delay() if busy else REPORT_S):
                         await self._changed.wait()
 
-    def _pause(self) -> float:
+    def _next_round_delay(self) -> float:
         """Returns the seconds until the next round. The pause is shorter while a node is being fenced."""
         lost = records.versions(self._store)
-        return min(LOST_S, self._timing.interval) if lost else self._timing.interval
+        return min(FENCING_INTERVAL_S, self._timing.interval) if lost else self._timing.interval
 
     async def _listen(self) -> None:
         """Receive the heartbeats that this node's LRM forwards. Without them, this CRM can't fence nodes."""
@@ -116,11 +116,11 @@ class Crm:
                     self._link = link
                     async for message in link.messages():
                         if isinstance(message, SeenHeartbeat):
-                            self._judge.hear(wire.unpacked(message.beat), self._clock())
+                            self._judge.receive_beat(wire.unpacked(message.beat), self._clock())
                         elif isinstance(message, Counting) and message.ballots:
                             self._ballots.kept = message.ballots
             self._link = None
-            await asyncio.sleep(AGAIN_S)  # poll, because no event signals that the LRM is back
+            await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
 
     async def _watch(self, prefix: str) -> None:
         async for _ in self._store.watch(prefix):
@@ -128,12 +128,14 @@ class Crm:
 
     async def _watch_membership(self) -> None:
         async for membership in self._store.watch_membership():
-            self._device.see(membership, read_cluster(self._store).ballot, self._clock())
+            self._device.update_membership(membership, read_cluster(self._store).ballot, self._clock())
             self._changed.set()
 
     async def _report(self) -> None:
         report, last = CrmReport(int(time.time()), self._lost_nodes(), self._waiting), self._last_report
-        is_new = _known(report.lost) != _known(last.lost) or report.waiting != last.waiting
+        is_new = (
+            _reset_time_known(report.lost) != _reset_time_known(last.lost) or report.waiting != last.waiting
+        )
         if self._reported and not is_new and self._clock() - self._reported < REPORT_S:
             return
         with contextlib.suppress(KvorumError):
@@ -181,12 +183,12 @@ class Crm:
         if all(file is None or not file.data for file in (status_file, orders_file, resources_file)):
             return False
         try:
-            shown = self._look(status_file)
+            shown = self._read_state(status_file)
         except KvorumError as error:
             log.error("%s Remove the file, and HA creates a new one.", error)
             return False
         lost = {name for name, state in shown.status.nodes.items() if state is NodeState.FENCE}
-        self._power.look(shown.records, lost)
+        self._power.reconcile(shown.records, lost)
         nodes = self._nodes(shown)
         basis, now = (store.version, nodes, self._facts.replicas.coverage()), time.time()
         if basis == self._basis and (self._again_at is None or now < self._again_at):
@@ -196,9 +198,9 @@ class Crm:
         scheduler = self._facts.scheduler()
         resources = self._facts.resources(measured=scheduler.measured)
         decisions = decide(shown.status, Facts(nodes, resources, constraints, scheduler, orders, now))
-        self._again_at, self._waiting = decisions.again_at, reports.most_waiting(decisions.waiting)
+        self._again_at, self._waiting = decisions.again_at, reports.truncate_waiting(decisions.waiting)
         if scheduler.measured and scheduler.auto_rebalance:
-            self._again_at = min(self._again_at or math.inf, now + LOAD_S)
+            self._again_at = min(self._again_at or math.inf, now + LOAD_INTERVAL_S)
         transaction = write(decisions, nodes, shown, self._judge)
         operations, expect, events = self._operations(transaction, decisions, orders_file)
         if not operations:
@@ -213,20 +215,20 @@ class Crm:
             log.warning("can't write a decision: %s", error)
             return True
         for event in (*decisions.events, *events):
-            self._tell(event)
+            self._log_event(event)
         self._changed.set()
         return True
 
     def _wake(self) -> None:
         self._changed.set()
 
-    def _tell(self, event: Event) -> None:
+    def _log_event(self, event: Event) -> None:
         """Write an event to the journal. An important event is also sent to the cluster's log."""
         self._say(event)
         if self._link is not None and event.kind in LOGGED:
             self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
-    def _look(self, file: File | None) -> Shown:
+    def _read_state(self, file: File | None) -> Shown:
         """Returns HA's state in the store. Raises ``KvorumError`` if the status ``file`` is invalid."""
         status = self._status.of(file)
         homes = self._facts.homes(status.resources)
@@ -247,7 +249,7 @@ class Crm:
         for name in self._ballots.newest.votes:
             known = name in said  # a node without an LRM gets no guests
             report = said.get(name) or LrmReport("idle", Mode.ACTIVE, 0)
-            node = see(
+            node = observe_node(
                 name,
                 shown,
                 self._judge,
@@ -301,7 +303,7 @@ class Crm:
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
 
 
-def _known(lost: Mapping[str, Lost]) -> dict[str, bool]:
+def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:
     """Map each lost node to whether the time of its reset is known.
 
     When this mapping changes, the CRM publishes its report at once.

@@ -13,35 +13,35 @@ from collections.abc import Callable
 from pathlib import Path
 
 FILE = "ha-disk-check"
-EVERY_S = 10.0
-PATIENCE_S = 30.0
+INTERVAL_S = 10.0
+WRITE_TIMEOUT_S = 30.0
 """The node counts as broken when no write has succeeded for this many seconds."""
 
 CLOSE_S = 1.0
 
 
 class DiskCheck:
-    """Tests the system disk by writing a block every few seconds. Call ``look`` once a second."""
+    """Tests the system disk by writing a block every few seconds. Call ``start_if_due`` once a second."""
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self._file, self._clock = folder / FILE, clock
         self._begun: float | None = None
         self._succeeded = clock()
         self._task: asyncio.Task[None] | None = None
-        self._said = "it does not answer"
+        self._last_error = "it does not answer"
         self.works = False
         """Whether a write has succeeded since the daemon started."""
 
-    def look(self) -> None:
+    def start_if_due(self) -> None:
         """Start the next test write if it is due and the previous write has finished."""
         now = self._clock()
         if self._task is not None and not self._task.done():
             return
-        if self._begun is None or now - self._begun >= (EVERY_S if self.works else 1.0):
+        if self._begun is None or now - self._begun >= (INTERVAL_S if self.works else 1.0):
             self._begun = now
             self._task = asyncio.create_task(self._write(), name="disk check")
 
-    def rest(self) -> None:
+    def pause(self) -> None:
         """Pause the check, so that the time without a write does not count as a failure."""
         self._begun, self._succeeded = None, self._clock()
 
@@ -55,9 +55,9 @@ class DiskCheck:
     def trouble(self) -> str:
         """The reason why the node has to be reset, or an empty string if the disk works."""
         passed = self._clock() - self._succeeded
-        if passed <= PATIENCE_S:
+        if passed <= WRITE_TIMEOUT_S:
             return ""
-        return f"The system disk has not completed a write for {passed:.0f} s: {self._said}."
+        return f"The system disk has not completed a write for {passed:.0f} s: {self._last_error}."
 
     async def _write(self) -> None:
         argv = (
@@ -84,10 +84,10 @@ class DiskCheck:
                     process.kill()
                     await process.communicate()
         except OSError as error:
-            self._said = error.strerror or str(error)
+            self._last_error = error.strerror or str(error)
             return
         text = said.decode(errors="replace").strip().rpartition(": ")[2]
         if process.returncode == 0 or "No space left" in text or "quota" in text:
             self._succeeded, self.works = self._clock(), True  # a full disk still answers
         else:
-            self._said = text
+            self._last_error = text

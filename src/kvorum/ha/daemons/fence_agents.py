@@ -14,7 +14,7 @@ from pathlib import Path
 from kvorum.core.errors import KvorumError
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import FENCING, fence_devices
-from kvorum.ha.fence_devices import FenceDevice, levels, told
+from kvorum.ha.fence_devices import FenceDevice, agent_input, levels
 from kvorum.store import Store
 
 FOLDER = Path("/usr/sbin")
@@ -82,7 +82,7 @@ async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[
         ) from None
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            said, _ = await process.communicate(told(device, action, secret).encode())
+            said, _ = await process.communicate(agent_input(device, action, secret).encode())
     except TimeoutError:
         raise KvorumError(f"{device.id}: {device.agent} did not end within {TIMEOUT_S:g} s.") from None
     finally:
@@ -90,7 +90,7 @@ async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[
             process.kill()
             await process.wait()
     if process.returncode not in fine:
-        text = _without(said.decode("utf-8", "replace"), secret).strip().splitlines()
+        text = _mask_secrets(said.decode("utf-8", "replace"), secret).strip().splitlines()
         raise KvorumError(f"{device.id}: {text[-1] if text else f'exit status {process.returncode}'}")
     assert process.returncode is not None
     return process.returncode
@@ -99,7 +99,7 @@ async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def _without(text: str, secret: str) -> str:
+def _mask_secrets(text: str, secret: str) -> str:
     """Returns a fence agent's output with the passwords from ``secret`` masked."""
     for line in secret.splitlines():
         if value := line.partition("=")[2]:

@@ -31,7 +31,7 @@ class Guard:
         self.watchdog: Watchdog | None = None
         """The watchdog, while it is armed."""
         self.disk = DiskCheck(state, clock)
-        self.resets = False
+        self.is_resetting = False
         """Whether the node is being reset. The watchdog is then neither fed nor disarmed."""
         self.trouble = ""
         """Why the watchdog can't protect guests (empty if no problem is known)."""
@@ -46,11 +46,11 @@ class Guard:
         """
         if lease is None or not lease.holds(self._clock()):
             if self.watchdog is None:
-                self.disk.rest()  # the disk is not checked while the node waits for its lease
+                self.disk.pause()  # the disk is not checked while the node waits for its lease
             return
         if self.watchdog is None and not needed:
             return
-        self.disk.look()
+        self.disk.start_if_due()
         if self.watchdog is None and not self._arm(lease.watchdog, fast=fast):
             return
         assert self.watchdog is not None
@@ -68,7 +68,7 @@ class Guard:
 
     def release(self) -> None:
         """Stop checking the disk, and disarm the watchdog."""
-        self.disk.rest()
+        self.disk.pause()
         if self.watchdog is not None:
             self.disarm()
             log.info("disarmed the watchdog, because this node runs no HA resource")
@@ -95,7 +95,7 @@ class Guard:
 
     def _reset_node(self, reason: str) -> None:
         log.critical("resetting this node: %s", reason)
-        self.resets, self.trouble = True, "This node is being reset."
+        self.is_resetting, self.trouble = True, "This node is being reset."
         if self.watchdog is not None:
             with contextlib.suppress(OSError):
                 self.watchdog.reset()

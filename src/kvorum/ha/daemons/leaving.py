@@ -15,7 +15,7 @@ The limit depends on whether the daemon restarts, the node reboots or the node p
 """
 
 
-async def why_we_end() -> Leaving:
+async def detect_exit_reason() -> Leaving:
     """Ask systemd whether the node is rebooting or powering off, or whether only this daemon is exiting."""
     argv = ("systemctl", "list-jobs", "--no-legend", "--full")
     try:

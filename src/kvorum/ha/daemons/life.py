@@ -67,11 +67,11 @@ def begin(state: Path, run: Path) -> Run:
         with contextlib.suppress(OSError):
             durable.write(state / BOOTS, msgspec.json.encode(Boots(before.boot)))
     begun = Run(before.boot, before.start + 1, before.lease_until, before.needed, before.watchdog)
-    keep(run, begun)
+    save_run(run, begun)
     return begun
 
 
-def keep(run: Path, what: Run) -> None:
+def save_run(run: Path, what: Run) -> None:
     """Save ``what`` for the daemon's next start, in the tmpfs directory ``run``. Raises ``OSError``."""
     draft = run / f"{RUN}.new"
     draft.write_bytes(msgspec.json.encode(what))
@@ -84,7 +84,7 @@ def ballots(state: Path, present: Ballot) -> list[Ballot]:
     return [ballot for ballot in kept if ballot.version < present.version]
 
 
-def keep_ballots(state: Path, kept: Sequence[Ballot]) -> None:
+def save_ballots(state: Path, kept: Sequence[Ballot]) -> None:
     """Save the ballots that some node may still use. Errors, such as a full disk, are ignored."""
     with contextlib.suppress(OSError):
         durable.write(state / BALLOTS, msgspec.json.encode(kept))

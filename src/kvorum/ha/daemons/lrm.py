@@ -32,7 +32,7 @@ from kvorum.ha.daemons import life, records, wire
 from kvorum.ha.daemons.cluster import Cluster, read_cluster, read_key, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.guard import Guard
-from kvorum.ha.daemons.leaving import LEAVE_S, why_we_end
+from kvorum.ha.daemons.leaving import LEAVE_S, detect_exit_reason
 from kvorum.ha.daemons.link import (
     MAX_LINE,
     SOCKET,
@@ -49,7 +49,7 @@ from kvorum.ha.heartbeat import Beat
 from kvorum.ha.jitter import Jitter
 from kvorum.ha.liveness import Liveness
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
-from kvorum.ha.timing import FAST, Timing, times
+from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store import Expect, Store
 
 log = logging.getLogger(__name__)
@@ -84,7 +84,7 @@ class Lrm:
         self._cluster: Cluster | None = None
         self._connected = False
         """Whether the heartbeat sockets and routes of all links in ``_cluster`` are set up."""
-        self._kept: tuple[Ballot, ...] = ()
+        self._saved_ballots: tuple[Ballot, ...] = ()
         self._liveness: Liveness | None = None
         self._datagrams = Datagrams(self._receive)
         self._addresses: dict[str, str] = {}
@@ -93,7 +93,7 @@ class Lrm:
         self._links: set[Link] = set()
         self._managers: set[Link] = set()
         self._changed = asyncio.Event()
-        self._said = asyncio.Event()
+        self._need_received = asyncio.Event()
         """Set when pvedaemon has sent a ``Need`` message."""
         self._background: dict[str, asyncio.Task[None]] = {}
         self._record = Memo(parse_record)
@@ -108,11 +108,11 @@ class Lrm:
         try:
             while True:
                 self._changed.clear()
-                if self._awake():
+                if self._needs_heartbeats():
                     await self._tick()
                     await asyncio.sleep(FAST.interval if self._fast else self._timing.interval)
                 else:
-                    self._rest()
+                    self._go_idle()
                     await self._changed.wait()
         finally:
             self._ended = True
@@ -129,17 +129,17 @@ class Lrm:
         If the wait times out, the watchdog stays armed, because the manager may start the guests on another
         node. The watchdog then resets this node unless the daemon restarts in time.
         """
-        self._leaving = await why_we_end()
+        self._leaving = await detect_exit_reason()
         self._changed.set()
-        self._tell()
+        self._send_grants()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LEAVE_S[self._leaving]):
                 while self._guard.watchdog is not None and not self._released:
-                    self._said.clear()
-                    await self._said.wait()
+                    self._need_received.clear()
+                    await self._need_received.wait()
         if self._guard.watchdog is None:
             return
-        if self._guard.resets or not self._released:
+        if self._guard.is_resetting or not self._released:
             log.error("the watchdog stays armed, because the HA resources of this node are not frozen")
             self._guard.leave_armed()
         else:
@@ -158,13 +158,13 @@ class Lrm:
                     self._needed, self._runs = message.lease, message.runs
                     self._frozen, self._final = message.frozen, message.final
                     self._version = message.version
-                    self._said.set()
+                    self._need_received.set()
                     self._protect()
-                    self._tell()
+                    self._send_grants()
                     self._changed.set()
                 elif isinstance(message, Subscribe):
                     self._managers.add(link)
-                    link.send(Counting(self._kept))
+                    link.send(Counting(self._saved_ballots))
                 elif isinstance(message, LogText):
                     for other in self._links - self._managers:
                         other.send(message)
@@ -175,7 +175,7 @@ class Lrm:
 
     # Every second
 
-    def _awake(self) -> bool:
+    def _needs_heartbeats(self) -> bool:
         """Returns whether heartbeats are needed: the cluster has HA resources, or this node needs a lease."""
         resources = self._store.read(RESOURCES)
         if not self._released or (resources is not None and resources.data.strip()):
@@ -186,25 +186,25 @@ class Lrm:
             return True
 
     async def _tick(self) -> None:
-        liveness = await self._alive()
-        liveness.show(records.versions(self._store))
+        liveness = await self._ensure_liveness()
+        liveness.apply_records(records.versions(self._store))
         interval = FAST.interval if self._fast else self._timing.interval
-        self._jitter.see(self._clock(), liveness.lease.unconfirmed(self._clock()) - interval)
+        self._jitter.record_delay(self._clock(), liveness.lease.confirmed_beat_age(self._clock()) - interval)
         self._choose_times()
         armed = self._guard.watchdog.timeout if self._guard.watchdog is not None else None
-        timing = times(self._timing, fast=self._fast, armed=armed)
+        timing = announced_timing(self._timing, fast=self._fast, armed=armed)
         beat = liveness.beat(self._clock(), idle=not self._runs, timing=timing)
         data = wire.encode(beat)
         self._datagrams.send(data, self._routes)
-        self._later("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
+        self._run_in_background("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
         self._forward(beat)
         for node, published in self._store.published(BEAT).items():
             if node != self._store.node:
                 self._receive(published)
         self._protect()
-        self._tell()
+        self._send_grants()
         with contextlib.suppress(OSError):  # if /run is full, a restarted daemon just needs a new lease
-            life.keep(
+            life.save_run(
                 self._paths.run,
                 life.Run(
                     self._run.boot,
@@ -215,7 +215,7 @@ class Lrm:
                 ),
             )
 
-    def _rest(self) -> None:
+    def _go_idle(self) -> None:
         """Stop the heartbeats and disarm the watchdog, because no guest of the cluster is under HA."""
         if self._liveness is not None:
             self._liveness, self._cluster = None, None
@@ -224,9 +224,9 @@ class Lrm:
             # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
             self._run = life.begin(self._paths.state, self._paths.run)
         self._protect()
-        self._tell()
+        self._send_grants()
 
-    async def _alive(self) -> Liveness:
+    async def _ensure_liveness(self) -> Liveness:
         """Returns the ``Liveness`` object, which holds this node's heartbeat and lease state.
 
         The object is created if it is missing. If corosync.conf has changed, the object's votes and the
@@ -246,10 +246,10 @@ class Lrm:
                 watchdog=self._run.watchdog,
             )
         elif cluster.ballot != self._liveness.ballots.newest:
-            self._liveness.count(cluster.ballot, now)
-        if (kept := self._liveness.ballots.kept) != self._kept:
-            life.keep_ballots(self._paths.state, kept)
-            self._kept = kept
+            self._liveness.apply_ballot(cluster.ballot, now)
+        if (kept := self._liveness.ballots.kept) != self._saved_ballots:
+            life.save_ballots(self._paths.state, kept)
+            self._saved_ballots = kept
             for link in self._managers:
                 link.send(Counting(kept))
         if cluster != self._cluster:
@@ -257,7 +257,7 @@ class Lrm:
             self._cluster, self._connected, self._addresses = cluster, False, {}
             await self._connect(cluster)
         elif not self._connected:  # in the background, because a slow name server would delay the heartbeats
-            self._later("connect", lambda: self._connect(cluster))
+            self._run_in_background("connect", lambda: self._connect(cluster))
         return self._liveness
 
     async def _connect(self, cluster: Cluster) -> None:
@@ -285,7 +285,7 @@ class Lrm:
         self._received.append(data)
         beat = wire.decode(data)
         if beat is not None:
-            self._liveness.hear(beat, self._clock())
+            self._liveness.receive_beat(beat, self._clock())
             self._forward(beat)
 
     def _forward(self, beat: Beat) -> None:
@@ -301,20 +301,20 @@ class Lrm:
 
     def _protect(self) -> None:
         """Feed the watchdog while the lease is valid, or disarm the watchdog if no guest needs it."""
-        if self._guard.resets:
+        if self._guard.is_resetting:
             return
         if self._released:
             self._guard.release()
             return
         lease = self._liveness.lease if self._liveness is not None and not self._ended else None
         self._guard.protect(lease, needed=self._needed, fast=self._fast)
-        self._needed |= self._guard.resets
+        self._needed |= self._guard.is_resetting
 
     def _choose_times(self) -> None:
         """Use the short timeouts if datacenter.cfg asks for them and the network and watchdog allow them."""
         why = "datacenter.cfg no longer has 'ha: timing=fast'."
         if wanted := wants_short_times(self._store):
-            why = self._guard.why_slow or self._late_vote() or self._jitter.obstacle()
+            why = self._guard.why_slow or self._qdevice_obstacle() or self._jitter.obstacle()
         if not why:
             self._guard.shorten()  # before any heartbeat announces the short timeout
             why = self._guard.why_slow
@@ -323,13 +323,13 @@ class Lrm:
             log.info("the lease and the watchdog are %s", "short" if self._fast else f"as usual: {why}")
         self._why_slow = why if wanted else ""
 
-    def _late_vote(self) -> str:
+    def _qdevice_obstacle(self) -> str:
         by_device = self._cluster is not None and self._cluster.ballot.device_votes
         return "The watchdog would reset it before the quorum device's vote counts." if by_device else ""
 
     # Messages to the other processes
 
-    def _tell(self) -> None:
+    def _send_grants(self) -> None:
         liveness, version = self._liveness, self._version
         ready = (
             liveness is not None
@@ -351,9 +351,9 @@ class Lrm:
         for link in self._links - self._managers:
             link.send(Grant(until, version if ready else 0, self._leaving, reason, self._why_slow))
         if liveness is not None and liveness.question is not None:
-            self._later("question", self._ask)
+            self._run_in_background("question", self._confirm_with_store)
 
-    async def _ask(self) -> None:
+    async def _confirm_with_store(self) -> None:
         """Send an empty transaction to the store if ``Liveness.question`` requests one.
 
         The store's acknowledgement proves that this node's copy is up to date and won't be rolled back. The
@@ -367,9 +367,9 @@ class Lrm:
             liveness.answer(question, version)
             self._background.pop("question", None)  # so that the next transaction can start at once
             self._protect()
-            self._tell()
+            self._send_grants()
 
-    def _later(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
+    def _run_in_background(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
         """Run ``work`` in a background task, unless the previous task with this name is still running."""
         if name in self._background and not self._background[name].done():
             return

@@ -12,7 +12,7 @@ from kvorum.ha.model import Event
 from kvorum.ha.power import Power
 from kvorum.store import Expect, Store
 
-AGAIN_S = 5.0
+RETRY_S = 5.0
 """Seconds to wait before the fence devices of a node are tried again after a failure."""
 
 
@@ -30,7 +30,7 @@ class PowerSwitch:
         """Maps each node that a fence agent has switched off to the version of its fencing record."""
         return self._power.off
 
-    def look(self, shown: Mapping[str, Record], lost: Collection[str]) -> None:
+    def reconcile(self, shown: Mapping[str, Record], lost: Collection[str]) -> None:
         """Switch lost nodes off, and switch them on again once their guests have been taken over.
 
         ``shown`` maps nodes to their fencing records. ``lost`` contains the nodes that are being fenced.
@@ -43,7 +43,7 @@ class PowerSwitch:
         for node, version in self._power.due(shown, with_device).items():
             self._begin(node, self._switch_off(node, version))
 
-    def rest(self) -> None:
+    def cancel_all(self) -> None:
         """Cancel all running fence agents. Called when this node's CRM is not the leader."""
         for task in self._tasks.values():
             task.cancel()
@@ -55,19 +55,19 @@ class PowerSwitch:
     async def _switch_off(self, node: str, version: int) -> None:
         done = False
         try:
-            if not await self._proven(node, version):
+            if not await self._confirm_record(node, version):
                 return
             device = await fence_agents.switch(self._store, node, "off")
             done = True
             self._say(Event("fence_agent_off", {"node": node, "device": device}))
         except KvorumError as error:
             self._say(Event("fence_agent_failed", {"node": node, "reason": str(error)}))
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
         finally:
             self._power.ended(node, version, switched_off=done)
             self._on_end()
 
-    async def _proven(self, node: str, version: int) -> bool:
+    async def _confirm_record(self, node: str, version: int) -> bool:
         """Returns whether the store confirms that the node's fencing record exists with this version.
 
         The confirmation is an empty transaction that expects the record. The store's answer may be delayed

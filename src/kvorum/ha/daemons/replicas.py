@@ -39,7 +39,7 @@ class ReplicaFacts:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._shared = Memo(failover.shared_storages)
-        self._told: Memo[tuple[tuple[str, bytes], ...], dict[int, dict[str, list[Copy]]]] = Memo(
+        self._published_copies: Memo[tuple[tuple[str, bytes], ...], dict[int, dict[str, list[Copy]]]] = Memo(
             lambda told: _by_guest(failover.decode(dict(told)))
         )
         self._needs: MemoEach[int, _Read, Needs | None] = MemoEach(_needs)
@@ -92,7 +92,7 @@ class ReplicaFacts:
         lock = "" if what.lock is Lock.REMOVE else lock_of(file.text)
         if record is not None and not record.settled:
             if what.target == record.source:
-                return _to_own_disks(file, what, record), None
+                return _undo_failover_operations(file, what, record), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             what, lock = replace(what, source=record.source), record.lock
             last_sign = record.at + record.lost_s
@@ -107,7 +107,7 @@ class ReplicaFacts:
         return {node: copy for node, copy in newest.items() if copy is not None}
 
     def _read(self) -> dict[int, dict[str, list[Copy]]]:
-        return self._told.of(tuple(sorted(self._store.published(failover.KEY).items())))
+        return self._published_copies.of(tuple(sorted(self._store.published(failover.KEY).items())))
 
 
 def _by_guest(told: Mapping[str, tuple[Copy, ...]]) -> dict[int, dict[str, list[Copy]]]:
@@ -149,7 +149,7 @@ def _from_replica(
     ], record
 
 
-def _to_own_disks(file: File, what: Takeover, record: Failover) -> list[Operation]:
+def _undo_failover_operations(file: File, what: Takeover, record: Failover) -> list[Operation]:
     """Returns the operations that undo an unfinished failover.
 
     The guest goes back to the node that has its original disks.

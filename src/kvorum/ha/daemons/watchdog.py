@@ -68,7 +68,7 @@ def open_watchdog(path: str, seconds: int) -> Watchdog:
     """Arm the watchdog. Raises ``KvorumError`` with the reason if that is impossible."""
     try:
         if stat.S_ISSOCK(Path(path).stat().st_mode):
-            return _Played(path, seconds)
+            return _SocketWatchdog(path, seconds)
         return _Device(path, seconds)
     except FileNotFoundError:
         raise KvorumError(
@@ -116,7 +116,7 @@ class _Device(Watchdog):
         os.close(self._descriptor)
 
 
-class _Played(Watchdog):
+class _SocketWatchdog(Watchdog):
     kind = "played by another process"
 
     def __init__(self, path: str, seconds: int) -> None:

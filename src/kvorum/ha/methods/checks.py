@@ -7,7 +7,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.volumes.references import named
+from kvorum.guests.volumes.references import volume_references
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import Draft
 from kvorum.ha.config import members
@@ -20,7 +20,7 @@ from kvorum.ha.timing import Timing
 from kvorum.replication.jobs import jobs
 from kvorum.storage import StorageConfig
 from kvorum.store import Store
-from kvorum.store.group.qdevice_settling import notice_seconds, of_configuration
+from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 
 
 def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, home: str) -> list[str]:
@@ -51,7 +51,7 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
     """Returns warnings about situations in which HA could not recover a resource, as sentences."""
     nodes = store.membership.nodes
-    found = _votes(store)
+    found = _quorum_warnings(store)
     if not targets(sid, home, files.constraints(nodes), nodes):
         found.append(f"No other node may run {sid}, so HA only restarts it on {home}.")
     file = store.read(config_path(home, vmid_of(sid)))
@@ -77,7 +77,7 @@ def volumes(
     for key, disk in config.disks.items():
         if disk.file.startswith("/"):
             found[key] = Volume(key, disk.file, "", frozenset({home}), shared=False, disc=disk.is_cdrom)
-    for each in named(config):
+    for each in volume_references(config):
         if each.snapshot or each.key.startswith("unused") or is_cloudinit(each.disk):
             continue
         entry = entries.get(each.volume.storage)
@@ -92,7 +92,7 @@ def volumes(
     return list(found.values())
 
 
-def _votes(store: Store) -> list[str]:
+def _quorum_warnings(store: Store) -> list[str]:
     """Returns warnings about nodes whose failure would leave the others without quorum."""
     file = store.read("corosync.conf")
     configuration = Configuration.read(file.text) if file is not None else None
@@ -100,10 +100,10 @@ def _votes(store: Store) -> list[str]:
     voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
     shape = Shape(voters, Device(device.votes, present=True) if device else None, ha=True)
     found = [caution.sentence for caution in cautions(shape) if caution.kind.startswith("ha-")]
-    return found + (late_vote(configuration, Timing()) if configuration is not None else [])
+    return found + (late_qdevice_warnings(configuration, Timing()) if configuration is not None else [])
 
 
-def late_vote(configuration: Configuration, timing: Timing) -> list[str]:
+def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[str]:
     """Returns a warning if the quorum device's vote would come too late after a node fails.
 
     If a surviving node needs that vote for a majority, its watchdog could reset it before the vote counts.
@@ -113,7 +113,7 @@ def late_vote(configuration: Configuration, timing: Timing) -> list[str]:
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
     if configuration.device is None or survives:
         return []
-    counts = notice_seconds(configuration) + of_configuration(configuration, said=True)
+    counts = failure_detection_seconds(configuration) + of_configuration(configuration, said=True)
     reset = timing.lease + timing.watchdog - timing.interval
     if counts < reset:
         return []

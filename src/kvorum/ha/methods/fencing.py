@@ -8,16 +8,16 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError, check_node
-from kvorum.ha.changes import give, need_armed, read_file, read_status
+from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
 from kvorum.ha.config import FENCING, fence_devices
 from kvorum.ha.daemons.fence_agents import devices_of, power_state, secret_path
 from kvorum.ha.fence_devices import FenceDevice
 from kvorum.ha.methods.models import AUDIT, CHANGE, ConfigId, OneLine, Row, row, settings
 from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
-from kvorum.ha.reports import need_daemons
+from kvorum.ha.reports import require_daemons
 from kvorum.interface import Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
-from kvorum.store import Delete, Expect, Operation, Write, revise
+from kvorum.store import Delete, Expect, Operation, Write, transact_with_retry
 
 _PATH = "/kvorum/cluster/ha/fence-devices"
 _SETTINGS = ("node", "agent", "options", "level", "comment")
@@ -101,7 +101,7 @@ async def set_device(ctx: Context, p: Device) -> None:
             operations.append(Write.of(secret_path(p.device), f"password={p.password}\n"))
         return operations, [Expect.as_read(FENCING, store.read(FENCING))], None
 
-    await revise(store, plan, who=ctx.identity.name)
+    await transact_with_retry(store, plan, who=ctx.identity.name)
 
 
 @method(
@@ -119,7 +119,7 @@ async def remove_device(ctx: Context, p: DevicePath) -> None:
             operations.append(Delete(secret_path(p.device)))
         return operations, [Expect.as_read(FENCING, store.read(FENCING))], None
 
-    await revise(store, plan, who=ctx.identity.name)
+    await transact_with_retry(store, plan, who=ctx.identity.name)
 
 
 @method(
@@ -156,11 +156,13 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
 
     If the node is in fact still running, its guests will run twice and corrupt their disks.
     """
-    need_daemons(ctx.store)
+    require_daemons(ctx.store)
     check_node(p.node, ctx.store.membership.nodes)
     if ctx.store.membership.is_online(p.node):
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
     statuses = read_status(ctx.store).resources.values()
     if not any(each.node == p.node and each.state is State.FENCE for each in statuses):
-        need_armed(ctx.store, f"confirm that node '{p.node}' is off")  # a disarmed HA starts no new fencing
-    await give(ctx.store, OffOrder(p.node), who=ctx.identity.name)
+        require_armed(
+            ctx.store, f"confirm that node '{p.node}' is off"
+        )  # a disarmed HA starts no new fencing
+    await queue_order(ctx.store, OffOrder(p.node), who=ctx.identity.name)

@@ -11,7 +11,7 @@ from kvorum.core import ids, property_string
 from kvorum.core.errors import ParameterError, check_node
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.interface import Form, Parameters, Privilege, TextList, list_of, split_list
+from kvorum.interface import Parameters, Privilege, SchemaPattern, TextList, list_of, split_list
 from kvorum.store import Store
 
 Row = dict[str, object]
@@ -53,10 +53,10 @@ def _resources(text: str) -> str:
 
 
 _SID = rf"(?:(?:vm|ct):)?{ids.VMID}"
-ResourceId = Annotated[str, AfterValidator(resource_id), Form(_SID)]
+ResourceId = Annotated[str, AfterValidator(resource_id), SchemaPattern(_SID)]
 OneLine = Annotated[str, AfterValidator(_one_line)]
-NodeList = Annotated[str, AfterValidator(_nodes), Form(list_of(rf"{ids.NODE}(?::[0-9]+)?"))]
-ResourceList = Annotated[str, AfterValidator(_resources), Form(list_of(_SID))]
+NodeList = Annotated[str, AfterValidator(_nodes), SchemaPattern(list_of(rf"{ids.NODE}(?::[0-9]+)?"))]
+ResourceList = Annotated[str, AfterValidator(_resources), SchemaPattern(list_of(_SID))]
 ConfigId = Annotated[str, Field(pattern=r"^[A-Za-z][A-Za-z0-9_-]+$", max_length=128)]
 
 

@@ -11,12 +11,12 @@ from pydantic import Field
 
 from kvorum.cluster.rename.under_way import running_rename
 from kvorum.core.errors import Conflict, check_node
-from kvorum.ha.changes import give, need_armed, read
+from kvorum.ha.changes import queue_order, read, require_armed
 from kvorum.ha.methods.models import CHANGE, ResourcePath
 from kvorum.ha.model import Disarm, Move, State, Stop
 from kvorum.ha.moves import ask_to_move
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
-from kvorum.ha.reports import need_daemons
+from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
 
 _PATH = "/cluster/ha/resources/{sid}"
@@ -104,9 +104,9 @@ async def relocate(ctx: Context, p: Target) -> Moving:
 async def stop(ctx: Context, p: StopParameters) -> None:
     """Request the stop of a resource; its requested state becomes 'stopped'."""
     read(ctx.store).resources.find(p.sid)
-    need_daemons(ctx.store)
-    need_armed(ctx.store, f"stop {p.sid}")
-    await give(ctx.store, ResourceOrder(p.sid, Stop(p.timeout)), who=ctx.identity.name)
+    require_daemons(ctx.store)
+    require_armed(ctx.store, f"stop {p.sid}")
+    await queue_order(ctx.store, ResourceOrder(p.sid, Stop(p.timeout)), who=ctx.identity.name)
 
 
 @method(
@@ -119,10 +119,10 @@ async def stop(ctx: Context, p: StopParameters) -> None:
 async def maintenance(ctx: Context, p: Maintenance) -> None:
     """Enable or disable a node's maintenance mode. Its resources move away, and return afterwards."""
     check_node(p.node, ctx.store.membership.nodes)
-    need_daemons(ctx.store)
+    require_daemons(ctx.store)
     if p.enable:
-        need_armed(ctx.store, f"begin the maintenance of node '{p.node}'")
-    await give(ctx.store, MaintenanceOrder(p.node, p.enable), who=ctx.identity.name)
+        require_armed(ctx.store, f"begin the maintenance of node '{p.node}'")
+    await queue_order(ctx.store, MaintenanceOrder(p.node, p.enable), who=ctx.identity.name)
 
 
 @method(
@@ -131,8 +131,8 @@ async def maintenance(ctx: Context, p: Maintenance) -> None:
 )  # fmt: skip
 async def disarm(ctx: Context, p: DisarmParameters) -> None:
     """Disarm HA in the whole cluster. HA then neither recovers guests nor resets nodes."""
-    need_daemons(ctx.store)
-    await give(ctx.store, ArmOrder(Disarm(freeze=p.resource_mode == "freeze")), who=ctx.identity.name)
+    require_daemons(ctx.store)
+    await queue_order(ctx.store, ArmOrder(Disarm(freeze=p.resource_mode == "freeze")), who=ctx.identity.name)
 
 
 @method(
@@ -141,13 +141,13 @@ async def disarm(ctx: Context, p: DisarmParameters) -> None:
 )  # fmt: skip
 async def arm(ctx: Context, p: NoParameters) -> None:
     """Arm HA again after it was disarmed."""
-    need_daemons(ctx.store)
+    require_daemons(ctx.store)
     if (rename := running_rename(ctx.store)) is not None:
         raise Conflict(
             f"Can't arm HA while node '{rename.node}' is being renamed to '{rename.id}'; try again when the "
             "renaming has ended."
         )
-    await give(ctx.store, ArmOrder(None), who=ctx.identity.name)
+    await queue_order(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
 async def _move(ctx: Context, p: Target, how: State) -> Moving:
@@ -159,8 +159,8 @@ async def _move(ctx: Context, p: Target, how: State) -> Moving:
     """
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)
-    need_daemons(ctx.store)
-    need_armed(ctx.store, f"move {p.sid}")
+    require_daemons(ctx.store)
+    require_armed(ctx.store, f"move {p.sid}")
     found = await ask_to_move(ctx.store, p.sid, Move(how, p.node), who=ctx.identity.name)
     answer = Moving({"sid": p.sid, "requested-node": p.node})
     if found.blocking:

@@ -10,7 +10,7 @@ import msgspec
 from pydantic import Field
 
 from kvorum.cluster.methods.information import present_shape
-from kvorum.cluster.quorum import Rules, Shape, holds
+from kvorum.cluster.quorum import Rules, Shape, has_quorum
 from kvorum.core import property_string
 from kvorum.guests import owners
 from kvorum.ha import config, status_file
@@ -56,7 +56,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             {f"{each.type}:{each.id}": each.options.get("comment", "") for each in file.file.sections},
             _scheduler(store),
             frozenset(store.membership.online),
-            _prospects(ctx).lacks(),
+            _prospects(ctx).failover_shortages(),
             {sid_of(each.vmid): each for each in failover.read_all(store)},
         )
     )
@@ -104,7 +104,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     running, now = prospects.running(), prospects.situation()
     shape, _ = await present_shape(ctx.store)
     return [
-        _told(
+        _to_node_outlook(
             node_loss(
                 name, by_node.get(name), running.get(name, ()), now, quorate=_majority_without(shape, name)
             )
@@ -119,10 +119,10 @@ def _majority_without(shape: Shape, node: str) -> bool:
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.
     """
     plain = replace(shape, rules=Rules(), expected=None)
-    return holds(plain, plain.here - {node}, device=plain.device_here)
+    return has_quorum(plain, plain.here - {node}, device=plain.device_here)
 
 
-def _told(loss: Loss) -> NodeOutlook:
+def _to_node_outlook(loss: Loss) -> NodeOutlook:
     guests = []
     for each in loss.guests:
         fate = GuestFate(vmid=each.vmid)

@@ -80,7 +80,7 @@ class Cluster:
         events, self._events = self._events, []
         return events
 
-    def _say(self, source: str, kind: str, facts: Mapping[str, object]) -> None:
+    def _log_event(self, source: str, kind: str, facts: Mapping[str, object]) -> None:
         self._events.append({"t": int(self._now), "by": source, "kind": kind, **facts})
 
     def _round(self, start: float) -> None:
@@ -114,7 +114,7 @@ class Cluster:
                 continue
             silent = self._now - machine.member_until
             if silent >= RESET and lrm.needs_lease(machine.agent, self._status, machine.running):
-                self._say(machine.name, "watchdog_poweroff", {"node": machine.name})
+                self._log_event(machine.name, "watchdog_poweroff", {"node": machine.name})
                 machine.switch_off()
 
     def _node(self, machine: Machine, members: list[str]) -> Node:
@@ -168,7 +168,7 @@ class Cluster:
         for name in decisions.fence:
             self._machines[name].restarted = False
         for event in decisions.events:
-            self._say(machine.name, event.kind, event.facts)
+            self._log_event(machine.name, event.kind, event.facts)
 
     def _act(self, machine: Machine, agent: lrm.Agent) -> None:
         if machine.name not in self._members() or not (machine.readable and machine.consistent):
@@ -192,7 +192,7 @@ class Cluster:
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 
     def _leave(self, machine: Machine, why: Leaving) -> None:
-        self._say(machine.name, "daemon_exit", {"node": machine.name})
+        self._log_event(machine.name, "daemon_exit", {"node": machine.name})
         if why is Leaving.RESTART:
             machine.agent = lrm.Agent(machine.name)
             return
@@ -209,19 +209,19 @@ class Cluster:
             return False
         kind = "move" if job.action in (Action.MIGRATE, Action.RELOCATE) else str(job.action)
         if guest.lock or self._failures.happens(guest, kind, machine.name):
-            self._say(machine.name, f"{kind}_failed", {"service": job.sid, "node": machine.name})
+            self._log_event(machine.name, f"{kind}_failed", {"service": job.sid, "node": machine.name})
             return False
         if job.action is Action.START:
             runs = [each.name for each in self._machines.values() if job.sid in each.running]
             assert not runs, f"{job.sid} starts on {machine.name} and runs on {runs}"
             machine.running.add(job.sid)
-            self._say(machine.name, "service_started", {"service": job.sid, "node": machine.name})
+            self._log_event(machine.name, "service_started", {"service": job.sid, "node": machine.name})
         elif job.action is Action.STOP:
             machine.running.discard(job.sid)
-            self._say(machine.name, "service_stopped", {"service": job.sid, "node": machine.name})
+            self._log_event(machine.name, "service_stopped", {"service": job.sid, "node": machine.name})
         else:
             self._move(job.sid, job.target, live=job.action is Action.MIGRATE)
-            self._say(machine.name, "move_end", {"service": job.sid, "target": job.target})
+            self._log_event(machine.name, "move_end", {"service": job.sid, "target": job.target})
         return True
 
     def _move(self, sid: str, target: str, *, live: bool) -> None:
@@ -235,7 +235,7 @@ class Cluster:
     # Commands of a scenario
 
     def _command(self, command: Mapping[str, Any]) -> None:
-        self._say("cmdlist", "command", command)
+        self._log_event("cmdlist", "command", command)
         words = {key: value for key, value in command.items() if key != "op"}
         _COMMANDS[command["op"]](self, **words)
 

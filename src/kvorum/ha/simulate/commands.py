@@ -14,7 +14,7 @@ _MOVE = {"service": "any", "target": "node"}
 _NODE = {"node": "node"}
 _SERVICE = {"service": "service"}
 _STATS = {"service": "service", "stats": "stats"}
-WORDS: Mapping[str, Mapping[str, str | Collection[str]]] = {
+COMMAND_ARGUMENTS: Mapping[str, Mapping[str, str | Collection[str]]] = {
     "power": {"node": "node", "value": _ON_OFF},
     "network": {"node": "node", "value": _ON_OFF},
     "shutdown": _NODE,
@@ -57,20 +57,20 @@ def read_command(
     the command adds or deletes a resource. A sentence is appended to ``notes`` for each ignored argument.
     """
     told = Fields(where, data)
-    op = told.text("op", choices=WORDS)
+    op = told.text("op", choices=COMMAND_ARGUMENTS)
     told.where = f"{where} ({op})"
-    words = {name.rstrip("?"): name for name in WORDS[op]}
+    words = {name.rstrip("?"): name for name in COMMAND_ARGUMENTS[op]}
     notes += told.unknown("op", *words)
     found: dict[str, Any] = {"op": op}
     for name, key in words.items():
         if not key.endswith("?") or told.has(name):
-            found[name] = _word(told, name, WORDS[op][key], nodes, services)
+            found[name] = _read_argument(told, name, COMMAND_ARGUMENTS[op][key], nodes, services)
     if op == "service_delete":
         services.discard(found["service"])
     return found
 
 
-def _word(
+def _read_argument(
     told: Fields, name: str, kind: str | Collection[str], nodes: Collection[str], services: set[str]
 ) -> object:
     match kind:

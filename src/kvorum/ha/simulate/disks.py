@@ -30,7 +30,7 @@ class Disks:
         self._world = world
         self.volumes = {sid: f"{sid}-0" for sid, _ in homes}
         """The volume in each guest's configuration."""
-        self.places = {f"{sid}-0": home.node for sid, home in homes}
+        self.volume_nodes = {f"{sid}-0": home.node for sid, home in homes}
         """Maps each volume to the node that stores it."""
         self.waiting: dict[str, str] = {}
         """The guests that have failed over, but are not yet switched to their replica's disks.
@@ -68,16 +68,18 @@ class Disks:
         if sid in self.waiting:
             found[self.waiting[sid]] = math.inf
         else:
-            found.pop(self.places[self.volumes[sid]], None)
+            found.pop(self.volume_nodes[self.volumes[sid]], None)
         return found
 
     def coverage(self) -> frozenset[tuple[str, str]]:
         """Returns a (resource id, node) pair for each complete replica."""
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
-    def possible(self, sid: str, members: Collection[str]) -> bool:
+    def has_data_on(self, sid: str, members: Collection[str]) -> bool:
         """Returns whether any node in ``members`` has the guest's disks or a complete replica."""
-        return self.places[self.volumes[sid]] in members or any(node in members for node in self.copies(sid))
+        return self.volume_nodes[self.volumes[sid]] in members or any(
+            node in members for node in self.copies(sid)
+        )
 
     def check_choices(
         self, takeovers: Iterable[Takeover], members: frozenset[str], in_maintenance: set[str]
@@ -88,7 +90,7 @@ class Disks:
         even in maintenance, if it has the guest's disks.
         """
         for each in takeovers:
-            place = self.places[self.volumes[each.sid]]
+            place = self.volume_nodes[self.volumes[each.sid]]
             found = {**self.copies(each.sid), place: math.inf}
             allowed = members - (in_maintenance - {place} if place == each.source else in_maintenance)
             newest = max((at for node, at in found.items() if node in allowed), default=0.0)
@@ -100,34 +102,34 @@ class Disks:
         for sid, target in change.move.items():
             volume = self.volumes[sid]
             if change.status is None:  # a migration moves the disks too
-                self._turn_round(sid, self.places[volume], target)
-                self.places[volume] = target
-            elif self.places[volume] == target:
+                self._reverse_job(sid, self.volume_nodes[volume], target)
+                self.volume_nodes[volume] = target
+            elif self.volume_nodes[volume] == target:
                 self.waiting.pop(sid, None)
             elif self._has_copy(sid, target):
-                self.waiting.setdefault(sid, self.places[volume])
+                self.waiting.setdefault(sid, self.volume_nodes[volume])
             else:
                 self._world.fail(f"{sid} is given to {target}, which has neither its disks nor a replica")
 
-    def settle(self, host: Host, sid: str) -> None:
+    def switch_to_replica(self, host: Host, sid: str) -> None:
         """Switch a guest to the disks of its replica on its new node."""
         if sid in self.waiting:
-            self._turn_round(sid, self.waiting.pop(sid), host.name)
+            self._reverse_job(sid, self.waiting.pop(sid), host.name)
             number = int(self.volumes[sid].rpartition("-")[2]) + 1
             self.volumes[sid] = f"{sid}-{number}"
-            self.places[self.volumes[sid]] = host.name
+            self.volume_nodes[self.volumes[sid]] = host.name
             self._copies.pop((host.name, sid), None)
 
     def check_start(self, host: Host, sid: str) -> None:
         """Raise ``Violation`` if a guest starts without its data."""
-        if sid in self.waiting or self.places[self.volumes[sid]] != host.name:
+        if sid in self.waiting or self.volume_nodes[self.volumes[sid]] != host.name:
             self._world.fail(f"{sid} starts on {host.name}, and its disks are elsewhere")
 
     def _has_copy(self, sid: str, node: str) -> bool:
         copy = self._copies.get((node, sid))
         return copy is not None and copy.disks == {"scsi0": self.volumes[sid]}
 
-    def _turn_round(self, sid: str, source: str, target: str) -> None:
+    def _reverse_job(self, sid: str, source: str, target: str) -> None:
         """Reverse a replication job if the guest moves to the job's target. The job then copies to
         ``source``.
         """

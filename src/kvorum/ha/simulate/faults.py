@@ -15,7 +15,8 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-Only the longest pause exceeds ``BOUND_SECONDS``, after which ``World.check`` expects the guests to run.
+Only the longest pause exceeds ``RECOVERY_DEADLINE_SECONDS``, after which ``World.check`` expects the guests
+to run.
 """
 
 
@@ -27,7 +28,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     end = world.now + seconds
     while world.now < end:
         fault = chance.choice(FAULTS)
-        world.say("fault", what=fault.__name__.replace("_", " "))
+        world.log_event("fault", what=fault.__name__.replace("_", " "))
         fault(world, chance.choice(list(world.hosts.values())))
         world.run(chance.choice(PAUSES))
     return world
@@ -58,7 +59,7 @@ def freeze(world: World, host: Host) -> None:
     world.reconnect()
 
     def thaw() -> None:
-        world.watch(host)
+        world.check_watchdog(host)
         if host.power and host.life.boot == boot:
             host.thaw()
             world.reconnect()
@@ -77,7 +78,7 @@ def pause_daemons(world: World, host: Host) -> None:
     host.liveness, world.changed = None, world.now
 
     def go_on() -> None:
-        world.watch(host)
+        world.check_watchdog(host)
         if host.power and host.life == boot and host.liveness is None:
             host.liveness, host.agent = liveness, agent
             world.changed = world.now
@@ -105,7 +106,7 @@ def restart_daemons(world: World, host: Host) -> None:
     boot = host.life
 
     def start() -> None:
-        world.watch(host)
+        world.check_watchdog(host)
         if host.power and host.life == boot and host.liveness is None:
             host.start_daemons()
             world.changed = world.now

@@ -23,7 +23,7 @@ class Fields:
         ``where`` names this part of the scenario in error messages.
         """
         if not isinstance(value, Mapping):
-            raise WrongScenario(f"{where} is {_shown(value)}. Write an object with names and values.")
+            raise WrongScenario(f"{where} is {_format_value(value)}. Write an object with names and values.")
         self.where = where
         self.values: Mapping[str, Any] = {str(key): each for key, each in value.items() if each is not None}
 
@@ -57,7 +57,7 @@ class Fields:
         found = default if default is not None and name not in self.values else self.any(name)
         if not isinstance(found, str) or (choices and found not in choices):
             hint = f"Choose one of {', '.join(sorted(choices))}." if choices else "Write a text."
-            raise WrongScenario(f"{self.where}: '{name}' is {_shown(found)}. {hint}")
+            raise WrongScenario(f"{self.where}: '{name}' is {_format_value(found)}. {hint}")
         return found
 
     def number(self, name: str, default: float | None = None) -> float:
@@ -78,7 +78,7 @@ class Fields:
         """Returns a list field, or an empty list if the field is missing."""
         found = self.values.get(name, [])
         if not isinstance(found, list):
-            raise WrongScenario(f"{self.where}: '{name}' is {_shown(found)}. Write a list.")
+            raise WrongScenario(f"{self.where}: '{name}' is {_format_value(found)}. Write a list.")
         return found
 
 
@@ -89,10 +89,10 @@ def number(where: str, value: object) -> float:
     except ValueError:
         found = math.nan
     if not 0 <= found < math.inf:
-        raise WrongScenario(f"{where} is {_shown(value)}. Write a number from 0 on.")
+        raise WrongScenario(f"{where} is {_format_value(value)}. Write a number from 0 on.")
     return found
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     text = f"'{value}'" if isinstance(value, str) else str(value)
     return text if len(text) <= 60 else f"{text[:60]}…"

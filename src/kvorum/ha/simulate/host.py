@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from kvorum.ha import agent as lrm
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.ballots import Ballot
-from kvorum.ha.crm import EMPTY, Shown, Transaction, see, write
+from kvorum.ha.crm import EMPTY, Shown, Transaction, observe_node, write
 from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.liveness import Liveness, Question
 from kvorum.ha.manager import decide
@@ -19,7 +19,7 @@ from kvorum.ha.power import Power
 from kvorum.ha.round import Facts
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.store import Answer, View
-from kvorum.ha.timing import FAST, times
+from kvorum.ha.timing import FAST, announced_timing
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.walk import World
@@ -135,7 +135,7 @@ class Host:
         beats, self.inbox = self.inbox, []
         for beat in beats:
             if self.liveness is not None:
-                self.liveness.hear(beat, self.clock())
+                self.liveness.receive_beat(beat, self.clock())
 
     def start_daemons(self) -> None:
         """Start the HA daemons. They know only what is in the store and in /run."""
@@ -170,15 +170,17 @@ class Host:
             return
         if self.files().records is not self._shown:
             self._shown = self.files().records
-            liveness.show(self._records())
+            liveness.apply_records(self._records())
         if self.sees_cluster() and liveness.ballots.newest != self.world.ballot:
-            liveness.count(self.world.ballot, self.clock())
+            liveness.apply_ballot(self.world.ballot, self.clock())
         self.ballots = liveness.ballots.kept
         if self.fast and self.armed and self.timeout > FAST.watchdog:
             self.timeout = FAST.watchdog
             self.resets_at = self.world.now + self.timeout
-        timing = times(self.world.timing, fast=self.fast, armed=self.timeout if self.armed else None)
-        self.world.spread(self, liveness.beat(self.clock(), idle=not self.present(), timing=timing))
+        timing = announced_timing(
+            self.world.timing, fast=self.fast, armed=self.timeout if self.armed else None
+        )
+        self.world.broadcast_beat(self, liveness.beat(self.clock(), idle=not self.present(), timing=timing))
         self._guard(liveness, agent)
         if not self.power:
             return
@@ -214,7 +216,7 @@ class Host:
             needed = True
             self._confirm(status)
         if ends and not needed:
-            self.world.say("reboot", node=self.name)
+            self.world.log_event("reboot", node=self.name)
             self.world.reboot(self)
         elif not needed:
             self.armed = False
@@ -288,7 +290,7 @@ class Host:
 
         def written(done: bool) -> None:
             if done and self.life == life:
-                disks.settle(self, sid)
+                disks.switch_to_replica(self, sid)
 
         self._send(Transaction(home_versions={sid: version}), written)
 
@@ -331,7 +333,7 @@ class Host:
         basis = (view, files.version, reports, len(self.world.orders), covered)
         if basis == self._decided and len(view.members) == len(self.world.hosts) and not files.records:
             return
-        nodes = {name: self._see(liveness, name, view, files) for name in self.world.hosts}
+        nodes = {name: self._observe_node(liveness, name, view, files) for name in self.world.hosts}
         if (basis, nodes) == (self._decided, self._nodes):
             return
         facts = Facts(
@@ -354,10 +356,10 @@ class Host:
             self._deciding = True
             self._send(change, self._decision_written)
 
-    def _see(self, liveness: Liveness, name: str, view: View, files: Shown) -> Node:
+    def _observe_node(self, liveness: Liveness, name: str, view: View, files: Shown) -> Node:
         now, (mode, results) = self.clock(), self.world.hosts[name].reports
         since = now - (self.world.now - view.since) * self.rate if view.by_device else None
-        return see(
+        return observe_node(
             name,
             files,
             liveness.judge,

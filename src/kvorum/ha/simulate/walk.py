@@ -31,7 +31,7 @@ from kvorum.ha.timing import FAST, Timing
 
 FORMING_SECONDS = (1.5, 2.7)
 """The minimum and maximum seconds that Corosync needs to form a new membership."""
-BOUND_SECONDS = 35.0
+RECOVERY_DEADLINE_SECONDS = 35.0
 """The deadline for recovery, in seconds after the last failure or repair.
 
 By then, every guest that can run must be running.
@@ -108,11 +108,11 @@ class World:
         self._off_since: dict[str, float] = {}
         self._homes: Mapping[str, Owner] = {}
         self._located: dict[str, Resource] = {}
-        self._unwell = dict.fromkeys(names, 0.0)
+        self._last_unhealthy_at = dict.fromkeys(names, 0.0)
         self._device_side = frozenset[str]()
         """The nodes that have the quorum device's vote."""
         self._device_since = 0.0
-        self._believers: dict[str, float] = {}
+        self._vote_loss_noticed_at: dict[str, float] = {}
         """Maps each node that has lost the quorum device's vote to the time when it notices the loss."""
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
@@ -140,7 +140,7 @@ class World:
         self.now = end
         self.check()
 
-    def say(self, kind: str, **facts: object) -> None:
+    def log_event(self, kind: str, **facts: object) -> None:
         """Record an event."""
         self.counts[kind] += 1
         self.events.append({"t": round(self.now, 3), "kind": kind, **facts})
@@ -151,12 +151,12 @@ class World:
 
     def _tick(self, host: Host) -> None:
         self.at(FAST.interval if host.fast else 1.0, partial(self._tick, host))
-        self.watch(host)
+        self.check_watchdog(host)
         holds = host.liveness is not None and host.liveness.lease.holds(host.clock())
         # A short watchdog leaves no time to renew a lease that has just ended.
         holds = holds and not host.has_short_times
-        if host.frozen or not (holds or self._well(host)):
-            self._unwell[host.name] = self.now
+        if host.frozen or not (holds or self._is_healthy(host)):
+            self._last_unhealthy_at[host.name] = self.now
         if host.power and not host.frozen:
             host.tick()
 
@@ -170,7 +170,7 @@ class World:
         same = side >= 0 and side == self.side[target.name]
         return same and view is not None and target.name in view.members
 
-    def spread(self, source: Host, beat: Beat) -> None:
+    def broadcast_beat(self, source: Host, beat: Beat) -> None:
         """Send a heartbeat to all other nodes. Some arrive late."""
         for target in self.hosts.values():
             if target is source or not self.reaches(source, target):
@@ -180,7 +180,9 @@ class World:
                 self.at(late, partial(self._deliver, target, beat))
                 for host in (source, target):
                     if host.has_short_times:
-                        self._unwell[host.name] = self.now  # short times need heartbeats without delays
+                        self._last_unhealthy_at[host.name] = (
+                            self.now
+                        )  # short times need heartbeats without delays
             else:
                 self._deliver(target, beat)
 
@@ -188,7 +190,7 @@ class World:
         if target.frozen:
             target.inbox.append(beat)
         elif target.power and target.liveness is not None:
-            target.liveness.hear(beat, target.clock())
+            target.liveness.receive_beat(beat, target.clock())
 
     def send(self, host: Host, change: Transaction, on_answer: Answer) -> None:
         """Send a node's change to the store. ``on_answer`` is called with whether it was committed.
@@ -233,7 +235,7 @@ class World:
             return
         lives = {name: self.hosts[name].life.boot for name in members}
         connected = all(self.side[name] >= 0 for name in members)
-        wait = max(self._believers.get(name, 0.0) for name in members) - self.now
+        wait = max(self._vote_loss_noticed_at.get(name, 0.0) for name in members) - self.now
         if connected and wait > 0 and all(self._keeps_view(name, members) for name in members):
             self.at(wait, partial(self._form, members, generation))
             return
@@ -264,7 +266,7 @@ class World:
             winner = max(groups, key=lambda group: (len(group), self.chance.random()), default=frozenset())
             for name in sorted(side - winner):
                 until = self.now + self.chance.uniform(0, FORMING_SECONDS[1] + self.timing.qdevice)
-                self._believers[name] = until
+                self._vote_loss_noticed_at[name] = until
             self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
@@ -291,7 +293,7 @@ class World:
     def start(self, host: Host, sid: str) -> None:
         """Start a guest on ``host``. Raises ``Violation`` if the guest is already running or migrating."""
         for other in self.hosts.values():
-            self.watch(other)
+            self.check_watchdog(other)
             if sid in other.running:
                 raise Violation(self, f"{sid} starts on {host.name} and runs on {other.name}")
         if sid in self.moving:
@@ -300,7 +302,7 @@ class World:
             self.disks.check_start(host, sid)
         host.running.add(sid)
         since = self._off_since.pop(sid, None)
-        self.say("service_started", service=sid, node=host.name)
+        self.log_event("service_started", service=sid, node=host.name)
         if since is not None and self.changed <= since:
             self.outages.append(self.now - since)
 
@@ -312,22 +314,22 @@ class World:
     def ready(self, node: str) -> bool:
         """Returns whether a node may run guests now."""
         host = self.hosts[node]
-        self.watch(host)
+        self.check_watchdog(host)
         works = host.power and not host.frozen and host.armed and host.liveness is not None
         return works and host.liveness is not None and host.liveness.lease.holds(host.clock())
 
     # Failures
 
-    def watch(self, host: Host) -> None:
+    def check_watchdog(self, host: Host) -> None:
         """Let the node's watchdog fire if it was not fed in time."""
         if host.power and host.armed and self.now > host.resets_at:
             self.reset(host, "its watchdog was not fed")
 
     def reset(self, host: Host, reason: str) -> None:
         """Reset a node, which then boots again."""
-        if self.now - self._unwell[host.name] > RESET_SECONDS:
+        if self.now - self._last_unhealthy_at[host.name] > RESET_SECONDS:
             raise Violation(self, f"{host.name} is reset without need: {reason}")
-        self.say("reset", node=host.name, reason=reason)
+        self.log_event("reset", node=host.name, reason=reason)
         self.reboot(host)
 
     def reboot(self, host: Host) -> None:
@@ -350,10 +352,10 @@ class World:
             if fails or called_off or not source.power or source.frozen:
                 on_end(False)
                 return
-            self.watch(host)
-            if host.power and self._well(host):
+            self.check_watchdog(host)
+            if host.power and self._is_healthy(host):
                 raise Violation(self, f"{name} is switched off without need")
-            self.say("switched_off", node=name, by=source.name)
+            self.log_event("switched_off", node=name, by=source.name)
             self.power_off(host)
             on_end(True)
 
@@ -372,10 +374,10 @@ class World:
         """Switch a node on."""
         if not host.power:
             host.boot()
-            self._unwell[host.name] = self.now
+            self._last_unhealthy_at[host.name] = self.now
             self.reconnect()
 
-    def _well(self, host: Host) -> bool:
+    def _is_healthy(self, host: Host) -> bool:
         """Returns whether a majority can confirm the node's heartbeats now."""
         if host.liveness is None or host.name in self.store.files.records:
             return False
@@ -404,12 +406,13 @@ class World:
     # Guarantees
 
     def check(self) -> None:
-        """Raise ``Violation`` if HA has not recovered ``BOUND_SECONDS`` after the last failure or repair.
+        """Raise ``Violation`` if HA has not recovered ``RECOVERY_DEADLINE_SECONDS`` after the last failure or
+        repair.
 
         By then, every guest that can run must be running. Every guest that can move must also have left the
         nodes that are in maintenance.
         """
-        if self.now - self.changed < BOUND_SECONDS:
+        if self.now - self.changed < RECOVERY_DEADLINE_SECONDS:
             return
         members = frozenset[str]()
         for name, host in self.hosts.items():
@@ -428,7 +431,7 @@ class World:
         targets = members - in_maintenance - leaving
         for sid in self.resources:
             status = self.store.files.status.resources.get(sid)
-            possible = bool(targets) if self.disks is None else self.disks.possible(sid, targets)
+            possible = bool(targets) if self.disks is None else self.disks.has_data_on(sid, targets)
             if status and status.node in in_maintenance and status.state is not State.RECOVERY:
                 if possible and not status.failed_moves:
                     raise Violation(self, f"{sid} stays on {status.node}, which is in maintenance: {status}")
@@ -436,11 +439,11 @@ class World:
                 continue
             if running[sid] == 0 and status and not status.seen and status.node not in members:
                 continue  # its node was lost while HA was disarmed, so the guest may still run there
-            if running[sid] != 1 and not (status and self._keeps(status.node, members)):
-                much = f"{sid} runs {running[sid]} times after {BOUND_SECONDS:g} s"
+            if running[sid] != 1 and not (status and self._may_keep_guests(status.node, members)):
+                much = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
                 raise Violation(self, f"{much}: {status}")
 
-    def _keeps(self, node: str, members: frozenset[str]) -> bool:
+    def _may_keep_guests(self, node: str, members: frozenset[str]) -> bool:
         """Returns whether a node outside the quorate membership is allowed to keep its guests.
 
         This is the case if the node runs at least one guest and its heartbeats still reach a member.

@@ -19,13 +19,13 @@ from types import ModuleType
 from kvorum.core.errors import KvorumError
 from kvorum.node.history.schema import STEP_S, TIMEFRAMES, Schema
 
-_MOST_PICTURES = 100
+_MAX_PICTURES = 100
 """The maximum number of graph images to keep. The oldest are removed first.
 
 The images are stored in /run, so they take up memory.
 """
 _COLOURS = ("#0066cc", "#3e8635", "#f0ab00", "#c9190b", "#6753ac", "#009596")
-_MOST_SILENT_S = 30 * 86400
+_MAX_SILENT_S = 30 * 86400
 """How long a database's copy on disk is kept after its last sample, in seconds."""
 
 
@@ -37,7 +37,7 @@ class Databases:
 
     def __init__(self, run: Path, kept: Path) -> None:
         self._run = run
-        self._kept = kept
+        self._saved_dir = kept
         self._pictures = run / "pictures"
         self._known: set[Path] = set()
 
@@ -48,8 +48,8 @@ class Databases:
 
     def load(self) -> None:
         """Restore missing databases from their copies on disk, after a reboot. Skips unreadable copies."""
-        for saved in self._files(self._kept):
-            file = self._run / saved.relative_to(self._kept)
+        for saved in self._files(self._saved_dir):
+            file = self._run / saved.relative_to(self._saved_dir)
             if not file.exists():
                 with contextlib.suppress(OSError):
                     _copy(saved, file)
@@ -60,9 +60,9 @@ class Databases:
         A copy is removed when its database has received no sample for 30 days.
         """
         for file in self._files(self._run):
-            _copy(file, self._kept / file.relative_to(self._run))
-        for saved in self._files(self._kept):
-            if time.time() - saved.stat().st_mtime > _MOST_SILENT_S:
+            _copy(file, self._saved_dir / file.relative_to(self._run))
+        for saved in self._files(self._saved_dir):
+            if time.time() - saved.stat().st_mtime > _MAX_SILENT_S:
                 saved.unlink(missing_ok=True)
 
     def update(self, schema: Schema, name: str, at: int, values: Mapping[str, float | int | None]) -> None:
@@ -150,7 +150,7 @@ class Databases:
             beside.unlink(missing_ok=True)
             raise KvorumError(f"can't draw the history in '{file}': {error}") from error
         drawn = sorted(self._pictures.glob("*.png"), key=lambda one: one.stat().st_mtime)
-        for old in drawn[:-_MOST_PICTURES]:
+        for old in drawn[:-_MAX_PICTURES]:
             old.unlink(missing_ok=True)
         return picture
 
@@ -159,7 +159,7 @@ class Databases:
         for name in names:
             file = self.file(schema, name)
             with contextlib.suppress(FileNotFoundError):
-                _copy(file, self._kept / file.relative_to(self._run))
+                _copy(file, self._saved_dir / file.relative_to(self._run))
             file.unlink(missing_ok=True)
             self._known.discard(file)
 
@@ -172,7 +172,7 @@ class Databases:
         """Create the database, or convert an older one to the current columns."""
         rrdtool = _binding()
         file.parent.mkdir(parents=True, exist_ok=True)
-        saved = self._kept / file.relative_to(self._run)
+        saved = self._saved_dir / file.relative_to(self._run)
         if not file.exists() and saved.exists():
             _copy(saved, file)
         old: list[str] = []

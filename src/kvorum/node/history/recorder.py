@@ -27,7 +27,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 INTERVAL_S = 10.0
-SHARE = 0.01
+MAX_CPU_FRACTION = 0.01
 """The maximum fraction of one core that sampling may use.
 
 If sampling needs more CPU time, samples are taken less often, but still at least every ``STEP_S`` seconds.
@@ -48,23 +48,23 @@ class Recorder:
         self._sampler = sampler
         self._databases = databases
         self._thread = ThreadPoolExecutor(1, "history")
-        self._complained = ""
+        self._last_error = ""
         self._cost_s = 0.0
 
     async def run(self) -> None:
         """Record samples until cancelled. A recurring error is logged only once, and recording continues."""
-        await self._in_thread(self._quietly, self._databases.load)
+        await self._in_thread(self._run_logging_errors, self._databases.load)
         saved = time.monotonic()
         while True:
             await self.record()
             if time.monotonic() - saved >= SAVE_S:
                 saved = time.monotonic()
-                await self._in_thread(self._quietly, self._databases.save)
+                await self._in_thread(self._run_logging_errors, self._databases.save)
             await asyncio.sleep(pause_s(self._cost_s))
 
     async def close(self) -> None:
         """Save everything and stop the thread."""
-        await self._in_thread(self._quietly, self._databases.save)
+        await self._in_thread(self._run_logging_errors, self._databases.save)
         self._thread.shutdown(wait=False)
 
     async def record(self) -> None:
@@ -74,7 +74,7 @@ class Recorder:
         """
         at = int(time.time())
         samples = self._samples()
-        await self._in_thread(self._quietly, lambda: self._write(at, samples))
+        await self._in_thread(self._run_logging_errors, lambda: self._write(at, samples))
         lines = [line(schema.name, name, at, sample, schema.columns) for schema, name, sample in samples]
         try:
             await self._store.publish(KEY, "".join(f"{text}\n" for text in lines).encode(), TTL_S)
@@ -142,14 +142,14 @@ class Recorder:
                 gone = set(self._databases.names(schema)) - here
                 self._databases.forget(schema, gone)
 
-    def _quietly(self, work: Callable[[], None]) -> None:
+    def _run_logging_errors(self, work: Callable[[], None]) -> None:
         try:
             work()
-            self._complained = ""
+            self._last_error = ""
         except (KvorumError, OSError, ImportError) as error:
-            if str(error) != self._complained:
+            if str(error) != self._last_error:
                 log.warning("history: %s", error)
-            self._complained = str(error)
+            self._last_error = str(error)
 
     async def _in_thread(self, function: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
@@ -157,4 +157,4 @@ class Recorder:
 
 def pause_s(cost_s: float) -> float:
     """Returns the seconds to wait before the next sample. ``cost_s`` is the last sample's CPU time."""
-    return min(float(STEP_S), max(INTERVAL_S, cost_s / SHARE))
+    return min(float(STEP_S), max(INTERVAL_S, cost_s / MAX_CPU_FRACTION))

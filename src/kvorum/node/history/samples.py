@@ -17,7 +17,7 @@ from kvorum.storage import StorageRecord
 Sample = Mapping[str, float | int | None]
 
 _PRESSURE = Path("/proc/pressure")
-_REAL = ("eth", "en", "wl", "ib", "usb")
+_PHYSICAL_PREFIXES = ("eth", "en", "wl", "ib", "usb")
 """The name prefixes of physical network interfaces.
 
 Only these count towards the node's traffic. Including bridges and taps would count the same bytes twice.
@@ -28,7 +28,7 @@ def node_sample(record: NodeRecord) -> Sample:
     """Returns the sample for this node's database."""
     memory, swap = psutil.virtual_memory(), psutil.swap_memory()
     counters = psutil.net_io_counters(pernic=True)
-    real = [each for name, each in counters.items() if name.startswith(_REAL)]
+    real = [each for name, each in counters.items() if name.startswith(_PHYSICAL_PREFIXES)]
     return {
         "loadavg": psutil.getloadavg()[0],
         "maxcpu": record.maxcpu,

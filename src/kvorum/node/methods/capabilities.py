@@ -12,14 +12,14 @@ from kvorum.node import capabilities
 from kvorum.node.methods.models import AUDIT, NodePath, Row
 
 
-class OfArch(NodePath):
+class ArchFilter(NodePath):
     arch: Literal["x86_64", "aarch64"] | None = Field(
         None, description="The guest's architecture. The list is empty for aarch64, which is not supported."
     )
 
 
 @method("GET", "/nodes/{node}/capabilities/qemu/cpu", permission=LoggedIn())
-async def cpu_models(ctx: Context, p: OfArch) -> list[Row]:
+async def cpu_models(ctx: Context, p: ArchFilter) -> list[Row]:
     """List all custom and default CPU models."""
     if p.arch == "aarch64":
         return []
@@ -31,7 +31,7 @@ async def cpu_models(ctx: Context, p: OfArch) -> list[Row]:
 @method(
     "GET", "/nodes/{node}/capabilities/qemu/machines", permission=LoggedIn(), where=Where.NODE, protected=True
 )
-async def machines(ctx: Context, p: OfArch) -> list[Row]:
+async def machines(ctx: Context, p: ArchFilter) -> list[Row]:
     """Get available QEMU/KVM machine types."""
     if p.arch == "aarch64":
         return []

@@ -11,7 +11,7 @@ from pydantic_core import CoreSchema, core_schema
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
-from kvorum.interface import Context, Form, LoggedIn, NoParameters, Parameters, TextList, method
+from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, SchemaPattern, TextList, method
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.store import Expect, Write
@@ -32,7 +32,7 @@ class _Checked:
     def __get_pydantic_json_schema__(
         self, schema: CoreSchema, handler: GetJsonSchemaHandler
     ) -> JsonSchemaValue:
-        return Form(datacenter.form(self.key)).__get_pydantic_json_schema__(schema, handler)
+        return SchemaPattern(datacenter.value_pattern(self.key)).__get_pydantic_json_schema__(schema, handler)
 
 
 class Options(Parameters):
@@ -113,9 +113,9 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
     text = file.text if file else ""
     if not ctx.allowed("/", "Sys.Modify"):
         text = datacenter.without_password(text)
-    shown = datacenter.shown(OptionsFile.parse(text))
+    shown = datacenter.api_options(OptionsFile.parse(text))
     if not ctx.allowed("/", "Sys.Audit"):
-        return {key: value for key, value in shown.items() if key in datacenter.FOR_ALL}
+        return {key: value for key, value in shown.items() if key in datacenter.PUBLIC_OPTIONS}
     return shown
 
 

@@ -10,7 +10,7 @@ from typing import Annotated
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import Conflict
-from kvorum.interface import Context, Form, Where, method
+from kvorum.interface import Context, SchemaPattern, Where, method
 from kvorum.interface.formats import IP_ADDRESS
 from kvorum.node.host_files import HostFiles
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, MODIFY, NodePath, Row
@@ -23,7 +23,7 @@ def _address(text: str) -> str:
         raise ValueError(f"'{text}' is not an IP address") from None
 
 
-Address = Annotated[str, AfterValidator(_address), Form(IP_ADDRESS)]
+Address = Annotated[str, AfterValidator(_address), SchemaPattern(IP_ADDRESS)]
 
 
 class Dns(NodePath):

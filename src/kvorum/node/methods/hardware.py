@@ -10,7 +10,7 @@ from kvorum.interface import Boolean, Context, LoggedIn, Privilege, TextList, Wh
 from kvorum.node import hardware
 from kvorum.node.methods.models import NodePath, Row
 
-_LOOK = Privilege("/", "Sys.Audit", "Sys.Modify", any_of=True)
+_AUDIT_OR_MODIFY = Privilege("/", "Sys.Audit", "Sys.Modify", any_of=True)
 
 
 class PciFilter(NodePath):
@@ -37,7 +37,7 @@ async def usb(ctx: Context, p: NodePath) -> list[Row]:
     return await asyncio.to_thread(hardware.usb_devices)
 
 
-@method("GET", "/nodes/{node}/hardware/pci", permission=_LOOK, where=Where.NODE, protected=True)
+@method("GET", "/nodes/{node}/hardware/pci", permission=_AUDIT_OR_MODIFY, where=Where.NODE, protected=True)
 async def pci(ctx: Context, p: PciFilter) -> list[Row]:
     """List local PCI devices."""
     return await asyncio.to_thread(hardware.pci_devices, p.pci_class_blacklist, verbose=p.verbose)

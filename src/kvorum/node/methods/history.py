@@ -26,27 +26,27 @@ _STORAGE = Privilege("/storage/{storage}", "Datastore.Audit", "Datastore.Allocat
 _GUEST = Privilege("/vms/{vmid}", "VM.Audit")
 
 
-class _Question(Parameters):
+class _RrdQuery(Parameters):
     node: NodeName
     cf: Literal["AVERAGE", "MAX"] | None = Field(
         None, description="The RRD consolidation function. Default: AVERAGE."
     )
 
 
-class NodeQuestion(_Question):
+class NodeRrdQuery(_RrdQuery):
     timeframe: Literal["hour", "day", "week", "month", "year", "decade"] = Field(
         description="The period to show, up to now."
     )
 
 
-class GuestQuestion(_Question):
+class GuestRrdQuery(_RrdQuery):
     vmid: Vmid
     timeframe: Literal["hour", "day", "week", "month", "year"] = Field(
         description="The period to show, up to now."
     )
 
 
-class StorageQuestion(_Question):
+class StorageRrdQuery(_RrdQuery):
     storage: StorageName
     timeframe: Literal["hour", "day", "week", "month", "year"] = Field(
         description="The period to show, up to now."
@@ -56,15 +56,15 @@ class StorageQuestion(_Question):
 _DS = Field(min_length=1, description="The data sources to plot.")
 
 
-class NodePicture(NodeQuestion):
+class NodePicture(NodeRrdQuery):
     ds: TextList = _DS
 
 
-class GuestPicture(GuestQuestion):
+class GuestPicture(GuestRrdQuery):
     ds: TextList = _DS
 
 
-class StoragePicture(StorageQuestion):
+class StoragePicture(StorageRrdQuery):
     ds: TextList = _DS
 
 
@@ -75,13 +75,13 @@ class Picture(TypedDict):
 
 
 @method("GET", "/nodes/{node}/rrddata", permission=AUDIT, where=Where.NODE, protected=True)
-async def node(ctx: Context, p: NodeQuestion) -> list[Row]:
+async def node(ctx: Context, p: NodeRrdQuery) -> list[Row]:
     """Read node RRD statistics."""
     return await ctx.service(Recorder).rows(NODE, p.node, p.timeframe, p.cf)
 
 
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
-async def guest(ctx: Context, p: GuestQuestion) -> list[Row]:
+async def guest(ctx: Context, p: GuestRrdQuery) -> list[Row]:
     """Read VM RRD statistics."""
     return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
 
@@ -89,7 +89,7 @@ async def guest(ctx: Context, p: GuestQuestion) -> list[Row]:
 @method(
     "GET", "/nodes/{node}/storage/{storage}/rrddata", permission=_STORAGE, where=Where.NODE, protected=True
 )
-async def storage(ctx: Context, p: StorageQuestion) -> list[Row]:
+async def storage(ctx: Context, p: StorageRrdQuery) -> list[Row]:
     """Read storage RRD statistics."""
     return await ctx.service(Recorder).rows(STORAGE, f"{p.node}/{p.storage}", p.timeframe, p.cf)
 

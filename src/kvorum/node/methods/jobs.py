@@ -12,14 +12,14 @@ from kvorum.interface import Context, LoggedIn, Parameters, Schedule, method
 from kvorum.node.methods.models import Row
 
 
-class ScheduleQuestion(Parameters):
+class ScheduleQuery(Parameters):
     schedule: Schedule = Field(description="Job schedule. The format is a subset of systemd calendar events.")
     starttime: int | None = Field(None, description="The Unix time to start from. Default: now.")
     iterations: int = Field(10, ge=1, le=100, description="The number of future run times to list.")
 
 
 @method("GET", "/cluster/jobs/schedule-analyze", permission=LoggedIn())
-async def schedule_analyze(ctx: Context, p: ScheduleQuestion) -> list[Row]:
+async def schedule_analyze(ctx: Context, p: ScheduleQuery) -> list[Row]:
     """Returns a list of future schedule runtimes."""
     event = CalendarEvent.parse(p.schedule)
     try:

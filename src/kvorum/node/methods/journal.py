@@ -24,15 +24,15 @@ def _moment(text: str) -> str:
 Moment = Annotated[str, Field(pattern=_MOMENT), AfterValidator(_moment)]
 
 
-class SyslogPart(NodePath):
+class SyslogQuery(NodePath):
     start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, le=journal.MOST_LINES, description="The maximum number of lines.")
+    limit: int = Field(50, ge=0, le=journal.MAX_LINES, description="The maximum number of lines.")
     since: Moment | None = Field(None, description="Only lines since this time: YYYY-MM-DD [HH:MM[:SS]].")
     until: Moment | None = Field(None, description="Only lines until this time: YYYY-MM-DD [HH:MM[:SS]].")
     service: str | None = Field(None, max_length=128, description="Only lines of this systemd unit.")
 
 
-class JournalPart(NodePath):
+class JournalQuery(NodePath):
     since: int | None = Field(None, ge=0, description="The Unix time to start from.")
     until: int | None = Field(None, ge=0, description="The Unix time to end at.")
     lastentries: int | None = Field(None, ge=0, description="Only return the last N entries.")
@@ -41,7 +41,7 @@ class JournalPart(NodePath):
 
 
 @method("GET", "/nodes/{node}/syslog", permission=_SYSLOG, where=Where.NODE, protected=True)
-async def syslog(ctx: Context, p: SyslogPart) -> Page[Row]:
+async def syslog(ctx: Context, p: SyslogQuery) -> Page[Row]:
     """Read system log."""
     lines, total = await journal.page(
         p.start, p.limit, since=_stamp(p.since), until=_stamp(p.until), service=p.service
@@ -50,7 +50,7 @@ async def syslog(ctx: Context, p: SyslogPart) -> Page[Row]:
 
 
 @method("GET", "/nodes/{node}/journal", permission=_SYSLOG, where=Where.NODE, protected=True)
-async def read_journal(ctx: Context, p: JournalPart) -> list[str]:
+async def read_journal(ctx: Context, p: JournalQuery) -> list[str]:
     """Read the journal. The first and last lines are the cursors of the first and last entries."""
     return await journal.span(
         since=p.since,

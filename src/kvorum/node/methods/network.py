@@ -16,10 +16,10 @@ from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, Paramete
 from kvorum.interface import (
     Boolean,
     Context,
-    Form,
     Identity,
     LoggedIn,
     Page,
+    SchemaPattern,
     TaskLog,
     TextList,
     Where,
@@ -61,9 +61,12 @@ def _interface(text: str) -> str:
     return text
 
 
-Line = Annotated[str, AfterValidator(_printable), Form(r"[^\x00-\x1f\x7f]*")]
+Line = Annotated[str, AfterValidator(_printable), SchemaPattern(r"[^\x00-\x1f\x7f]*")]
 Iface = Annotated[
-    str, Field(min_length=2, max_length=20), AfterValidator(_interface), Form(r"[A-Za-z][A-Za-z0-9_.:-]*")
+    str,
+    Field(min_length=2, max_length=20),
+    AfterValidator(_interface),
+    SchemaPattern(r"[A-Za-z][A-Za-z0-9_.:-]*"),
 ]
 
 
@@ -168,7 +171,7 @@ class Apply(NodePath):
 async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
     """List the network interfaces with pending changes included. The field 'changes' has the pending diff."""
     files = ctx.service(HostFiles)
-    rows = [row for row in await _rows(files) if network.wanted(row, p.type)]
+    rows = [row for row in await _rows(files) if network.matches_type(row, p.type)]
     current, pending = await asyncio.to_thread(_texts, files)
     beside = {} if pending is None else {"changes": network_config.difference(current, pending)}
     return Page(rows, len(rows), beside)
@@ -261,7 +264,7 @@ async def reload(ctx: Context, p: Apply) -> Work:
 
     def asked(identity: Identity) -> None:
         if _remote(identity):
-            change.hear()
+            change.record_confirmation()
 
     return Work("srvreload", "networking", run, asked)
 
@@ -275,7 +278,7 @@ async def reload(ctx: Context, p: Apply) -> Work:
 )
 async def confirm(ctx: Context, p: NodePath) -> None:
     """Confirm that the node is reachable with the network configuration that is being applied."""
-    if not ctx.service(NetworkChange).hear():
+    if not ctx.service(NetworkChange).record_confirmation():
         raise Conflict("no network configuration is waiting for confirmation")
 
 

@@ -44,18 +44,18 @@ async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
         ]
     if not _may_see(ctx, p.poolid):
         return []
-    pool = _the(known.get(p.poolid), p.poolid)
+    pool = _require_pool(known.get(p.poolid), p.poolid)
     return [{"poolid": p.poolid, **_comment(pool), "members": _members(ctx, pool, p.type)}]
 
 
 @method("GET", "/pools/{poolid}", permission=Privilege("/pool/{poolid}", "Pool.Audit"))
 async def read_pool(ctx: Context, p: PoolPath) -> Row:
     """Get pool configuration. This older form does not support nested pools."""
-    pool = _the(read_users(ctx.store).pools.get(p.poolid), p.poolid)
+    pool = _require_pool(read_users(ctx.store).pools.get(p.poolid), p.poolid)
     return {**_comment(pool), "members": _members(ctx, pool, p.type)}
 
 
-def _the(pool: Pool | None, name: str) -> Pool:
+def _require_pool(pool: Pool | None, name: str) -> Pool:
     if pool is None:
         raise KvorumError(f"pool '{name}' does not exist")
     return pool

@@ -26,7 +26,7 @@ class Power(NodePath):
     command: Literal["reboot", "shutdown"] = Field(description="Whether to reboot the node or shut it down.")
 
 
-class ConfigQuestion(NodePath):
+class ConfigQuery(NodePath):
     property: (
         Literal[
             "acme",
@@ -140,10 +140,10 @@ async def node_report(ctx: Context, p: NodePath) -> str:
     where=Where.NODE,
     commands=(Command("pvenode config get"),),
 )
-async def read_config(ctx: Context, p: ConfigQuestion) -> Row:
+async def read_config(ctx: Context, p: ConfigQuery) -> Row:
     """Get node configuration options."""
     file = ctx.store.read(node_config.path(p.node))
-    values = node_config.shown(OptionsFile.parse(file.text if file else ""))
+    values = node_config.api_options(OptionsFile.parse(file.text if file else ""))
     if p.property is not None:
         return {p.property: values[p.property]} if p.property in values else {}
     return {**values, "digest": file.digest} if file else values

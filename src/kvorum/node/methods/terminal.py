@@ -7,9 +7,24 @@ from typing import Literal
 from pydantic import Field
 
 from kvorum.core.errors import NotImplementedHere, ParameterError
-from kvorum.interface import Boolean, Context, Conversation, NodeName, Parameters, Privilege, Where, method
+from kvorum.interface import (
+    Boolean,
+    Context,
+    NodeName,
+    Parameters,
+    Privilege,
+    WebSocketHandler,
+    Where,
+    method,
+)
 from kvorum.node.terminal import shell
-from kvorum.tasks.consoles import ConsoleOffer, SocketQuestion, Wanted, offer, taken
+from kvorum.tasks.consoles import (
+    ConsoleOffer,
+    ConsoleSettings,
+    ConsoleSocketParameters,
+    attach_handler,
+    offer,
+)
 
 _CONSOLE = Privilege("/nodes/{node}", "Sys.Console")
 
@@ -22,7 +37,7 @@ class ShellParameters(Parameters):
     cmd_opts: str = Field("", alias="cmd-opts", description="Not supported: login has no options.")
 
 
-class SocketParameters(SocketQuestion):
+class SocketParameters(ConsoleSocketParameters):
     node: NodeName
 
 
@@ -34,7 +49,7 @@ async def terminal(ctx: Context, p: ShellParameters) -> ConsoleOffer:
     if p.cmd_opts:
         raise ParameterError({"cmd-opts": "the command 'login' takes no options"})
     user = ctx.identity.name
-    return offer(ctx, Wanted(_path(p.node), lambda socket: shell(socket, user), task="vncshell"))
+    return offer(ctx, ConsoleSettings(_path(p.node), lambda socket: shell(socket, user), task="vncshell"))
 
 
 class VncShellParameters(ShellParameters):
@@ -50,16 +65,16 @@ class SpiceShellParameters(ShellParameters):
 @method("POST", "/nodes/{node}/vncshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def vnc_shell(ctx: Context, p: VncShellParameters) -> ConsoleOffer:
     """Creates a VNC Shell proxy. Not supported: use ``termproxy`` for a node's shell."""
-    raise _not_had("VNC", p.node)
+    raise _unsupported_error("VNC", p.node)
 
 
 @method("POST", "/nodes/{node}/spiceshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def spice_shell(ctx: Context, p: SpiceShellParameters) -> ConsoleOffer:
     """Creates a SPICE shell. Not supported: use ``termproxy`` for a node's shell."""
-    raise _not_had("SPICE", p.node)
+    raise _unsupported_error("SPICE", p.node)
 
 
-def _not_had(kind: str, node: str) -> NotImplementedHere:
+def _unsupported_error(kind: str, node: str) -> NotImplementedHere:
     return NotImplementedHere(
         f"a node has no shell over {kind}; use POST /nodes/{node}/termproxy, a terminal over a websocket"
     )
@@ -68,9 +83,9 @@ def _not_had(kind: str, node: str) -> NotImplementedHere:
 @method(
     "GET", "/nodes/{node}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True
 )
-async def websocket(ctx: Context, p: SocketParameters) -> Conversation:
+async def websocket(ctx: Context, p: SocketParameters) -> WebSocketHandler:
     """Open the websocket of a shell that was requested with ``termproxy``."""
-    return taken(ctx, p, _path(p.node))
+    return attach_handler(ctx, p, _path(p.node))
 
 
 def _path(node: str) -> str:

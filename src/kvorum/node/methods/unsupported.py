@@ -41,11 +41,11 @@ class SdnList(VnetList):
     type: str | None = None
 
 
-class OfType(Parameters):
+class TypeFilter(Parameters):
     type: str | None = None
 
 
-class OfGuestAndType(GuestPath):
+class GuestTypeFilter(GuestPath):
     type: str | None = None
 
 
@@ -57,14 +57,14 @@ class OnNode(Parameters):
     check_node: NodeName | None = Field(None, alias="check-node")
 
 
-class LogPart(NodePath):
+class LogQuery(NodePath):
     start: int | None = None
     limit: int | None = None
     since: int | None = None
     until: int | None = None
 
 
-class GuestLogPart(GuestPath):
+class GuestLogQuery(GuestPath):
     start: int | None = None
     limit: int | None = None
     since: int | None = None
@@ -94,21 +94,21 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
     ("/cluster/sdn/vnets", VnetList, _ANY, [], "SDN vnets index."),
     ("/cluster/sdn/zones", SdnList, _ANY, [], "SDN zones index."),
     ("/cluster/sdn/controllers", SdnList, _ANY, [], "SDN controllers index."),
-    ("/cluster/sdn/ipams", OfType, _ANY, [], "SDN ipams index."),
-    ("/cluster/sdn/dns", OfType, _ANY, [], "SDN dns index."),
+    ("/cluster/sdn/ipams", TypeFilter, _ANY, [], "SDN ipams index."),
+    ("/cluster/sdn/dns", TypeFilter, _ANY, [], "SDN dns index."),
     ("/nodes/{node}/sdn/zones", NodePath, _ANY, [], "Get status for all zones."),
     ("/cluster/firewall/groups", NoParameters, _ANY, [], "List security groups."),
     ("/cluster/firewall/rules", NoParameters, CLUSTER_AUDIT, [], "List rules."),
     ("/cluster/firewall/ipset", NoParameters, CLUSTER_AUDIT, [], "List IPSets."),
     ("/cluster/firewall/aliases", NoParameters, CLUSTER_AUDIT, [], "List aliases."),
     ("/cluster/firewall/macros", NoParameters, _ANY, [], "List available macros."),
-    ("/cluster/firewall/refs", OfType, CLUSTER_AUDIT, [], "Lists possible IPSet/Alias references."),
+    ("/cluster/firewall/refs", TypeFilter, CLUSTER_AUDIT, [], "Lists possible IPSet/Alias references."),
     ("/cluster/firewall/options", NoParameters, CLUSTER_AUDIT, _OFF, "Get Firewall options."),
     ("/nodes/{node}/firewall/rules", NodePath, AUDIT, [], "List rules."),
     ("/nodes/{node}/firewall/options", NodePath, AUDIT, _OFF, "Get host firewall options."),
     (
         "/nodes/{node}/firewall/log",
-        LogPart,
+        LogQuery,
         Privilege("/nodes/{node}", "Sys.Syslog"),
         [],
         "Read firewall log.",
@@ -116,11 +116,11 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
     ("/nodes/{node}/qemu/{vmid}/firewall/rules", GuestPath, _GUEST, [], "List rules."),
     ("/nodes/{node}/qemu/{vmid}/firewall/ipset", GuestPath, _GUEST, [], "List IPSets."),
     ("/nodes/{node}/qemu/{vmid}/firewall/aliases", GuestPath, _GUEST, [], "List aliases."),
-    ("/nodes/{node}/qemu/{vmid}/firewall/refs", OfGuestAndType, _GUEST, [], "Lists possible references."),
+    ("/nodes/{node}/qemu/{vmid}/firewall/refs", GuestTypeFilter, _GUEST, [], "Lists possible references."),
     ("/nodes/{node}/qemu/{vmid}/firewall/options", GuestPath, _GUEST, _OFF, "Get VM firewall options."),
     (
         "/nodes/{node}/qemu/{vmid}/firewall/log",
-        GuestLogPart,
+        GuestLogQuery,
         Privilege("/vms/{vmid}", "VM.Console"),
         [],
         "Read firewall log.",
@@ -129,7 +129,7 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
     ("/cluster/mapping/pci", OnNode, _ANY, [], "List PCI Hardware Mapping."),
     ("/cluster/mapping/usb", OnNode, _ANY, [], "List USB Hardware Mappings."),
     ("/cluster/metrics/server", NoParameters, CLUSTER_AUDIT, [], "List configured metric servers."),
-    ("/cluster/acme/plugins", OfType, CLUSTER_MODIFY, [], "ACME plugin index."),
+    ("/cluster/acme/plugins", TypeFilter, CLUSTER_MODIFY, [], "ACME plugin index."),
     ("/cluster/acme/account", NoParameters, _ANY, [], "ACMEAccount index."),
 )
 

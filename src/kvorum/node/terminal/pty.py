@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 CHUNK_BYTES = 16 << 10
 END_TIMEOUT_S = 5.0
 REOPEN_WITHIN_S = 2.0
-_LOOK_AGAIN_S = 0.02
+_POLL_INTERVAL_S = 0.02
 
 
 class Pty:
@@ -61,7 +61,7 @@ class Pty:
                     raise
                 # EIO means that no process has the terminal open. This need not be the end: login(1) hangs up
                 # the terminal (vhangup(2)) and reopens it at once. No event signals the reopening, so poll.
-                if not await self._lives_on():
+                if not await self._may_reopen():
                     return b""
 
     async def write(self, data: bytes) -> None:
@@ -96,7 +96,7 @@ class Pty:
         finally:
             unwatch()
 
-    async def _lives_on(self) -> bool:
+    async def _may_reopen(self) -> bool:
         """Sleep briefly, and return whether the program may still reopen its terminal.
 
         The result is true if the program is still running and closed its terminal less than
@@ -105,7 +105,7 @@ class Pty:
         now = asyncio.get_running_loop().time()
         if self._closed_at is None:
             self._closed_at = now
-        await asyncio.sleep(_LOOK_AGAIN_S)
+        await asyncio.sleep(_POLL_INTERVAL_S)
         return self._process.returncode is None and now - self._closed_at < REOPEN_WITHIN_S
 
     def _loop_reader(self) -> None:

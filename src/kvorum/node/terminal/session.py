@@ -10,7 +10,7 @@ from kvorum.core.terminal_frames import Resized, Typed
 from kvorum.core.waiting import until_first
 from kvorum.interface import ROOT, WebSocket
 from kvorum.node.terminal.pty import Pty
-from kvorum.tasks.consoles import said
+from kvorum.tasks.consoles import read_frames
 
 
 def command(user: str) -> list[str]:
@@ -37,8 +37,8 @@ async def shell(socket: WebSocket, user: str) -> str:
         raise KvorumError(f"can't start the shell: {error}") from error
     try:
         done = await until_first(
-            asyncio.create_task(_show(socket, pty), name=f"show {user}"),
-            asyncio.create_task(_type(socket, pty), name=f"type {user}"),
+            asyncio.create_task(_forward_output(socket, pty), name=f"show {user}"),
+            asyncio.create_task(_forward_input(socket, pty), name=f"type {user}"),
         )
         for task in done:
             task.result()  # re-raises the task's exception, if it had one
@@ -47,13 +47,13 @@ async def shell(socket: WebSocket, user: str) -> str:
     return ""
 
 
-async def _show(socket: WebSocket, pty: Pty) -> None:
+async def _forward_output(socket: WebSocket, pty: Pty) -> None:
     while data := await pty.read():
         await socket.send(data)
 
 
-async def _type(socket: WebSocket, pty: Pty) -> None:
-    async for frame in said(socket):
+async def _forward_input(socket: WebSocket, pty: Pty) -> None:
+    async for frame in read_frames(socket):
         match frame:
             case Typed(keys):
                 await pty.write(keys)

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Context, Form, NoParameters, Parameters, Requirement, method
+from kvorum.interface import Context, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.notifications import webhook
 from kvorum.notifications.configuration import SECRETS, Entry
 from kvorum.notifications.methods.models import (
@@ -57,9 +57,9 @@ def _url(text: str) -> str:
 
 
 Address = Annotated[Line, AfterValidator(_address)]
-Server = Annotated[Line, AfterValidator(_server), Form(r"[^\s/@]+")]
-Url = Annotated[Line, AfterValidator(_url), Form(r"https?://\S*")]
-Pairs = Annotated[Lines, each(webhook.named)]
+Server = Annotated[Line, AfterValidator(_server), SchemaPattern(r"[^\s/@]+")]
+Url = Annotated[Line, AfterValidator(_url), SchemaPattern(r"https?://\S*")]
+Pairs = Annotated[Lines, each(webhook.parse_name_value)]
 Encoded = Annotated[Line, AfterValidator(lambda text: (webhook.decoded(text) and text) or text)]
 Port = Annotated[int, Field(ge=1, le=65535)]
 Mode = Literal["insecure", "starttls", "tls"]
@@ -227,7 +227,7 @@ def _secrets(type: str, given: dict[str, Any], target: Entry | None) -> tuple[st
     before = {webhook.name_of(text): text for text in target.secrets()} if target is not None else {}
     texts = []
     for text in found:
-        name, value = webhook.named(text)
+        name, value = webhook.parse_name_value(text)
         if value is None and name not in before:
             raise ParameterError({"secret": f"secret '{name}' has no value; write name={name},value=BASE64"})
         texts.append(before[name] if value is None else text)

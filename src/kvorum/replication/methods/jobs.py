@@ -120,7 +120,7 @@ async def replication_jobs(ctx: Context, p: NoParameters) -> list[Row]:
 async def replication_job(ctx: Context, p: ReplicationId) -> Row:
     """Read replication job configuration."""
     file = ctx.store.read(FILE)
-    return {**one(ctx, p.id), "digest": file.digest if file else ""}
+    return {**job_row(ctx, p.id), "digest": file.digest if file else ""}
 
 
 @method(
@@ -164,7 +164,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
 async def update(ctx: Context, p: UpdateParameters) -> None:
     """Update replication job configuration."""
     _check_right(ctx, int(p.id.partition("-")[0]))
-    one(ctx, p.id)
+    job_row(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
     if wrong := sorted(delete - _REMOVABLE):
         raise ParameterError({"delete": f"'{wrong[0]}' is not an option that can be removed"})
@@ -187,7 +187,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
 async def delete(ctx: Context, p: DeleteParameters) -> None:
     """Mark replication job for removal. Its target removes the replica, then the job."""
     _check_right(ctx, int(p.id.partition("-")[0]))
-    one(ctx, p.id)
+    job_row(ctx, p.id)
     if p.force or p.keep:
         await _write(ctx.store, lambda text: without(text, p.id), ctx.identity.name, "")
         return
@@ -213,7 +213,7 @@ def rows(store: Store) -> list[Row]:
     return found
 
 
-def one(ctx: Context, id: str) -> Row:
+def job_row(ctx: Context, id: str) -> Row:
     """Returns a job's row for the API.
 
     Raises ``KvorumError`` if the job does not exist, or if the caller may not see it.

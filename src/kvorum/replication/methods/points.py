@@ -26,7 +26,7 @@ from kvorum.interface import (
 )
 from kvorum.replication.clone import clone
 from kvorum.replication.jobs import Job, jobs
-from kvorum.replication.methods.jobs import JobId, ReplicationId, Row, one
+from kvorum.replication.methods.jobs import JobId, ReplicationId, Row, job_row
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.rollback import Rollback
 from kvorum.replication.target import Receiver
@@ -128,7 +128,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
 
 def _job(ctx: Context, id: str) -> Job:
     """Returns the job ``id``. Raises ``KvorumError`` if it is missing, invalid or hidden from the caller."""
-    one(ctx, id)
+    job_row(ctx, id)
     job = jobs(ctx.store).get(id)
     if job is None:
         raise ReplicationError(

@@ -53,7 +53,7 @@ async def newest(ctx: Context, p: ReplicaPath) -> str:
 async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
     """Return the record of a job's replica on this node, if there is one."""
     receiver = ctx.service(Receiver)
-    async with receiver.alone(p.id):  # a migration may use the volumes next, so they must be closed
+    async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
         found = await receiver.replicas.current(p.id)
     return None if found is None else dict(msgspec.to_builtins(found))
 
@@ -115,7 +115,7 @@ async def complete(ctx: Context, p: CompleteParameters) -> None:
 @method("POST", f"{_PATH}/show", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def show(ctx: Context, p: PointParameters) -> dict[str, object]:
     """Serve a restore point for reading."""
-    answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).show(p.id, p.point))
+    answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).serve_point(p.id, p.point))
     return answer
 
 

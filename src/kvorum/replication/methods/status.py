@@ -27,7 +27,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.replication.boot_tests import BootTests, Result, read_results
-from kvorum.replication.methods.jobs import JobId, Row, one, rows
+from kvorum.replication.methods.jobs import JobId, Row, job_row, rows
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.runner import Runner
 from kvorum.replication.takeover import take_over
@@ -77,7 +77,7 @@ async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
             **row,
             "vmtype": "qemu",
             **(runner.status(str(row["id"])) if runner else {}),
-            **_told(tested.get(str(row["id"]))),
+            **_boot_test_fields(tested.get(str(row["id"]))),
         }
         for row in rows(ctx.store)
         if owner_of.get(int(str(row["guest"]))) == p.node
@@ -95,13 +95,13 @@ async def index(ctx: Context, p: NodeJob) -> list[Row]:
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def job_status(ctx: Context, p: NodeJob) -> Row:
     """Get replication job status."""
-    return {**one(ctx, p.id), "vmtype": "qemu", **ctx.service(Runner).status(p.id)}
+    return {**job_row(ctx, p.id), "vmtype": "qemu", **ctx.service(Runner).status(p.id)}
 
 
 @method("GET", f"{_PATH}/{{id}}/log", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def read_log(ctx: Context, p: LogParameters) -> list[Row]:
     """Read replication job log."""
-    one(ctx, p.id)
+    job_row(ctx, p.id)
     lines = ctx.service(Runner).log(p.id)[p.start :]
     return [{"n": p.start + n, "t": line} for n, line in enumerate(lines[: p.limit or None], 1)]
 
@@ -116,7 +116,7 @@ async def read_log(ctx: Context, p: LogParameters) -> list[Row]:
 )
 async def schedule_now(ctx: Context, p: NodeJob) -> str:
     """Schedule replication job to start as soon as possible."""
-    _check_right(ctx, one(ctx, p.id))
+    _check_right(ctx, job_row(ctx, p.id))
     ctx.service(Runner).run_now(p.id)
     return p.id
 
@@ -132,7 +132,7 @@ async def schedule_now(ctx: Context, p: NodeJob) -> str:
 )
 async def run(ctx: Context, p: NodeJob) -> Work:
     """Run a replication job now, and wait for its end."""
-    _check_right(ctx, one(ctx, p.id))
+    _check_right(ctx, job_row(ctx, p.id))
     runner = ctx.service(Runner)
 
     async def work(log: TaskLog) -> None:
@@ -206,9 +206,9 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
 )
 async def boot_test(ctx: Context, p: NodeJob) -> Work:
     """Test whether the newest restore point on this node boots. The test VM has no network."""
-    _check_right(ctx, one(ctx, p.id))
+    _check_right(ctx, job_row(ctx, p.id))
     tests = ctx.service(BootTests)
-    if why := await tests.lacking(p.id):
+    if why := await tests.memory_error(p.id):
         raise ReplicationError(f"not enough resources for a boot test: {why}")
 
     async def work(log: TaskLog) -> None:
@@ -219,7 +219,7 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
     return Work("replicatest", p.id.partition("-")[0], work)
 
 
-def _told(result: Result | None) -> Row:
+def _boot_test_fields(result: Result | None) -> Row:
     """Returns the fields that show the result of the last boot test in a job's status row."""
     if result is None:
         return {}

@@ -25,20 +25,20 @@ from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Lagged, Right, Ring
 from kvorum.server.events.sources import Sources
 from kvorum.store import Store
-from kvorum.tasks.follow import Follower, LogEnd, LogLine, LogProgress, News
+from kvorum.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
 
 log = logging.getLogger(__name__)
 
 PATH = "/api2/events"
 KEEP_ALIVE_S = 15.0
-GATHER_S = 0.05
+BATCH_S = 0.05
 """How long events are batched before the clients are woken, in seconds.
 
 This limits each client to 20 writes a second, however many events occur.
 """
 WRITE_TIMEOUT_S = 30.0
-MOST_LISTENERS = 1000
-MOST_OF_ONE = 20
+MAX_LISTENERS = 1000
+MAX_PER_USER = 20
 """The maximum number of streams per user. Root is exempt, because several people may share that account."""
 
 _HEADERS = {
@@ -62,13 +62,13 @@ class Events:
     def __init__(self, store: Store, authority: Authority, rows: ResourceRows) -> None:
         self._authority = authority
         self._ring = Ring(secrets.token_hex(4))
-        self._sources = Sources(store, rows, self._ring, self._told, lambda: self._listeners > 0)
+        self._sources = Sources(store, rows, self._ring, self._schedule_wake, lambda: self._listeners > 0)
         self._listeners = 0
         """The number of streams of the cluster's changes."""
         self._by_user: Counter[str] = Counter()
         """The number of streams of each user, including those of task logs."""
-        self._news = asyncio.Event()
-        self._waking: asyncio.TimerHandle | None = None
+        self._wakeup = asyncio.Event()
+        self._wake_timer: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()
 
     @asynccontextmanager
@@ -97,7 +97,7 @@ class Events:
         with self._counted(identity.user):
             self._listeners += 1
             try:
-                self._sources.look()
+                self._sources.request_compare()
                 first, cursor = self._begin(request.headers.get("Last-Event-ID", ""))
                 await answer.prepare(request)
                 await self._stream(answer, request, identity, still_valid, first, cursor)
@@ -122,10 +122,10 @@ class Events:
     @contextmanager
     def _counted(self, user: str) -> Iterator[None]:
         """Count one stream of ``user`` while the context is open. Raises ``TooManyListeners``."""
-        if self._by_user.total() >= MOST_LISTENERS:
-            raise TooManyListeners(f"{MOST_LISTENERS} clients are already connected; try again later")
-        if self._by_user[user] >= MOST_OF_ONE and user != ROOT:
-            raise TooManyListeners(f"'{user}' already has {MOST_OF_ONE} pages or task logs open; close one")
+        if self._by_user.total() >= MAX_LISTENERS:
+            raise TooManyListeners(f"{MAX_LISTENERS} clients are already connected; try again later")
+        if self._by_user[user] >= MAX_PER_USER and user != ROOT:
+            raise TooManyListeners(f"'{user}' already has {MAX_PER_USER} pages or task logs open; close one")
         self._by_user[user] += 1
         try:
             yield
@@ -145,18 +145,18 @@ class Events:
             if news is None:
                 break
             frames = [_task_frame(one) for one in news] or [b": still here\n\n"]
-            if not await _written(answer, request, b"".join(frames)):
+            if not await _try_write(answer, request, b"".join(frames)):
                 break
             if any(isinstance(one, LogEnd) for one in news):
                 break
             try:
                 still_valid()
             except AuthenticationError as error:
-                await _written(answer, request, _frame("expired", {"message": str(error)}))
+                await _try_write(answer, request, _frame("expired", {"message": str(error)}))
                 break
         return answer
 
-    async def _next(self, follower: Follower) -> list[News] | None:
+    async def _next(self, follower: Follower) -> list[LogEvent] | None:
         """Returns the next events of a task, or ``None`` if the daemon stops in the meantime."""
         asked = asyncio.create_task(follower.next(KEEP_ALIVE_S))
         ending = asyncio.create_task(self._ended.wait())
@@ -195,8 +195,8 @@ class Events:
         cursor: int,
     ) -> None:
         chunk = first
-        while await _written(answer, request, chunk) and not self._ended.is_set():
-            news = self._news
+        while await _try_write(answer, request, chunk) and not self._ended.is_set():
+            news = self._wakeup
             if cursor == self._ring.end:
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_S):
@@ -210,21 +210,21 @@ class Events:
                 )
             except (Lagged, AuthenticationError) as error:
                 name = "cut" if isinstance(error, Lagged) else "expired"
-                await _written(answer, request, _frame(name, {"message": str(error)}))
+                await _try_write(answer, request, _frame(name, {"message": str(error)}))
                 return
             chunk = chunk or b"id: %s\n: still here\n\n" % self._ring.id_at(cursor)
 
-    def _told(self) -> None:
-        if self._waking is None:
-            self._waking = asyncio.get_running_loop().call_later(GATHER_S, self._wake)
+    def _schedule_wake(self) -> None:
+        if self._wake_timer is None:
+            self._wake_timer = asyncio.get_running_loop().call_later(BATCH_S, self._wake)
 
     def _wake(self) -> None:
-        self._waking = None
-        self._news.set()
-        self._news = asyncio.Event()
+        self._wake_timer = None
+        self._wakeup.set()
+        self._wakeup = asyncio.Event()
 
 
-async def _written(answer: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
+async def _try_write(answer: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
     """Write ``data`` to the stream, and return whether the client is still connected.
 
     A client that reads nothing for ``WRITE_TIMEOUT_S`` is disconnected.
@@ -246,7 +246,7 @@ def _frame(name: str, data: object, last_id: bytes = b"") -> bytes:
     return head + b"event: %s\ndata: %s\n\n" % (name.encode(), to_json(data))
 
 
-def _task_frame(one: News) -> bytes:
+def _task_frame(one: LogEvent) -> bytes:
     match one:
         case LogLine(number, text):
             return _frame("log", {"n": number, "t": text}, str(number).encode())

@@ -11,8 +11,8 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-MOST_EVENTS = 8192
-MOST_BYTES = 4 << 20
+MAX_EVENTS = 8192
+MAX_BYTES = 4 << 20
 CHUNK_BYTES = 256 << 10
 _KEPT_CHUNKS = 64
 
@@ -47,7 +47,7 @@ class Ring:
     Every event id begins with ``epoch``, so that ids from before a restart of the daemon are recognised.
     """
 
-    def __init__(self, epoch: str, most_events: int = MOST_EVENTS, most_bytes: int = MOST_BYTES) -> None:
+    def __init__(self, epoch: str, most_events: int = MAX_EVENTS, most_bytes: int = MAX_BYTES) -> None:
         self._epoch = epoch
         self._most_events = most_events
         self._most_bytes = most_bytes

@@ -39,7 +39,8 @@ _ANYBODY = Right("", "")
 class Sources:
     """Watches the cluster for changes, and adds an event to ``ring`` for each of them.
 
-    ``told`` is called after new events were added. ``heard`` returns whether any client is connected.
+    ``on_event`` is called after new events were added. ``has_listeners`` returns whether any client is
+    connected.
     """
 
     def __init__(
@@ -47,22 +48,22 @@ class Sources:
         store: Store,
         rows: ResourceRows,
         ring: Ring,
-        told: Callable[[], None],
-        heard: Callable[[], bool],
+        on_event: Callable[[], None],
+        has_listeners: Callable[[], bool],
     ) -> None:
         self._store = store
         self._rows = rows
         self._ring = ring
-        self._told = told
-        self._heard = heard
-        self._look = asyncio.Event()
+        self._on_event = on_event
+        self._has_listeners = has_listeners
+        self._compare_requested = asyncio.Event()
         self._resources: Mapping[str, bytes] = {}
         self._bare: Mapping[str, bytes] = {}
         self._tasks: Mapping[str, bytes] = {}
 
-    def look(self) -> None:
+    def request_compare(self) -> None:
         """Trigger a comparison of the resource and task rows, for example because a client has connected."""
-        self._look.set()
+        self._compare_requested.set()
 
     async def run(self) -> None:
         """Watch all sources until cancelled."""
@@ -83,8 +84,8 @@ class Sources:
             guest = _GUEST.fullmatch(change.path)
             right = Right(f"/vms/{guest[1]}", "VM.Audit") if guest else _AUDIT
             self._ring.add("store", to_json(data), right)
-            self._told()
-            self._look.set()
+            self._on_event()
+            self._compare_requested.set()
 
     async def _watch_membership(self) -> None:
         before = self._store.membership
@@ -100,20 +101,20 @@ class Sources:
                 "offline": [member.name for member in now.members if not member.online],
             }
             self._ring.add("cluster", to_json(plain(data)), _AUDIT)
-            self._told()
-            self._look.set()
+            self._on_event()
+            self._compare_requested.set()
 
     async def _sample(self) -> None:
         while True:
             try:
                 async with asyncio.timeout(SAMPLE_S):
-                    await self._look.wait()
+                    await self._compare_requested.wait()
                 await asyncio.sleep(SETTLE_S)
             except TimeoutError:
                 pass
-            self._look.clear()
-            if not self._heard():
-                await self._look.wait()
+            self._compare_requested.clear()
+            if not self._has_listeners():
+                await self._compare_requested.wait()
                 continue
             try:
                 self._compare()
@@ -136,7 +137,7 @@ class Sources:
                 self._ring.add("task", row, rights[name])
         self._tasks = rows
         if self._ring.end != before:
-            self._told()
+            self._on_event()
 
     def _compare_nodes(self) -> None:
         """Add an event for each node whose basic row (name and status) has changed.

@@ -29,13 +29,13 @@ from kvorum.server.sockets import MAX_MESSAGE_BYTES
 from kvorum.server.spice.request import (
     END,
     MAX_HEAD_BYTES,
-    Asked,
+    ConnectRequest,
     Refused,
+    error_message_of,
     granted,
     parse,
     refusal,
     request,
-    sentence_of,
     status_of,
 )
 
@@ -127,11 +127,11 @@ class SpiceProxy:
             await self._answer(reader, writer)
         except Refused as refused:
             log.info("refused %s: %s", _peer(writer), refused)
-            await _said(refusal(refused), reader, writer)
+            await _send_final_response(refusal(refused), reader, writer)
         except (OSError, EOFError, TimeoutError) as error:
             log.debug("%s disconnected: %s", _peer(writer), error)
         finally:
-            await _closed(writer)
+            await _close_writer(writer)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -148,14 +148,18 @@ class SpiceProxy:
         if ticket is None:
             raise Refused(403, "the ticket is invalid or has expired; request a new connection file")
         if ticket.node == self._cluster.node.lower():
-            await self._here(asked, ticket, reader, writer)
+            await self._connect_local(asked, ticket, reader, writer)
         elif asked.forwarded:
             raise Refused(502, f"node '{ticket.node}' is not this node")
         else:
-            await self._there(asked, ticket, reader, writer)
+            await self._forward_to_node(asked, ticket, reader, writer)
 
-    async def _here(
-        self, asked: Asked, ticket: SpiceTicket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    async def _connect_local(
+        self,
+        asked: ConnectRequest,
+        ticket: SpiceTicket,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
         """Connect the client to a guest on this node, through a websocket to pvedaemon.
 
@@ -172,7 +176,7 @@ class SpiceProxy:
                     url, headers={FORWARDED_FOR: _peer(writer)}, max_msg_size=MAX_MESSAGE_BYTES
                 )
         except aiohttp.WSServerHandshakeError:
-            raise Refused(403, await _why(self._session, url)) from None
+            raise Refused(403, await _fetch_error_message(self._session, url)) from None
         except (aiohttp.ClientError, TimeoutError):
             raise Refused(503, "pvedaemon does not answer; see 'systemctl status pvedaemon'") from None
         async with channel:
@@ -182,10 +186,14 @@ class SpiceProxy:
                 raise Refused(503, str(error)) from None
             writer.write(granted())
             await writer.start_tls(context, ssl_handshake_timeout=TLS_DEADLINE_S)
-            await _both(_to_channel(reader, channel), _from_channel(channel, writer))
+            await _relay_both_ways(_to_channel(reader, channel), _from_channel(channel, writer))
 
-    async def _there(
-        self, asked: Asked, ticket: SpiceTicket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    async def _forward_to_node(
+        self,
+        asked: ConnectRequest,
+        ticket: SpiceTicket,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
         """Forward the request to the proxy on the guest's node. The client's TLS passes through unchanged."""
         address = self._cluster.address(ticket.node)
@@ -203,12 +211,14 @@ class SpiceProxy:
             head = await _head(far, 502, f"node '{ticket.node}' gave no answer")
             if status_of(head) != 200:
                 raise Refused(
-                    403, sentence_of(await _rest(far)) or f"node '{ticket.node}' refused this ticket"
+                    403,
+                    error_message_of(await _read_error_body(far))
+                    or f"node '{ticket.node}' refused this ticket",
                 )
             writer.write(granted())
-            await _both(_to_stream(reader, near), _to_stream(far, writer))
+            await _relay_both_ways(_to_stream(reader, near), _to_stream(far, writer))
         finally:
-            await _closed(near)
+            await _close_writer(near)
 
 
 async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> bytes:
@@ -229,16 +239,16 @@ async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> byt
     return head[: -len(END)]
 
 
-async def _why(session: aiohttp.ClientSession, url: str) -> str:
+async def _fetch_error_message(session: aiohttp.ClientSession, url: str) -> str:
     """Repeats a refused websocket request as a plain GET, and returns pvedaemon's error message."""
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S), session.get(url) as answer:
-            return sentence_of((await answer.json())["message"].encode())
+            return error_message_of((await answer.json())["message"].encode())
     except (aiohttp.ClientError, TimeoutError, ValueError, KeyError):
         return "pvedaemon refused this ticket"
 
 
-async def _rest(reader: asyncio.StreamReader) -> bytes:
+async def _read_error_body(reader: asyncio.StreamReader) -> bytes:
     """Read the body of another proxy's error response, up to ``MAX_HEAD_BYTES``."""
     try:
         async with asyncio.timeout(CLOSING_S):
@@ -268,12 +278,14 @@ async def _from_channel(channel: aiohttp.ClientWebSocketResponse, writer: asynci
         log.info("a channel was closed: %s", message.extra)
 
 
-async def _both(*ways: Awaitable[None]) -> None:
+async def _relay_both_ways(*ways: Awaitable[None]) -> None:
     """Run both directions of a relay, and stop both as soon as one ends. Half-closing is not supported."""
     await until_first(*map(asyncio.ensure_future, ways))
 
 
-async def _said(answer: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _send_final_response(
+    answer: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
     """Send a final response, then discard the client's data until it closes the connection.
 
     Closing with unread data would reset the connection before the client has read the response.
@@ -286,7 +298,7 @@ async def _said(answer: bytes, reader: asyncio.StreamReader, writer: asyncio.Str
                 pass
 
 
-async def _closed(writer: asyncio.StreamWriter) -> None:
+async def _close_writer(writer: asyncio.StreamWriter) -> None:
     """Close a connection. Abort it if the client does not read the remaining data."""
     writer.close()
     try:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from kvorum.core.spice_names import PREFIX, TLS_PORT
 
 MAX_HEAD_BYTES = 4096
-MAX_SENTENCE = 500
+MAX_MESSAGE_CHARS = 500
 END = b"\r\n\r\n"
 FORWARDED = b"kvorum-forwarded"
 _REASONS = {
@@ -29,7 +29,7 @@ class Refused(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class ConnectRequest:
     """A parsed CONNECT request, which asks for one SPICE channel."""
 
     ticket: str
@@ -37,7 +37,7 @@ class Asked:
     """Whether the request came from another node's proxy. Such a request is not forwarded again."""
 
 
-def parse(head: bytes) -> Asked:
+def parse(head: bytes) -> ConnectRequest:
     """Parse the header of a request, without the empty line. Raises ``Refused``."""
     line, *headers = head.split(b"\r\n")
     words = line.decode("latin-1").split(" ")
@@ -49,7 +49,9 @@ def parse(head: bytes) -> Asked:
     name, _, port = target.rpartition(":")
     if not name.lower().startswith(f"{PREFIX}:") or port != str(TLS_PORT):
         raise Refused(403, "this proxy only connects to guests of this cluster")
-    return Asked(name, any(header.partition(b":")[0].strip().lower() == FORWARDED for header in headers))
+    return ConnectRequest(
+        name, any(header.partition(b":")[0].strip().lower() == FORWARDED for header in headers)
+    )
 
 
 def request(ticket: str, node: str) -> bytes:
@@ -80,7 +82,7 @@ def status_of(head: bytes) -> int:
     return int(words[1])
 
 
-def sentence_of(body: bytes) -> str:
+def error_message_of(body: bytes) -> str:
     """Returns the message in an error response's body as one line, or "" if there is none."""
     text = " ".join(body.decode(errors="replace").split())
-    return "".join(c for c in text if c.isprintable())[:MAX_SENTENCE]
+    return "".join(c for c in text if c.isprintable())[:MAX_MESSAGE_CHARS]

@@ -8,7 +8,16 @@ from pydantic import Field
 
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.interface import Context, Form, LoggedIn, NodeName, Parameters, StorageName, Where, method
+from kvorum.interface import (
+    Context,
+    LoggedIn,
+    NodeName,
+    Parameters,
+    SchemaPattern,
+    StorageName,
+    Where,
+    method,
+)
 from kvorum.storage import ova, ovf
 from kvorum.storage.methods.models import is_visible, volume_id
 from kvorum.storage.storages import Storages
@@ -17,12 +26,12 @@ from kvorum.storage.storages import Storages
 class MetadataParameters(Parameters):
     node: NodeName
     storage: StorageName
-    volume: Annotated[str, Form(ids.VOLUME)] = Field(
+    volume: Annotated[str, SchemaPattern(ids.VOLUME)] = Field(
         description="The volume of the OVA or OVF file, such as local:import/NAME.ova."
     )
 
 
-class Warned(TypedDict):
+class ApplianceWarning(TypedDict):
     """A warning about a part of the appliance that can't be imported."""
 
     type: str
@@ -37,7 +46,7 @@ Metadata = TypedDict(  # the functional syntax allows keys that are not identifi
         "create-args": dict[str, object],
         "disks": dict[str, str],
         "net": dict[str, dict[str, str]],
-        "warnings": list[Warned],
+        "warnings": list[ApplianceWarning],
     },
 )
 
@@ -72,8 +81,8 @@ def _card(machine: ovf.Appliance, number: int) -> dict[str, str]:
     return {"model": machine.nics[number], **address}
 
 
-def _warnings(machine: ovf.Appliance) -> list[Warned]:
-    found: list[Warned] = [{"type": "cdrom-image-ignored"}] if machine.cdroms else []
+def _warnings(machine: ovf.Appliance) -> list[ApplianceWarning]:
+    found: list[ApplianceWarning] = [{"type": "cdrom-image-ignored"}] if machine.cdroms else []
     if machine.uefi:
         found.append({"type": "efi-state-lost", "key": "bios"})
     return found

@@ -8,14 +8,23 @@ from pydantic import AfterValidator
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Context, Form, NodeName, Parameters, Privilege, StorageName, list_of, split_list
+from kvorum.interface import (
+    Context,
+    NodeName,
+    Parameters,
+    Privilege,
+    SchemaPattern,
+    StorageName,
+    list_of,
+    split_list,
+)
 from kvorum.storage.config import CONTENT_TYPES
 
 Row = dict[str, object]
 
 AUDIT = Privilege("/storage/{storage}", "Datastore.Audit", "Datastore.AllocateSpace", any_of=True)
 
-DiskFormat = Annotated[str, Form("raw|qcow2|subvol|vmdk")]
+DiskFormat = Annotated[str, SchemaPattern("raw|qcow2|subvol|vmdk")]
 
 
 def _content_types(text: str) -> str:
@@ -25,7 +34,7 @@ def _content_types(text: str) -> str:
     return text
 
 
-ContentTypes = Annotated[str, AfterValidator(_content_types), Form(list_of("|".join(CONTENT_TYPES)))]
+ContentTypes = Annotated[str, AfterValidator(_content_types), SchemaPattern(list_of("|".join(CONTENT_TYPES)))]
 
 
 class NodeStoragePath(Parameters):
@@ -50,7 +59,7 @@ def is_visible(ctx: Context, storage: str) -> bool:
     return ctx.allowed(path, "Datastore.Audit") or ctx.allowed(path, "Datastore.AllocateSpace")
 
 
-def may(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
+def may_access_volume(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
     """Returns whether the caller may access a volume that belongs to VM ``vmid``.
 
     The caller needs either ``privilege`` on that VM, or Datastore.Allocate on the storage. The result is

@@ -27,7 +27,7 @@ from kvorum.interface import (
 )
 from kvorum.storage import prune
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.methods.models import AUDIT, may
+from kvorum.storage.methods.models import AUDIT, may_access_volume
 from kvorum.storage.prune import Backup
 from kvorum.storage.storages import Storages
 
@@ -63,8 +63,11 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
     """
     return [
         _row(backup)
-        for backup in await _judged(ctx, p, _rules(ctx, p))
-        if any(may(ctx, p.storage, backup.vmid, privilege) for privilege in ("VM.Audit", "VM.Backup"))
+        for backup in await _marked_backups(ctx, p, _rules(ctx, p))
+        if any(
+            may_access_volume(ctx, p.storage, backup.vmid, privilege)
+            for privilege in ("VM.Audit", "VM.Backup")
+        )
     ]
 
 
@@ -84,7 +87,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     async def run(log: TaskLog) -> None:
         told = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {told or 'keep-all=1: no backup is removed'}")
-        for backup in await _judged(ctx, p, rules):
+        for backup in await _marked_backups(ctx, p, rules):
             log.line(f"{backup.mark:<9} {backup.volid}")
             if backup.mark != "remove":
                 continue
@@ -114,11 +117,11 @@ def _rules(ctx: Context, p: PruneParameters) -> Mapping[str, int]:
         raise StorageConfigError(f"storage.cfg: storage '{p.storage}': prune-backups: {error}") from None
 
 
-async def _judged(ctx: Context, p: PruneParameters, rules: Mapping[str, int]) -> Iterable[Backup]:
+async def _marked_backups(ctx: Context, p: PruneParameters, rules: Mapping[str, int]) -> Iterable[Backup]:
     volumes = await ctx.service(Storages).content(p.storage, content=("backup",))
     return [
         backup
-        for backup in prune.judge(volumes, rules)
+        for backup in prune.mark_backups(volumes, rules)
         if p.type in (None, backup.type) and p.vmid in (None, backup.vmid)
     ]
 

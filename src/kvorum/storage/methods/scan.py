@@ -13,7 +13,7 @@ from kvorum.storage import zfs
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.network import scan
 from kvorum.storage.network.scan import Export, Share
-from kvorum.storage.network.settings import host, wrong_server
+from kvorum.storage.network.settings import host, server_error
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 
@@ -87,6 +87,6 @@ async def zfs_file_systems(ctx: Context, p: NodePath) -> list[Pool]:
 
 
 def _server(text: str) -> str:
-    if wrong := wrong_server(StorageEntry("nfs", "scan", {"server": text})):
+    if wrong := server_error(StorageEntry("nfs", "scan", {"server": text})):
         raise ParameterError({"server": f"{wrong.cause}; allowed: {wrong.allowed}"})
     return host(text)

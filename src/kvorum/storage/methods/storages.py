@@ -15,11 +15,11 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Form,
     LoggedIn,
     NodeName,
     Parameters,
     Privilege,
+    SchemaPattern,
     StorageName,
     Where,
     list_of,
@@ -61,16 +61,16 @@ class StorageSettings(Parameters):
     model_config = ConfigDict(extra="allow", populate_by_name=True, frozen=True)
 
     storage: StorageName
-    content: Annotated[str, Form(list_of("|".join(("none", *CONTENT_TYPES))))] | None = Field(
+    content: Annotated[str, SchemaPattern(list_of("|".join(("none", *CONTENT_TYPES))))] | None = Field(
         None, description="The allowed types of content, separated by commas."
     )
-    nodes: Annotated[str, Form(f"(?:{list_of(ids.NODE)})?")] | None = Field(
+    nodes: Annotated[str, SchemaPattern(f"(?:{list_of(ids.NODE)})?")] | None = Field(
         None, description="The nodes that can use the storage. Default: all."
     )
     shared: Boolean | None = Field(None, description="Whether all nodes see the same files at this path.")
     disable: Boolean | None = Field(None, description="Disable the storage.")
     format: DiskFormat | None = Field(None, description="The default format of new disks.")
-    preallocation: Annotated[str, Form("off|metadata|falloc|full")] | None = Field(
+    preallocation: Annotated[str, SchemaPattern("off|metadata|falloc|full")] | None = Field(
         None, description="How to reserve space for new disks: off, metadata, falloc or full."
     )
     password: str | None = Field(
@@ -150,7 +150,7 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     if path := StorageEntry(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = StorageEntry(p.type, p.storage, options), storages.config()
-    changed, also = old.add(entry), _storing(entry, p.secrets())
+    changed, also = old.add(entry), _secret_operations(entry, p.secrets())
     if entry.type == "restic" and not p.password:
         raise ParameterError({"password": _UNENCRYPTED})
     await storages.try_secrets(entry, p.secrets(), is_new=True)
@@ -192,7 +192,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     if entry.type == "restic" and ("password" in delete or p.password == ""):
         raise ParameterError({"password": _UNENCRYPTED})
     also = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
-    also += _storing(entry, p.secrets())
+    also += _secret_operations(entry, p.secrets())
     await storages.try_secrets(entry, p.secrets(), is_new=False)
     await storages.change(changed, old, who=ctx.identity.name, digest=p.digest or "", also=also)
     return {"storage": p.storage, "type": entry.type}
@@ -251,7 +251,7 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
     return _state(await storages.state(storages.config().get(p.storage)))
 
 
-def _storing(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
+def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
     """Returns the store operations that save new secrets. Raises ``ParameterError``."""
     has_user = bool(entry.options.get("username"))
     if "password" in secrets and not (entry.type == "restic" or (entry.type == "cifs" and has_user)):

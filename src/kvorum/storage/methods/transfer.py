@@ -27,9 +27,9 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.storage.arrival import Arrival, place
-from kvorum.storage.fetch import May, anywhere, fetching, look, shown
-from kvorum.storage.half_made import HalfMade
+from kvorum.storage.arrival import IncomingFile, destination_of
+from kvorum.storage.fetch import AddressFilter, allow_any_address, fetching, query_file_info, redact_url
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.storages import Storages
 from kvorum.store.options import cluster_option
 
@@ -53,7 +53,7 @@ class _NewFile(Parameters):
         None, alias="checksum-algorithm", description="The algorithm of the checksum."
     )
 
-    def require_checksum_whole(self) -> None:
+    def check_checksum_pair(self) -> None:
         """Raise ``ParameterError`` if a checksum was given without its algorithm, or vice versa."""
         if (self.checksum is None) != (self.checksum_algorithm is None):
             lacking = "checksum" if self.checksum is None else "checksum-algorithm"
@@ -72,7 +72,7 @@ class DownloadParameters(_NewFile):
     )
 
 
-class UrlQuestion(Parameters):
+class UrlMetadataParameters(Parameters):
     node: NodeName
     url: str = Field(pattern=r"^https?://.*", description="The URL to query the metadata from.")
     verify_certificates: Boolean = Field(
@@ -99,22 +99,22 @@ class UrlMetadata(TypedDict):
 )
 async def upload(ctx: Context, p: UploadParameters) -> Work:
     """Upload templates, ISO images, OVAs and VM images."""
-    p.require_checksum_whole()
+    p.check_checksum_pair()
     if p.tmpfilename is not None:
         raise ParameterError({"tmpfilename": "can't be set; send the file in the body"})
     if ctx.upload is None:
         raise ParameterError({"filename": "the body contains no file"})
     kind = ctx.service(Storages).get(p.storage)
-    volume, path = place(kind, p.content, p.filename)
+    volume, path = destination_of(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
         raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
-    arrival = Arrival(path, ctx.service(HalfMade), p.checksum_algorithm, kind.access)
-    length = await arrival.take(ctx.upload.chunks())
+    arrival = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
+    length = await arrival.receive(ctx.upload.chunks())
 
     async def run(log: TaskLog) -> None:
         log.line(f"received {length} bytes for '{volume}'")
-        await arrival.settle(p.checksum or "")
+        await arrival.commit(p.checksum or "")
         log.line("finished file import successfully")
 
     return Work("imgcopy", p.storage, run)
@@ -130,37 +130,37 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
 )
 async def download(ctx: Context, p: DownloadParameters) -> Work:
     """Download templates, ISO images, OVAs and VM images by using an URL."""
-    p.require_checksum_whole()
+    p.check_checksum_pair()
     if p.compression:
         raise ParameterError(
             {"compression": "decompression is not supported; use the URL of the uncompressed file"}
         )
     kind = ctx.service(Storages).get(p.storage)
-    volume, path = place(kind, p.content, p.filename)
+    volume, path = destination_of(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
         raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
-    proxy, may = _proxy(ctx), _may(ctx)
+    proxy, may = _proxy(ctx), _address_filter(ctx)
 
     async def run(log: TaskLog) -> None:
-        log.line(f"downloading {shown(p.url)} to {path}")
-        arrival = Arrival(path, ctx.service(HalfMade), p.checksum_algorithm, kind.access)
+        log.line(f"downloading {redact_url(p.url)} to {path}")
+        arrival = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
         async with fetching(p.url, p.verify_certificates, proxy, log.progress, may) as (offer, chunks):
             if offer.size > (space := (await asyncio.to_thread(kind.status_blocking)).avail):
                 raise KvorumError(
                     f"storage '{kind.id}' has {space} bytes free; '{volume}' needs {offer.size}"
                 )
-            length = await arrival.take(chunks)
-        await arrival.settle(p.checksum or "")
-        log.line(f"download of '{shown(p.url)}' to '{path}' finished: {length} bytes")
+            length = await arrival.receive(chunks)
+        await arrival.commit(p.checksum or "")
+        log.line(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes")
 
     return Work("download", p.storage, run)
 
 
 @method("GET", "/nodes/{node}/query-url-metadata", permission=_NETWORK, where=Where.NODE)
-async def metadata(ctx: Context, p: UrlQuestion) -> UrlMetadata:
+async def metadata(ctx: Context, p: UrlMetadataParameters) -> UrlMetadata:
     """Query metadata of an URL: file size, file name and mime type."""
-    offer = await look(p.url, p.verify_certificates, _proxy(ctx), _may(ctx))
+    offer = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), _address_filter(ctx))
     told = UrlMetadata(mimetype=offer.type)
     if offer.name:
         told["filename"] = offer.name
@@ -169,20 +169,20 @@ async def metadata(ctx: Context, p: UrlQuestion) -> UrlMetadata:
     return told
 
 
-def _may(ctx: Context) -> May:
+def _address_filter(ctx: Context) -> AddressFilter:
     """Returns a function that says whether the caller may download from an IP address.
 
     Root may download from anywhere. Other users may not download from this node, from other cluster members,
     or from link-local and multicast addresses.
     """
     if ctx.identity.user == ROOT:
-        return anywhere
+        return allow_any_address
     inner = {member.address for member in ctx.store.membership.members}
     inner |= {each.address.partition("%")[0] for found in psutil.net_if_addrs().values() for each in found}
-    return lambda address: is_outside(address, inner)
+    return lambda address: is_external_address(address, inner)
 
 
-def is_outside(address: str, inner: Collection[str]) -> bool:
+def is_external_address(address: str, inner: Collection[str]) -> bool:
     """Returns whether an IP address is external.
 
     The addresses in ``inner`` count as internal. So do loopback, link-local and multicast addresses, and the

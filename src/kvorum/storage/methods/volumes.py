@@ -14,12 +14,12 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Form,
     LoggedIn,
     NodeName,
     Parameters,
     Privilege,
     RootOnly,
+    SchemaPattern,
     StorageName,
     TaskLog,
     Vmid,
@@ -30,7 +30,7 @@ from kvorum.interface import (
 )
 from kvorum.storage import images
 from kvorum.storage.errors import StorageError
-from kvorum.storage.half_made import HalfMade
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kind import Volume
 from kvorum.storage.methods.models import (
     AUDIT,
@@ -39,7 +39,7 @@ from kvorum.storage.methods.models import (
     NodeStoragePath,
     Row,
     is_visible,
-    may,
+    may_access_volume,
     volume_id,
 )
 from kvorum.storage.storages import Storages
@@ -57,11 +57,11 @@ class ContentParameters(NodeStoragePath):
 class AllocateParameters(NodeStoragePath):
     filename: str
     vmid: Vmid
-    size: Annotated[str, Form("[0-9]+[MG]?")]
+    size: Annotated[str, SchemaPattern("[0-9]+[MG]?")]
     format: DiskFormat | None = Field(None, description="The format of the disk.")
 
 
-class PathQuestion(Parameters):
+class PathParameters(Parameters):
     node: NodeName
     volume: str
 
@@ -105,7 +105,7 @@ class CopyParameters(VolumePath):
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     """List storage content. Images and backups are listed only for VMs that the caller may see."""
     found = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
-    return [volume for volume in found if may(ctx, p.storage, volume.vmid, "VM.Audit")]
+    return [volume for volume in found if may_access_volume(ctx, p.storage, volume.vmid, "VM.Audit")]
 
 
 @method(
@@ -118,7 +118,7 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
 )
 async def allocate(ctx: Context, p: AllocateParameters) -> str:
     """Allocate disk images."""
-    if not may(ctx, p.storage, p.vmid, "VM.Config.Disk"):
+    if not may_access_volume(ctx, p.storage, p.vmid, "VM.Config.Disk"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Config.Disk)")
     match = _SIZE.fullmatch(p.size)
     if not match:
@@ -135,7 +135,7 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
             {"filename": f"'{p.filename}' does not match the format {p.format}; end it with '.{p.format}'"}
         )
     format = p.format or (suffix if suffix in kind.capabilities.formats else None)
-    async with ctx.service(HalfMade).making() as reserving:
+    async with ctx.service(IncompleteVolumes).tracking() as reserving:
         return str(await kind.allocate(p.vmid, size, format, p.filename or None, reserving))
 
 
@@ -154,7 +154,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
     storages = ctx.service(Storages)
     path = storages.of(volume).location(volume)
     for found in await storages.content(volume.storage):
-        if found.volid == str(volume) and may(ctx, volume.storage, found.vmid, "VM.Audit"):
+        if found.volid == str(volume) and may_access_volume(ctx, volume.storage, found.vmid, "VM.Audit"):
             return {
                 "path": path,
                 "format": found.format,
@@ -196,10 +196,10 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
     there.path(target)
     size = await here.size(source)
 
-    half_made = ctx.service(HalfMade)
+    half_made = ctx.service(IncompleteVolumes)
 
     async def run(log: TaskLog) -> None:
-        async with here.reading(source) as read, half_made.making() as reserving:
+        async with here.reading(source) as read, half_made.tracking() as reserving:
             made = await there.allocate(vmid, size, there.format(target), name, reserving)
             await images.convert(
                 read.path,
@@ -207,7 +207,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
                 ("-n", "-O", there.format(target), str(there.path(made))),
                 progress=log.progress,
             )
-            await asyncio.to_thread(images.make_last, there.path(made))
+            await asyncio.to_thread(images.make_durable, there.path(made))
         log.line(f"copied '{source}' to '{made}'")
 
     if there.format(target) not in there.capabilities.formats:
@@ -247,7 +247,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     protected=True,
     commands=(Command("pvesm path", "volume", output="text"),),
 )
-async def volume_path(ctx: Context, p: PathQuestion) -> str:
+async def volume_path(ctx: Context, p: PathParameters) -> str:
     """Get the filesystem path of a volume, which doesn't have to exist."""
     volume = volume_id(p.volume, None)
     storages = ctx.service(Storages)

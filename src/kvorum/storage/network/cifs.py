@@ -16,10 +16,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import Capabilities, Reserving, Wrong, reserve_silently
+from kvorum.storage.kind import Capabilities, InvalidSetting, OnReserve, ignore_reservation
 from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mount
-from kvorum.storage.network.settings import host, wrong_options, wrong_server
+from kvorum.storage.network.settings import host, options_error, server_error
 
 VERSIONS = ("default", "2.0", "2.1", "3", "3.0", "3.11")
 _CREDENTIALS = frozenset((
@@ -37,26 +37,34 @@ class CifsStorage(NetworkStorage):
     )  # fmt: skip
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         options = entry.options
         share, version, subdir = (options.get(key, "") for key in ("share", "smbversion", "subdir"))
         if not re.fullmatch(r"[^/\\]+", share):
-            return Wrong("share", f"'{share}' is not a share", "the name of a share, without slashes")
+            return InvalidSetting(
+                "share", f"'{share}' is not a share", "the name of a share, without slashes"
+            )
         if version and version not in VERSIONS:
-            return Wrong("smbversion", f"'{version}' is not a version", ", ".join(VERSIONS))
+            return InvalidSetting("smbversion", f"'{version}' is not a version", ", ".join(VERSIONS))
         if subdir and (not subdir.startswith("/") or ".." in subdir.split("/")):
-            return Wrong("subdir", f"'{subdir}' is not a directory", "a path in the share, such as /kvorum")
+            return InvalidSetting(
+                "subdir", f"'{subdir}' is not a directory", "a path in the share, such as /kvorum"
+            )
         for key in ("username", "domain"):
             if "," in options.get(key, ""):
-                return Wrong(key, f"'{options[key]}' has a comma", "a name without commas")
-        return wrong_server(entry) or wrong_options(entry, _CREDENTIALS) or DirectoryStorage.wrong(entry)
+                return InvalidSetting(key, f"'{options[key]}' has a comma", "a name without commas")
+        return (
+            server_error(entry)
+            or options_error(entry, _CREDENTIALS)
+            or DirectoryStorage.find_invalid_setting(entry)
+        )
 
     @property
     def capabilities(self) -> Capabilities:
         return dataclasses.replace(super().capabilities, clones=frozenset(), owners=False)
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
         raise StorageError(f"storage '{self.id}' can't make linked clones; make a full clone of '{volume}'")
 

@@ -1,4 +1,4 @@
-"""Sends calls to worker processes, and handles their ``Progress`` and ``Reserving`` messages."""
+"""Sends calls to worker processes, and handles their ``Progress`` and ``OnReserve`` messages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import Reserving, reserve_silently
+from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.network import worker
 from kvorum.storage.network.launcher import LAUNCHER
 from kvorum.storage.network.worker import Call, Cancel, Done, Failed, Reserved
@@ -24,7 +24,7 @@ UNDO_S = 10.0
 async def call(
     request: Call,
     progress: Progress = lambda fraction: None,
-    reserving: Reserving = reserve_silently,
+    reserving: OnReserve = ignore_reservation,
 ) -> Any:
     """Run a storage method in a new worker process, and return its result or raise its exception.
 
@@ -46,7 +46,7 @@ async def call(
             if isinstance(message, worker.Progress):
                 progress(message.fraction)
             if isinstance(message, worker.Reserving):
-                _send(target, await durable.in_thread(_answer, reserving, message.volume))
+                _send(target, await durable.in_thread(_record_reservation, reserving, message.volume))
     except asyncio.CancelledError:
         await asyncio.shield(_undo(source, target))
         raise
@@ -68,7 +68,7 @@ async def _receive(stream: asyncio.StreamReader) -> Any:
         raise StorageError("the process that accesses the storage ended unexpectedly") from None
 
 
-def _answer(reserving: Callable[[VolumeId | None], None], volume: VolumeId | None) -> Reserved:
+def _record_reservation(reserving: Callable[[VolumeId | None], None], volume: VolumeId | None) -> Reserved:
     try:
         reserving(volume)
     except (KvorumError, OSError) as error:

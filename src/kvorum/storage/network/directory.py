@@ -22,7 +22,7 @@ from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import Reserving, Source, StorageStatus, Verification, Volume, reserve_silently
+from kvorum.storage.kind import OnReserve, Source, StorageStatus, Verification, Volume, ignore_reservation
 from kvorum.storage.network import client
 from kvorum.storage.network.mounts import Mount, Mounts
 from kvorum.storage.network.worker import Call
@@ -35,7 +35,7 @@ CHECK_DEADLINE_S = 12.0
 If the server recently failed to answer, the operation fails at once instead.
 """
 CHECK_EVERY_S = 5.0
-PATIENCE_S = 30.0
+UNRESPONSIVE_TIMEOUT_S = 30.0
 """How long a server may be unresponsive before operations on it are cancelled."""
 T = TypeVar("T")
 
@@ -53,22 +53,22 @@ class NetworkStorage(DirectoryStorage):
         """The mount that this storage needs."""
 
     @property
-    def silence(self) -> str:
-        return self.mount.silence
+    def timeout_message(self) -> str:
+        return self.mount.timeout_message
 
     async def activate(self) -> None:
         await self._check()
 
     def status_blocking(self) -> StorageStatus:
-        answer = self._mounts.ask(self.mount)
+        answer = self._mounts.probe(self.mount)
         self._make_folders_once(answer.device)
         return answer.space
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         return cast(list[Volume], _blocking(self._call("list_blocking", vmid, tuple(content))))
 
-    async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
-        return await silence.unless(self._until_silent(), work)
+    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
+        return await silence.run_with_watchdog(self._wait_until_unresponsive(), work)
 
     async def access(self, function: Callable[..., T], *arguments: object) -> T:
         return cast(T, await self._call("apply", function, arguments))
@@ -79,7 +79,7 @@ class NetworkStorage(DirectoryStorage):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
         self.check_new(format)
         made = await self._call("allocate", vmid, size_bytes, format, name, reserving=reserving)
@@ -91,7 +91,7 @@ class NetworkStorage(DirectoryStorage):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         self.check_new(format)
@@ -105,7 +105,7 @@ class NetworkStorage(DirectoryStorage):
         return cast(bool, await self._call("free", volume))
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        self.handed_to(volume, vmid, rest)
+        self.reassigned_name(volume, vmid, rest)
         return cast(VolumeId, await self._call("hand_over", volume, vmid, rest))
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
@@ -124,11 +124,11 @@ class NetworkStorage(DirectoryStorage):
         return cast(frozenset[str], await self._call("snapshots", volume))
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
-        self.based(volume)
+        self.name_as_base(volume)
         return cast(VolumeId, await self._call("make_base", volume))
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: Reserving = reserve_silently
+        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
     ) -> VolumeId:
         return cast(VolumeId, await self._call("clone", volume, snapshot, vmid, reserving=reserving))
 
@@ -142,8 +142,8 @@ class NetworkStorage(DirectoryStorage):
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         await self._call("annotate", volume, notes, protected)
 
-    async def verified(self, volume: VolumeId, verification: Verification) -> None:
-        await self._call("verified", volume, verification)
+    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
+        await self._call("save_verification", volume, verification)
 
     async def size(self, volume: VolumeId) -> int:
         return cast(int, await self._call("size", volume))
@@ -153,7 +153,7 @@ class NetworkStorage(DirectoryStorage):
 
     def _is_base(self, volume: VolumeId) -> bool:
         try:
-            return self.based(volume) == volume
+            return self.name_as_base(volume) == volume
         except StorageError:
             return False
 
@@ -167,11 +167,11 @@ class NetworkStorage(DirectoryStorage):
     ) -> object:
         options = {**self.entry.options, "path": self.entry.path}
         request = Call(self.type, self.id, options, device, method, arguments, frozenset(callbacks))
-        return await self.while_it_answers(client.call(request, **callbacks))
+        return await self.run_with_watchdog(client.call(request, **callbacks))
 
     async def _check(self) -> int:
         """Returns the device number of the mount. Raises ``StorageError`` if the server does not answer."""
-        answer = await Probe(f"storage '{self.id}'", self._ready, self.silence).ask(CHECK_DEADLINE_S)
+        answer = await Probe(f"storage '{self.id}'", self._ready, self.timeout_message).ask(CHECK_DEADLINE_S)
         if answer.value is None:
             raise StorageError(answer.error)
         return answer.value
@@ -189,16 +189,18 @@ class NetworkStorage(DirectoryStorage):
                 _blocking(self._run(device, "make_folders"))
             self._mounts.prepared.add(made)
 
-    async def _until_silent(self) -> str:
-        """Waits until the server has not answered for ``PATIENCE_S``, then returns the error message."""
-        probe = Probe(f"storage '{self.id}'", lambda: self._mounts.ask(self.mount), self.silence)
+    async def _wait_until_unresponsive(self) -> str:
+        """Waits until the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``, then returns the error
+        message.
+        """
+        probe = Probe(f"storage '{self.id}'", lambda: self._mounts.probe(self.mount), self.timeout_message)
         answered = time.monotonic()
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
             answer = await probe.ask(CHECK_DEADLINE_S)
             if not answer.error:
                 answered = time.monotonic()
-            elif time.monotonic() - answered > PATIENCE_S:
+            elif time.monotonic() - answered > UNRESPONSIVE_TIMEOUT_S:
                 return answer.error
 
 

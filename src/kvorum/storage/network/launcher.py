@@ -15,7 +15,7 @@ import socket, sys
 from kvorum.storage.network import worker
 worker.serve(socket.socket(fileno=int(sys.argv[1])))
 """
-END_S = 5.0
+EXIT_TIMEOUT_S = 5.0
 
 
 class Launcher:
@@ -26,14 +26,14 @@ class Launcher:
     """
 
     def __init__(self) -> None:
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._process: subprocess.Popen[bytes] | None = None
         self._control: socket.socket | None = None
 
     def connect(self) -> socket.socket:
         """Returns the connection to a new worker. Closing it ends the worker. Raises ``OSError``."""
         ours, theirs = socket.socketpair()
-        with theirs, self._turn:
+        with theirs, self._lock:
             try:
                 self._send(theirs)
             except OSError:  # the process was not started yet, or was killed
@@ -44,7 +44,7 @@ class Launcher:
 
     def close(self) -> None:
         """End the process that forks the workers. Workers that are already connected keep running."""
-        with self._turn:
+        with self._lock:
             self._end()
 
     def _send(self, connection: socket.socket) -> None:
@@ -70,7 +70,7 @@ class Launcher:
             self._control = None
         if self._process is not None:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(END_S)
+                self._process.wait(EXIT_TIMEOUT_S)
             self._process.kill()
             self._process.wait()
             self._process = None

@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from kvorum.storage.disk_files import make_passable
+from kvorum.storage.disk_files import make_traversable_dir
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageStatus
 from kvorum.storage.network import programs
@@ -27,7 +27,7 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
-TROUBLE_LASTS_S = 15.0
+ERROR_CACHE_TTL_S = 15.0
 """How long ``Mounts.check`` keeps raising a storage's last error without contacting the server again.
 
 The daemon's periodic probe runs at shorter intervals, so it notices sooner when the server is back.
@@ -64,7 +64,7 @@ class Mount:
     has_password: bool = field(default=False, compare=False)
 
     @property
-    def silence(self) -> str:
+    def timeout_message(self) -> str:
         """The error message for a server that does not answer."""
         return (
             f"storage '{self.storage}' does not answer; "
@@ -81,14 +81,14 @@ class Mounted:
     device: int
 
 
-class Answer(NamedTuple):
+class MountStatus(NamedTuple):
     """The result of probing a mount: its free and used space, and its device number."""
 
     space: StorageStatus
     device: int
 
 
-class Note(msgspec.Struct, frozen=True, kw_only=True):
+class MountRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The record of a mount that this node has made. Like the mount, the record does not survive a reboot."""
 
     path: str
@@ -97,7 +97,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(slots=True)
-class _Trouble:
+class _CachedError:
     sentence: str
     time: float
 
@@ -112,42 +112,42 @@ class Mounts:
         table: Path = Path("/proc/self/mountinfo"),
         run: Run = programs.run,
     ) -> None:
-        self._notes = notes
+        self._records_dir = notes
         self._password = password
         self._table = table
         self._run = run
         self._locks: dict[str, threading.Lock] = {}
-        self._trouble: dict[str, _Trouble] = {}
+        self._cached_errors: dict[str, _CachedError] = {}
         self.prepared: set[tuple[object, ...]] = set()
         """The mounts whose folders for ISO images, backups and other content have been created.
 
         Each tuple contains the ``Mount``, its device number and the storage's content types.
         """
 
-    def ask(self, mount: Mount) -> Answer:
+    def probe(self, mount: Mount) -> MountStatus:
         """Probe a storage's mount, and return its space usage and its device number.
 
         The storage is mounted first if necessary. Raises ``StorageError`` if the server does not answer.
         """
-        with self._alone(mount):
+        with self._locked(mount):
             try:
-                answer = self._answer(mount)
+                answer = self._mount_and_stat(mount)
             except ProgramSilent:
-                error = StorageError(mount.silence)
+                error = StorageError(mount.timeout_message)
             except StorageError as failure:
                 error = StorageError(f"storage '{mount.storage}': {failure}")
             else:
-                self._trouble.pop(mount.storage, None)
+                self._cached_errors.pop(mount.storage, None)
                 return answer
-            self._trouble[mount.storage] = _Trouble(str(error), time.monotonic())
+            self._cached_errors[mount.storage] = _CachedError(str(error), time.monotonic())
             raise error
 
-    def check(self, mount: Mount) -> Answer:
-        """Returns the same as ``ask``, but raises at once if the server recently failed to answer."""
-        trouble = self._trouble.get(mount.storage)
-        if trouble is not None and time.monotonic() - trouble.time < TROUBLE_LASTS_S:
+    def check(self, mount: Mount) -> MountStatus:
+        """Returns the same as ``probe``, but raises at once if the server recently failed to answer."""
+        trouble = self._cached_errors.get(mount.storage)
+        if trouble is not None and time.monotonic() - trouble.time < ERROR_CACHE_TTL_S:
             raise StorageError(trouble.sentence)
-        return self.ask(mount)
+        return self.probe(mount)
 
     def release(self, needed: Collection[tuple[str, str]]) -> None:
         """Unmount the storages that are no longer needed.
@@ -155,7 +155,7 @@ class Mounts:
         ``needed`` contains a pair (storage id, mount path) for each storage that stays mounted. Busy mounts
         are skipped, and so are mounts that Kvorum did not make.
         """
-        for file in self._notes.glob("*.json"):
+        for file in self._records_dir.glob("*.json"):
             storage, note = file.stem, _read(file)
             if note is None or (storage, note.path) in needed:
                 continue
@@ -163,11 +163,11 @@ class Mounts:
                 self._unmount(Path(note.path))
             if self._find(Path(note.path)) is None:
                 file.unlink(missing_ok=True)
-                self._trouble.pop(storage, None)
+                self._cached_errors.pop(storage, None)
                 with contextlib.suppress(OSError):
                     Path(note.path).rmdir()
 
-    def _answer(self, mount: Mount) -> Answer:
+    def _mount_and_stat(self, mount: Mount) -> MountStatus:
         self._prepare(mount)
         try:
             return self._state(mount)
@@ -180,24 +180,24 @@ class Mounts:
         self._mount(mount)
         return self._state(mount)
 
-    def _state(self, mount: Mount) -> Answer:
+    def _state(self, mount: Mount) -> MountStatus:
         found = self._find(mount.path)
         if found is None:
             raise StorageError(f"'{mount.path}' is not mounted")
         command = ("stat", "--file-system", "--format=%S %b %f %a", "--", str(mount.path))
         block, total, free, avail = map(int, self._run(command, ANSWER_DEADLINE_S).split())
         space = StorageStatus(total=total * block, used=(total - free) * block, avail=avail * block)
-        return Answer(space, found.device)
+        return MountStatus(space, found.device)
 
     def _prepare(self, mount: Mount) -> None:
         """Mount the directory if it is not mounted, and remount it if its settings have changed."""
-        found, note = self._find(mount.path), _read(self._note_of(mount))
+        found, note = self._find(mount.path), _read(self._record_path(mount))
         if found is not None and found.type not in mount.types:
             raise StorageError(
                 f"'{mount.path}' already has a file system of type '{found.type}' mounted; unmount it, "
                 "or choose another path"
             )
-        if note is not None and note != _note(mount):
+        if note is not None and note != _make_record(mount):
             with contextlib.suppress(ProgramFailed):  # a busy mount keeps its old settings for now
                 self._unmount(Path(note.path))
             found = self._find(mount.path)
@@ -208,9 +208,9 @@ class Mounts:
         try:
             if mount.path.is_symlink():
                 raise StorageError(f"'{mount.path}' is a symbolic link; use the path that it points to")
-            make_passable(mount.path)
-            self._notes.mkdir(parents=True, exist_ok=True)
-            self._note_of(mount).write_bytes(msgspec.json.encode(_note(mount)))
+            make_traversable_dir(mount.path)
+            self._records_dir.mkdir(parents=True, exist_ok=True)
+            self._record_path(mount).write_bytes(msgspec.json.encode(_make_record(mount)))
         except OSError as error:
             raise StorageError(f"{error.strerror}: '{error.filename}'") from error
         options = ("-o", mount.options) if mount.options else ()
@@ -224,7 +224,7 @@ class Mounts:
         except StorageError as error:
             # A program that was killed at its deadline may have mounted the directory already.
             if not isinstance(error, ProgramSilent) or self._find(mount.path) is None:
-                self._note_of(mount).unlink(missing_ok=True)
+                self._record_path(mount).unlink(missing_ok=True)
             raise
 
     def _unmount(self, path: Path, *options: str) -> None:
@@ -241,15 +241,15 @@ class Mounts:
                 found = mounted
         return found
 
-    def _note_of(self, mount: Mount) -> Path:
-        return self._notes / f"{mount.storage}.json"
+    def _record_path(self, mount: Mount) -> Path:
+        return self._records_dir / f"{mount.storage}.json"
 
     @contextlib.contextmanager
-    def _alone(self, mount: Mount) -> Iterator[None]:
+    def _locked(self, mount: Mount) -> Iterator[None]:
         """Let only one caller at a time mount or probe a storage."""
         lock = self._locks.setdefault(mount.storage, threading.Lock())
         if not lock.acquire(timeout=ANSWER_DEADLINE_S):
-            raise StorageError(mount.silence)
+            raise StorageError(mount.timeout_message)
         try:
             yield
         finally:
@@ -266,12 +266,12 @@ def _read_table(table: Path) -> Iterator[Mounted]:
         yield Mounted(path, rest.split()[0], os.makedev(int(major), int(minor)))
 
 
-def _note(mount: Mount) -> Note:
-    return Note(path=str(mount.path), source=mount.source, options=mount.options)
+def _make_record(mount: Mount) -> MountRecord:
+    return MountRecord(path=str(mount.path), source=mount.source, options=mount.options)
 
 
-def _read(file: Path) -> Note | None:
+def _read(file: Path) -> MountRecord | None:
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Note)
+        return msgspec.json.decode(file.read_bytes(), type=MountRecord)
     except (FileNotFoundError, msgspec.MsgspecError):
         return None

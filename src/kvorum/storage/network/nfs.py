@@ -8,10 +8,10 @@ from typing import ClassVar
 
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kind import Wrong
+from kvorum.storage.kind import InvalidSetting
 from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mount
-from kvorum.storage.network.settings import host, wrong_options, wrong_server
+from kvorum.storage.network.settings import host, options_error, server_error
 
 
 class NfsStorage(NetworkStorage):
@@ -23,11 +23,13 @@ class NfsStorage(NetworkStorage):
     )  # fmt: skip
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         export = entry.options.get("export", "")
         if not re.fullmatch(r"/\S*", export):
-            return Wrong("export", f"'{export}' is not a path", "the path of a directory on the server")
-        return wrong_server(entry) or wrong_options(entry, ()) or DirectoryStorage.wrong(entry)
+            return InvalidSetting(
+                "export", f"'{export}' is not a path", "the path of a directory on the server"
+            )
+        return server_error(entry) or options_error(entry, ()) or DirectoryStorage.find_invalid_setting(entry)
 
     @property
     def mount(self) -> Mount:

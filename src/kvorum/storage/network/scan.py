@@ -32,7 +32,7 @@ def exports(server: str, run: Run = programs.run) -> list[Export]:
     try:
         output = run(command, DEADLINE_S)
     except ProgramSilent:
-        raise _silent(server) from None
+        raise _timeout_error(server) from None
     except ProgramFailed as error:
         raise StorageError(
             f"server '{server}' does not list its exports: {error}; servers with only NFS 4 never do, so "
@@ -55,7 +55,7 @@ def shares(
     try:
         output = run(command, DEADLINE_S, f"{password}\n", {"PASSWD_FD": "0"} if username else None)
     except ProgramSilent:
-        raise _silent(server) from None
+        raise _timeout_error(server) from None
     except ProgramFailed as error:
         raise StorageError(f"server '{server}' does not list its shares: {error}") from None
     rows = (line.split("|", 2) for line in output.splitlines())
@@ -66,5 +66,5 @@ def shares(
     ]
 
 
-def _silent(server: str) -> StorageError:
+def _timeout_error(server: str) -> StorageError:
     return StorageError(f"server '{server}' does not answer; check its address, and whether it is on")

@@ -6,20 +6,22 @@ import re
 from collections.abc import Collection
 
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kind import Wrong
+from kvorum.storage.kind import InvalidSetting
 
 _SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*(%\w+)?\]?")
 
 
-def wrong_server(entry: StorageEntry) -> Wrong | None:
+def server_error(entry: StorageEntry) -> InvalidSetting | None:
     """Checks the setting ``server``. Returns the error, or ``None`` if it is valid."""
     server = entry.options.get("server", "")
     if _SERVER.fullmatch(server):
         return None
-    return Wrong("server", f"'{server}' is not a server", "a host name or an IP address, such as 192.0.2.10")
+    return InvalidSetting(
+        "server", f"'{server}' is not a server", "a host name or an IP address, such as 192.0.2.10"
+    )
 
 
-def wrong_options(entry: StorageEntry, own: Collection[str]) -> Wrong | None:
+def options_error(entry: StorageEntry, own: Collection[str]) -> InvalidSetting | None:
     """Checks the mount options in the setting ``options``. Returns the error, or ``None`` if they are valid.
 
     ``own`` lists the mount options that are refused because the storage has separate settings for them.
@@ -27,10 +29,10 @@ def wrong_options(entry: StorageEntry, own: Collection[str]) -> Wrong | None:
     text = entry.options.get("options", "")
     allowed = "mount options, separated by commas and without spaces, such as vers=4.2,noatime"
     if re.search(r"\s", text) or text.startswith("-"):
-        return Wrong("options", f"'{text}' is not a list of mount options", allowed)
+        return InvalidSetting("options", f"'{text}' is not a list of mount options", allowed)
     for option in text.split(","):
         if option.partition("=")[0] in own:
-            return Wrong("options", f"'{option.partition('=')[0]}' can't be set here", allowed)
+            return InvalidSetting("options", f"'{option.partition('=')[0]}' can't be set here", allowed)
     return None
 
 

@@ -130,7 +130,7 @@ class MountedDirectory(DirectoryStorage):
         format: str | None,
         rate_bytes_s: int,
         progress: images.Progress,
-        reserving: kind.Reserving,
+        reserving: kind.OnReserve,
     ) -> VolumeId:
         """Copy a disk image to a new volume."""
         return await self.import_disk(vmid, source, format, progress, reserving, rate_bytes_s)
@@ -197,7 +197,7 @@ class _Parent:
         os.killpg(0, signal.SIGKILL)
 
 
-async def carry_out(call: Call, **callbacks: Callable[[Any], None]) -> Any:
+async def execute_call(call: Call, **callbacks: Callable[[Any], None]) -> Any:
     """Runs a call in this process, after checking that the storage is still mounted. Returns the result."""
     storage = MountedDirectory(StorageEntry(call.type, call.storage, call.options), call.device)
     storage.check()
@@ -207,7 +207,7 @@ async def carry_out(call: Call, **callbacks: Callable[[Any], None]) -> Any:
 
 
 async def _run(call: Call, parent: _Parent) -> Done | Failed:
-    work = asyncio.create_task(carry_out(call, progress=parent.progress, reserving=parent.reserving))
+    work = asyncio.create_task(execute_call(call, progress=parent.progress, reserving=parent.reserving))
     loop = asyncio.get_running_loop()
     threading.Thread(target=parent.listen, args=(loop, work), daemon=True).start()
     try:
@@ -233,10 +233,10 @@ def serve(control: socket.socket) -> None:
         with socket.socket(fileno=descriptors[0]) as connection:
             if os.fork() == 0:
                 control.close()
-                _be_worker(connection)
+                _worker_main(connection)
 
 
-def _be_worker(connection: socket.socket) -> NoReturn:
+def _worker_main(connection: socket.socket) -> NoReturn:
     """Run one call, then exit."""
     try:
         os.setsid()

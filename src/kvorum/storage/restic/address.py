@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from kvorum.storage.kind import Wrong
+from kvorum.storage.kind import InvalidSetting
 
 _HOST = r"(?:[A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:.]+\])"
 _PORT = r"(?::[0-9]{1,5})?"
@@ -24,7 +24,7 @@ _FORMS = (
 _ALLOWED = "/DIRECTORY, sftp:USER@HOST:/DIRECTORY, rest:https://HOST/NAME, s3:HOST/BUCKET"
 
 
-def wrong_address(address: str) -> Wrong | None:
+def address_error(address: str) -> InvalidSetting | None:
     """Returns what is wrong with a repository's address, or ``None`` if it is valid.
 
     If a URL contains a login, the error does not repeat the URL, so that the password is not shown.
@@ -35,4 +35,4 @@ def wrong_address(address: str) -> Wrong | None:
         cause = "the address has a login, which belongs in 'username' and 'server-password'"
     else:
         cause = f"'{address}' is not the address of a repository" if address else "it is missing"
-    return Wrong("repository", cause, _ALLOWED)
+    return InvalidSetting("repository", cause, _ALLOWED)

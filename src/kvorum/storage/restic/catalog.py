@@ -26,7 +26,7 @@ from kvorum.storage.kind import Verification
 _DATA, _RECORD = "kvorum-data=", "kvorum-record="
 
 
-class Listed(msgspec.Struct, frozen=True):
+class SnapshotRow(msgspec.Struct, frozen=True):
     """A row of ``restic snapshots --json``."""
 
     id: str
@@ -69,7 +69,7 @@ class Backup:
     name: str
     """The backup's volume id, without the ``STORAGE:`` prefix."""
     vmid: int
-    snapshot: Listed
+    snapshot: SnapshotRow
     state: Record
     """The backup's current metadata: all its records merged."""
 
@@ -107,7 +107,7 @@ def data_tags(key: str, name: str) -> list[str]:
     return [name, _DATA + key]
 
 
-def catalog_of(snapshots: Sequence[Listed]) -> Catalog:
+def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
     """Returns the backups among a repository's snapshots."""
     records, all_read = _records(snapshots)
     states = {key: _merged(key, found) for key, found in records.items()}
@@ -129,7 +129,7 @@ def catalog_of(snapshots: Sequence[Listed]) -> Catalog:
     return Catalog(tuple(reversed(backups)), tuple(garbage), tuple(spent))
 
 
-def _records(snapshots: Iterable[Listed]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
+def _records(snapshots: Iterable[SnapshotRow]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
     """Returns the records found in the snapshots' tags, and whether every record could be decoded.
 
     The records are grouped by their backup's key, as pairs of (snapshot id, record).
@@ -156,10 +156,10 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     return state
 
 
-def _data(snapshot: Listed) -> tuple[str, str, int] | None:
+def _data(snapshot: SnapshotRow) -> tuple[str, str, int] | None:
     """Returns (backup key, backup name, guest id) for a data snapshot, or ``None`` for other snapshots."""
     key = next((tag.removeprefix(_DATA) for tag in snapshot.tags if tag.startswith(_DATA)), "")
     for tag in snapshot.tags if key else ():
-        if (named := prune.named(f":{tag}")) is not None:
+        if (named := prune.parse_backup_name(f":{tag}")) is not None:
             return key, tag, named[1]
     return None

@@ -14,7 +14,7 @@ import time
 import msgspec
 
 from kvorum.storage.errors import StorageError
-from kvorum.storage.restic.catalog import Catalog, Listed, catalog_of
+from kvorum.storage.restic.catalog import Catalog, SnapshotRow, catalog_of
 from kvorum.storage.restic.repository import Repository, ResticError
 
 CHECK_EVERY_S = 300.0
@@ -27,14 +27,14 @@ class CatalogReader:
 
     def __init__(self, repository: Repository) -> None:
         self.repository = repository
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._began = -math.inf
         self._result: Catalog | StorageError | None = None
 
     def read(self) -> Catalog:
         """Returns a catalog that includes all changes made before this call. Raises ``StorageError``."""
         called = time.monotonic()
-        with self._turn:
+        with self._lock:
             if self._began <= called:
                 self._began = time.monotonic()
                 try:
@@ -52,7 +52,7 @@ class CatalogReader:
         if self._result is None:
             self.read()
         interval_s = CHECK_EVERY_S if isinstance(self._result, Catalog) else RETRY_EVERY_S
-        if time.monotonic() - self._began > interval_s and not self._turn.locked():
+        if time.monotonic() - self._began > interval_s and not self._lock.locked():
             threading.Thread(target=self._refresh, name="restic", daemon=True).start()
         self._last()
 
@@ -70,7 +70,7 @@ class CatalogReader:
     def _read(self) -> Catalog:
         text = self.repository.run("snapshots", "--json", "--no-lock", deadline_s=DEADLINE_S)
         try:
-            return catalog_of(msgspec.json.decode(text, type=list[Listed] | None) or [])
+            return catalog_of(msgspec.json.decode(text, type=list[SnapshotRow] | None) or [])
         except msgspec.MsgspecError as error:
             storage = self.repository.storage
             raise ResticError(

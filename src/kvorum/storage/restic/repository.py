@@ -27,7 +27,7 @@ from kvorum.storage.network import programs
 from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
 
 DEADLINE_S = 120.0
-END_S = 10.0
+EXIT_TIMEOUT_S = 10.0
 """How long restic gets to remove its lock and exit after SIGINT. After that, it is killed."""
 LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
@@ -81,7 +81,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         return Path(self.address) if self.address.startswith("/") else None
 
     @property
-    def silence(self) -> str:
+    def timeout_message(self) -> str:
         """The error message for a repository that does not answer."""
         return f"storage '{self.storage}' does not answer; check '{self.address}', or disable the storage"
 
@@ -112,7 +112,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         except ProgramSilent as silent:
             if causes := re.findall(r"returned error, retrying after \S+ (.*)", silent.errors):
                 raise self.error(causes[-1]) from None
-            raise ResticError(self.silence) from None
+            raise ResticError(self.timeout_message) from None
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
 
@@ -141,7 +141,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             for number in (signal.SIGINT, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError, TimeoutError):
                     process.send_signal(number)
-                    async with asyncio.timeout(END_S):
+                    async with asyncio.timeout(EXIT_TIMEOUT_S):
                         await process.wait()
 
     def remove_stale_locks(self) -> None:
@@ -157,7 +157,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                 lock = msgspec.json.decode(self.run("cat", "lock", name, "--no-lock"), type=_Lock)
             except (ResticError, msgspec.MsgspecError):
                 return  # the lock's owner has probably just replaced it with a fresh one
-            if _names_another_program(lock):
+            if _is_pid_reused(lock):
                 return
         self.run("unlock")
 
@@ -220,7 +220,7 @@ def _plain(line: str) -> str:
         return line
 
 
-def _names_another_program(lock: _Lock) -> bool:
+def _is_pid_reused(lock: _Lock) -> bool:
     if (
         lock.hostname != socket.gethostname()
         or datetime.datetime.now(datetime.UTC) - lock.time > _LOCK_EXPIRES

@@ -17,16 +17,16 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
 from kvorum.storage.kind import (
     Capabilities,
-    Reserving,
+    InvalidSetting,
+    OnReserve,
     StorageKind,
     StorageStatus,
     Verification,
     Volume,
-    Wrong,
-    reserve_silently,
+    ignore_reservation,
 )
 from kvorum.storage.ova import Part
-from kvorum.storage.restic.address import wrong_address
+from kvorum.storage.restic.address import address_error
 from kvorum.storage.restic.catalog import Backup, Catalog, Record
 from kvorum.storage.restic.reader import CatalogReader
 from kvorum.storage.restic.repository import (
@@ -39,7 +39,7 @@ from kvorum.storage.restic.repository import (
 
 T = TypeVar("T")
 FORMAT = "restic"
-MOST_NOTES_BYTES = 8 << 10
+MAX_NOTES_BYTES = 8 << 10
 """The size limit for a backup's notes.
 
 Notes are passed on restic's command line, and listing the backups reads the notes of all of them.
@@ -61,18 +61,18 @@ class ResticStorage(StorageKind):
     holds = ("backup",)
 
     @classmethod
-    def wrong(cls, entry: StorageEntry) -> Wrong | None:
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         address = entry.options.get("repository", "")
-        if wrong := wrong_address(address):
+        if wrong := address_error(address):
             return wrong
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
-            return Wrong("username", f"'{address}' takes none", "a user name for rest: and s3:")
+            return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
         if address.startswith("s3:") and not entry.options.get("username"):
-            return Wrong("username", "it is missing", "the access key for the bucket")
+            return InvalidSetting("username", "it is missing", "the access key for the bucket")
         try:
             prune.parse(entry.options.get("prune-backups", ""))
         except ValueError as error:
-            return Wrong("prune-backups", str(error), "rules such as keep-daily=7,keep-weekly=4")
+            return InvalidSetting("prune-backups", str(error), "rules such as keep-daily=7,keep-weekly=4")
         return None
 
     def __init__(self, entry: StorageEntry, reader: CatalogReader) -> None:
@@ -81,8 +81,8 @@ class ResticStorage(StorageKind):
         self.repository = reader.repository
 
     @property
-    def silence(self) -> str:
-        return self.repository.silence
+    def timeout_message(self) -> str:
+        return self.repository.timeout_message
 
     @property
     def capabilities(self) -> Capabilities:
@@ -135,12 +135,15 @@ class ResticStorage(StorageKind):
         except FileNotFoundError:
             raise self.repository.missing() from None
 
-    async def while_it_answers(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         directory = self.repository.directory
-        return await silence.unless(silence.silent([directory]) if directory else self._silent(), work)
+        return await silence.run_with_watchdog(
+            silence.wait_until_unresponsive([directory]) if directory else self._wait_until_unresponsive(),
+            work,
+        )
 
     def location(self, volume: VolumeId) -> str:
-        if prune.named(str(volume)) is None:
+        if prune.parse_backup_name(str(volume)) is None:
             raise StorageError(f"'{volume}' is not the name of a backup; 'pvesm list {self.id}' shows them")
         return f"{self.repository.address}#{volume.name}"
 
@@ -166,13 +169,13 @@ class ResticStorage(StorageKind):
         await self._backup(volume)
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
-        if (size := len((notes or "").encode(errors="replace"))) > MOST_NOTES_BYTES:
+        if (size := len((notes or "").encode(errors="replace"))) > MAX_NOTES_BYTES:
             raise StorageError(
-                f"the notes have {size} bytes; shorten them to {MOST_NOTES_BYTES} for storage '{self.id}'"
+                f"the notes have {size} bytes; shorten them to {MAX_NOTES_BYTES} for storage '{self.id}'"
             )
         await self._add(_change(await self._backup(volume), notes=notes, protected=protected), wait_s=0)
 
-    async def verified(self, volume: VolumeId, verification: Verification) -> None:
+    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
         await self._add(_change(await self._backup(volume), verification=verification), LOCK_WAIT_S)
 
     async def free(self, volume: VolumeId) -> bool:
@@ -195,7 +198,7 @@ class ResticStorage(StorageKind):
             say(f"freeing unused space on storage '{self.id}'")
             # Repacking partly used files needs free space, so skip it if the storage is full.
             limit = ("--max-repack-size", "0") if full else ()
-            await self.while_it_answers(self.repository.follow("prune", *limit, say=say))
+            await self.run_with_watchdog(self.repository.follow("prune", *limit, say=say))
             # Forget the records of removed backups last. If the prune fails, they remain, and the next call
             # prunes again.
             if catalog.spent:
@@ -217,7 +220,7 @@ class ResticStorage(StorageKind):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
         raise self._only_backups()
 
@@ -230,7 +233,7 @@ class ResticStorage(StorageKind):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: Reserving = reserve_silently,
+        reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         raise self._only_backups()
@@ -285,7 +288,7 @@ class ResticStorage(StorageKind):
             await asyncio.to_thread(self.repository.remove_stale_locks)
             await asyncio.to_thread(self.repository.run, *words, given=given)
 
-    async def _silent(self) -> str:
+    async def _wait_until_unresponsive(self) -> str:
         """Waits until the server stops answering, then returns the error message."""
         failed = 0
         while failed < FAILED_CHECKS:
@@ -295,7 +298,7 @@ class ResticStorage(StorageKind):
                 failed = 0
             except StorageError:
                 failed += 1
-        return self.silence
+        return self.timeout_message
 
 
 def _change(backup: Backup, **fields: object) -> Record:

@@ -16,7 +16,7 @@ from typing import TypeAlias
 
 from kvorum.core import malloc_trim
 from kvorum.store.disk.database import Database, Entry, journal_path
-from kvorum.store.disk.folder import PASSING, copied, refusal
+from kvorum.store.disk.folder import TEMPORARY_ERRORS, probe_write_error, temporary_copy
 from kvorum.store.disk.journal import allocate
 from kvorum.store.protocol import Record
 
@@ -27,13 +27,13 @@ PAUSE_SECONDS = 0.2
 the thread costs more than storing a record."""
 BATCH = 256
 """The batch size. When this many records are waiting, the thread is woken at once."""
-REST_SECONDS = 2.0
+IDLE_SECONDS = 2.0
 """Seconds to wait after a batch before free memory is returned to the kernel. This is needed because large
 records leave unused pages on the heap.
 """
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
-_UNKNOWN_AFTER = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
+_FSYNC_ERRORS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
 """SQLite's error codes for a failed sync. Such a commit is not retried, because the kernel may have dropped
 any of the unwritten data.
 """
@@ -46,7 +46,7 @@ class _Close:
     """Asks the thread to stop."""
 
 
-class _Rest:
+class _Idle:
     """Tells the thread that the store is idle."""
 
 
@@ -73,14 +73,14 @@ class Checkpointer:
         self._path = path
         self._taken, self._failed, self._refused = taken, failed, refused
         self._loop = asyncio.get_running_loop()
-        self._database, self.life, self.sequence = self._open()
+        self._database, self.generation, self.sequence = self._open()
         self._allocated = False
         self._gathered: Batch = []
         self._gathered_at = 0.0
         """When the last record arrived, by the event loop's clock."""
         self._waiting = False
-        self._rest: asyncio.TimerHandle | None = None
-        self._queue: queue.SimpleQueue[Batch | Settled | _Close | _Rest] = queue.SimpleQueue()
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._queue: queue.SimpleQueue[Batch | Settled | _Close | _Idle] = queue.SimpleQueue()
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="store-database", daemon=True)
         self._thread.start()
@@ -94,47 +94,47 @@ class Checkpointer:
         try:
             database = Database(self._path)
         except (OSError, sqlite3.OperationalError):
-            if refusal(self._path.parent) is None:
+            if probe_write_error(self._path.parent) is None:
                 raise
-            with copied(self._path) as copy, contextlib.closing(Database(copy)) as seen:
-                return None, seen.life, seen.sequence
-        return database, database.life, database.sequence
+            with temporary_copy(self._path) as copy, contextlib.closing(Database(copy)) as seen:
+                return None, seen.generation, seen.sequence
+        return database, database.generation, database.sequence
 
     def put(self, sequence: int, record: Record, *, at_once: bool) -> None:
         """Queue a record. With ``at_once``, pass it to the thread without waiting for further records."""
         self._gathered.append((sequence, record))
         if at_once or len(self._gathered) >= BATCH:
-            self._hand_over()
+            self._submit_batch()
             return
         self._gathered_at = self._loop.time()
         if not self._waiting:
             self._waiting = True
-            self._loop.call_later(PAUSE_SECONDS, self._paused)
+            self._loop.call_later(PAUSE_SECONDS, self._on_pause_timer)
 
-    def _paused(self) -> None:
+    def _on_pause_timer(self) -> None:
         still = self._gathered_at + PAUSE_SECONDS - self._loop.time()
         self._waiting = bool(self._gathered) and still > 0
         if self._waiting:
-            self._loop.call_later(still, self._paused)
+            self._loop.call_later(still, self._on_pause_timer)
         else:
-            self._hand_over()
+            self._submit_batch()
 
-    def _rests(self) -> None:
-        self._rest = None
+    def _on_idle(self) -> None:
+        self._idle_timer = None
         if not self._gathered:  # otherwise the next batch starts the timer again
-            self._queue.put(_Rest())
+            self._queue.put(_Idle())
 
-    def _hand_over(self) -> None:
+    def _submit_batch(self) -> None:
         if self._gathered:
             self._queue.put(self._gathered)
             self._gathered = []
-            if self._rest is None:
-                self._rest = self._loop.call_later(REST_SECONDS, self._rests)
+            if self._idle_timer is None:
+                self._idle_timer = self._loop.call_later(IDLE_SECONDS, self._on_idle)
 
     def settle(self) -> Settled:
         """Returns a future that completes when all records queued so far are in the database."""
         settled = Settled()
-        self._hand_over()
+        self._submit_batch()
         self._queue.put(settled)
         return settled
 
@@ -144,9 +144,9 @@ class Checkpointer:
         If the disk refuses the commit, the thread does not retry, and the records stay in the journal.
         """
         self._closing.set()
-        self._hand_over()
-        if self._rest is not None:
-            self._rest.cancel()
+        self._submit_batch()
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
         self._queue.put(_Close())
 
     def join(self, timeout: float) -> None:
@@ -176,8 +176,8 @@ class Checkpointer:
             elif isinstance(item, concurrent.futures.Future):
                 settled.append(item)
                 break
-            elif isinstance(item, _Rest):
-                malloc_trim.give_back()
+            elif isinstance(item, _Idle):
+                malloc_trim.release_free_memory()
             else:
                 entries += item
         done = not entries or self._commit(entries)
@@ -206,7 +206,7 @@ class Checkpointer:
                 entries = self._database.waiting if entries is None else entries
                 self._database.commit(entries)
             except (OSError, sqlite3.OperationalError) as error:
-                sentence = self._sentence(error)
+                sentence = self._temporary_error_message(error)
                 if not sentence:
                     raise
                 if not told:
@@ -237,7 +237,7 @@ class Checkpointer:
                     error,
                 )
 
-    def _sentence(self, error: OSError | sqlite3.OperationalError) -> str:
+    def _temporary_error_message(self, error: OSError | sqlite3.OperationalError) -> str:
         """Returns a message for the administrator if the error is temporary, or "" if it is fatal.
 
         A temporary error, such as a full disk, can be fixed without restarting the store.
@@ -245,14 +245,16 @@ class Checkpointer:
         if isinstance(error, sqlite3.OperationalError):
             if error.sqlite_errorcode & 0xFF in _LOCKED:
                 return f"another program keeps the store's database '{self._path}' locked"
-            if error.sqlite_errorcode in _UNKNOWN_AFTER:
+            if error.sqlite_errorcode in _FSYNC_ERRORS:
                 return ""
             full = error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_FULL
-            number = errno.ENOSPC if full else getattr(refusal(self._path.parent), "errno", 0)
+            number = errno.ENOSPC if full else getattr(probe_write_error(self._path.parent), "errno", 0)
         else:
             number = error.errno or 0
         return (
-            f"can't write the store's database '{self._path}': {PASSING[number]}" if number in PASSING else ""
+            f"can't write the store's database '{self._path}': {TEMPORARY_ERRORS[number]}"
+            if number in TEMPORARY_ERRORS
+            else ""
         )
 
     def _call(self, callback: Callable[..., None], *values: object) -> None:

@@ -78,7 +78,7 @@ def load(path: Path) -> Stored:
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
-        return _read_anywhere(path)
+        return _read_or_read_copy(path)
     except OSError as error:
         raise DatabaseError(f"can't open the store's database '{path}': {error}") from error
     except (sqlite3.DatabaseError, msgspec.MsgspecError, journal.DamagedJournal) as error:
@@ -93,13 +93,13 @@ def load(path: Path) -> Stored:
         return _read(path)
 
 
-def _read_anywhere(path: Path) -> Stored:
+def _read_or_read_copy(path: Path) -> Stored:
     try:
         return _read(path)
     except (sqlite3.OperationalError, OSError):
-        if folder.refusal(path.parent) is None:
+        if folder.probe_write_error(path.parent) is None:
             raise
-        with folder.copied(path) as copy:
+        with folder.temporary_copy(path) as copy:
             return _read(copy)
 
 
@@ -142,14 +142,14 @@ def _read(path: Path) -> Stored:
         view = msgspec.msgpack.decode(meta["view"], type=View) if "view" in meta else View()
         version, last_view = int(meta.get("version", 0)), int(meta.get("last_view", 0))
         stored = Stored(tree, version, last_view, view, origins)
-        for _, record in _waiting(journal.Scan(journal_path(path)), meta):
-            take(stored, record)
+        for _, record in _unapplied_entries(journal.Scan(journal_path(path)), meta):
+            apply_record(stored, record)
         return stored
 
 
-def _waiting(scan: journal.Scan, meta: Mapping[str, object]) -> list[Entry]:
-    life, sequence = (int(str(meta.get(key, 0))) for key in ("life", "sequence"))
-    return [(number, _decoder.decode(data)) for number, data in scan.waiting(life, sequence)]
+def _unapplied_entries(scan: journal.Scan, meta: Mapping[str, object]) -> list[Entry]:
+    generation, sequence = (int(str(meta.get(key, 0))) for key in ("life", "sequence"))
+    return [(number, _decoder.decode(data)) for number, data in scan.waiting(generation, sequence)]
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
@@ -175,7 +175,7 @@ def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[E
     return whole
 
 
-def take(stored: Stored, record: Record) -> None:
+def apply_record(stored: Stored, record: Record) -> None:
     """Apply ``record`` to ``stored``."""
     stored.tree.patch(
         [change.path for change in record.changes if change.file is None and not change.directory],
@@ -204,9 +204,9 @@ class Database:
         scan = journal.Scan(journal_path(path))
         # The journal may have a higher generation than the database, if an administrator removed or replaced
         # the database.
-        self.life = max(int(meta.get("life", 0)), scan.newest_life) + 1
+        self.generation = max(int(meta.get("life", 0)), scan.newest_generation) + 1
         """The journal's generation number for this run of the store. The first commit saves it."""
-        self.waiting = _with_before(self._connection, _waiting(scan, meta))
+        self.waiting = _with_before(self._connection, _unapplied_entries(scan, meta))
         """The records that reached the journal, but not the database, before the store last stopped."""
         self.sequence = self.waiting[-1][0] if self.waiting else int(meta.get("sequence", 0))
         """The sequence number of the newest record found at startup, in the journal or in the database."""
@@ -222,7 +222,7 @@ class Database:
         connection.execute("BEGIN IMMEDIATE")
         try:
             self._put([record for _, record in entries])
-            self._note(entries)
+            self._write_meta(entries)
             self._pruning.prune()
             connection.execute("COMMIT")
         except BaseException:
@@ -231,8 +231,8 @@ class Database:
             self._pruning.count()
             raise
 
-    def _note(self, entries: Sequence[Entry]) -> None:
-        meta: dict[str, object] = {"format": _FORMAT, "life": self.life}
+    def _write_meta(self, entries: Sequence[Entry]) -> None:
+        meta: dict[str, object] = {"format": _FORMAT, "life": self.generation}
         if entries:
             sequence, last = entries[-1]
             meta |= {"version": last.version, "last_view": last.last_view, "sequence": sequence}

@@ -24,7 +24,7 @@ from pathlib import Path
 from kvorum.store.disk import database
 from kvorum.store.disk.checkpointer import Checkpointer
 from kvorum.store.disk.flush import Flusher
-from kvorum.store.disk.folder import PASSING
+from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.disk.journal import Journal
 from kvorum.store.protocol import Record
 from kvorum.store.tuning.kernel_flusher import flusher
@@ -52,7 +52,7 @@ class Disk:
         self._path = path
         self._tell_synced, self._tell_failed, self._tell_refused = synced, failed, refused
         self._loop = asyncio.get_running_loop()
-        self._checkpointer = Checkpointer(path, self._taken, self._failed, self._refused)
+        self._checkpointer = Checkpointer(path, self._on_checkpointed, self._failed, self._refused)
         self._journal: Journal | None = None
         self._flusher: Flusher = flusher()
         self._flushing = False
@@ -69,7 +69,7 @@ class Disk:
         The initial value is the last sequence number of the store's previous run. This keeps the old records
         in the journal from being overwritten before the database has them.
         """
-        self._promised = 0
+        self._synced_serial = 0
         self._refusing = False
         self._broken = False
 
@@ -79,7 +79,7 @@ class Disk:
         here = (self._sequence, record.serial)
         if self._journal is not None and not self._direct and self._append(self._journal, record):
             self._appended = here
-            self._checkpointer.put(self._sequence, record, at_once=self._journal.crowded)
+            self._checkpointer.put(self._sequence, record, at_once=self._journal.both_halves_used)
         else:
             self._direct = self._sequence
             self._checkpointer.put(self._sequence, record, at_once=True)
@@ -88,7 +88,7 @@ class Disk:
         """Start to sync the journal. If a sync is already running, the next one starts when it ends."""
         if self._journal is not None and not self._flushing and self._flushed[0] < self._appended[0]:
             self._flushing, upto = True, self._appended
-            self._flusher.start(self._journal.descriptor, lambda error: self._ended(upto, error))
+            self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(upto, error))
 
     async def settle(self) -> None:
         """Wait until the database has every record written so far. Call it before reading the history."""
@@ -107,7 +107,7 @@ class Disk:
 
     def _open_journal(self) -> Journal | None:
         try:
-            return Journal(database.journal_path(self._path), self._checkpointer.life)
+            return Journal(database.journal_path(self._path), self._checkpointer.generation)
         except OSError as error:
             log.debug("can't open the journal next to '%s' now: %s", self._path, error)
             return None
@@ -116,23 +116,23 @@ class Disk:
         try:
             return journal.append(self._sequence, self._flushed[0], database.encode(record))
         except OSError as error:
-            if error.errno in PASSING:
+            if error.errno in TEMPORARY_ERRORS:
                 return False  # the record goes to the database, which reports a full disk itself
             self._failed(f"can't write the store's journal next to '{self._path}': {error}")
             return False
 
-    def _ended(self, upto: tuple[int, int], error: OSError | None) -> None:
+    def _on_flushed(self, upto: tuple[int, int], error: OSError | None) -> None:
         self._flushing = False
         if error is not None:
             self._failed(f"can't sync the store's journal next to '{self._path}': {error}")
             return
         self._flushed = max(self._flushed, upto)
         self.flush()
-        self._promise(upto[1])
+        self._report_synced(upto[1])
 
     # Callbacks of the database's thread
 
-    def _taken(self, sequence: int, serial: int) -> None:
+    def _on_checkpointed(self, sequence: int, serial: int) -> None:
         self._refusing = False
         if self._journal is None:
             self._journal = self._open_journal()
@@ -141,7 +141,7 @@ class Disk:
         if self._direct <= sequence:
             self._direct = 0
         self._flushed = max(self._flushed, (sequence, serial))
-        self._promise(serial)
+        self._report_synced(serial)
 
     def _refused(self, sentence: str) -> None:
         self._refusing = True
@@ -152,11 +152,11 @@ class Disk:
             self._broken = True
             self._tell_failed(sentence)
 
-    def _promise(self, serial: int) -> None:
+    def _report_synced(self, serial: int) -> None:
         """Call ``synced`` with the highest serial that is on disk.
 
         The call is skipped while the database refuses writes, and after the disk has failed.
         """
-        self._promised = max(self._promised, serial)
+        self._synced_serial = max(self._synced_serial, serial)
         if not self._refusing and not self._broken:
-            self._tell_synced(self._promised)
+            self._tell_synced(self._synced_serial)

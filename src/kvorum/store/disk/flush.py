@@ -56,11 +56,11 @@ class ThreadFlusher(Flusher):
             except OSError as error:
                 failed = error
             try:
-                self._loop.call_soon_threadsafe(self._tell, done, failed)
+                self._loop.call_soon_threadsafe(self._call_done, done, failed)
             except RuntimeError:
                 log.debug("the event loop is closed already")
                 return
 
-    def _tell(self, done: Done, error: OSError | None) -> None:
+    def _call_done(self, done: Done, error: OSError | None) -> None:
         if not self._closed:
             done(error)

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-PASSING = {
+TEMPORARY_ERRORS = {
     errno.ENOSPC: "its disk is full; free some space",
     errno.EDQUOT: "its disk quota is used up; free some space",
     errno.EROFS: "its file system is read-only; see 'dmesg' for disk errors, then mount it writable",
@@ -24,10 +24,11 @@ _COPY_ON_WRITE = {0x9123683E: "btrfs", 0xCA451A4E: "bcachefs"}
 _PROBE_BYTES = 64 * 1024
 
 
-def refusal(folder: Path) -> OSError | None:
+def probe_write_error(folder: Path) -> OSError | None:
     """Write a test file in ``folder`` to find out whether its disk is full or read-only.
 
-    Returns the error if its errno is in ``PASSING``. Returns ``None`` after a success or any other error.
+    Returns the error if its errno is in ``TEMPORARY_ERRORS``. Returns ``None`` after a success or any other
+    error.
     """
     try:
         with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
@@ -35,7 +36,7 @@ def refusal(folder: Path) -> OSError | None:
             while left:
                 left -= probe.write(bytes(left))
     except OSError as error:
-        return error if error.errno in PASSING else None
+        return error if error.errno in TEMPORARY_ERRORS else None
     return None
 
 
@@ -52,7 +53,7 @@ def copies_on_write(folder: Path) -> bool:
 
 
 @contextlib.contextmanager
-def copied(path: Path) -> Iterator[Path]:
+def temporary_copy(path: Path) -> Iterator[Path]:
     """Copy a database and its journals to tmpfs, and yield the path of the copy.
 
     This is for a database that can't be opened in place, because its disk is full or read-only.

@@ -19,8 +19,8 @@ A record's header has these fields:
 - the length of the data
 - the CRC-32 of the whole record
 
-Each start of the store begins a new generation of the journal (``life`` in the code). The database stores the
-current generation, and records of older generations are ignored.
+Each start of the store begins a new generation of the journal (the key ``life`` in the database). The
+database stores the current generation, and records of older generations are ignored.
 
 Sequence numbers have no gaps. If a record is missing although a later record's header lists it as synced, the
 journal is damaged. An incomplete record at the end is dropped if it was never synced.
@@ -50,13 +50,13 @@ class DamagedJournal(Exception):
 class Journal:
     """Appends records. Not thread-safe. ``append`` only writes to the page cache, so it does not block."""
 
-    def __init__(self, path: Path, life: int) -> None:
+    def __init__(self, path: Path, generation: int) -> None:
         """Open the journal file, which ``allocate`` must have created, and treat it as empty.
 
-        New records get the generation number ``life``. Raises ``FileNotFoundError`` if the file is missing or
-        has the wrong size, and ``OSError`` for other failures.
+        New records get the generation number ``generation``. Raises ``FileNotFoundError`` if the file is
+        missing or has the wrong size, and ``OSError`` for other failures.
         """
-        self.life = life
+        self.generation = generation
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         if os.fstat(self.descriptor).st_size != 2 * HALF_BYTES:
             self.close()
@@ -73,7 +73,7 @@ class Journal:
         ``synced`` is the sequence number of the last record that is already synced. Raises ``OSError`` if the
         write fails; the journal remains usable afterwards.
         """
-        head = _HEAD.pack(_MAGIC, self.life, sequence, synced, len(data))
+        head = _HEAD.pack(_MAGIC, self.generation, sequence, synced, len(data))
         record = b"".join((head, _CRC.pack(zlib.crc32(data, zlib.crc32(head))), data))
         taken = -(-len(record) // BLOCK_BYTES) * BLOCK_BYTES
         if self._ends[self._active] + taken > HALF_BYTES:
@@ -89,7 +89,7 @@ class Journal:
         return True
 
     @property
-    def crowded(self) -> bool:
+    def both_halves_used(self) -> bool:
         """Whether both halves contain records that the database may lack."""
         return all(self._ends)
 
@@ -137,17 +137,19 @@ class Scan:
         self._records = list(_records(path))
 
     @property
-    def newest_life(self) -> int:
+    def newest_generation(self) -> int:
         """The highest generation of the records, or 0 if there are none."""
-        return max((life for life, _, _, _ in self._records), default=0)
+        return max((generation for generation, _, _, _ in self._records), default=0)
 
-    def waiting(self, life: int, applied: int) -> list[tuple[int, bytes]]:
+    def waiting(self, generation: int, applied: int) -> list[tuple[int, bytes]]:
         """Returns the records that the database lacks, as (sequence, data) pairs in order.
 
         ``applied`` is the sequence number of the last record in the database. Only records of the generation
-        ``life`` count. Raises ``DamagedJournal`` if a synced record is missing.
+        ``generation`` count. Raises ``DamagedJournal`` if a synced record is missing.
         """
-        found = {sequence: (synced, data) for lived, sequence, synced, data in self._records if lived == life}
+        found = {
+            sequence: (synced, data) for lived, sequence, synced, data in self._records if lived == generation
+        }
         promised = max((synced for synced, _ in found.values()), default=0)
         records: list[tuple[int, bytes]] = []
         sequence = applied + 1

@@ -11,16 +11,16 @@ import time
 from collections import Counter
 
 HISTORY_DAYS = 7
-HISTORY_OF_A_FILE = 100
+REVISIONS_PER_FILE = 100
 """The number of revisions kept per file. The limit stops a frequently changed file from pushing other files
 out of the history.
 """
-_MORE_OF_A_FILE = 25
-"""A file is checked against ``HISTORY_OF_A_FILE`` each time it has gained this many revisions."""
+_PRUNE_AFTER_REVISIONS = 25
+"""A file is checked against ``REVISIONS_PER_FILE`` each time it has gained this many revisions."""
 HISTORY_ROWS = 20_000
 HISTORY_BYTES = 64 << 20
-_AT_ONCE = 256
-_OLD_EVERY = 3600.0
+_BATCH_ROWS = 256
+_AGE_CHECK_SECONDS = 3600.0
 """Seconds between two checks for revisions that are too old."""
 
 
@@ -33,13 +33,13 @@ class Pruning:
         """Maps each path to the number of revisions that it has gained since its history was last pruned."""
         self._grown: set[str] = set()
         """The paths that have gained so many revisions that their history is due for pruning."""
-        self._looked_at = 0.0
+        self._age_checked_at = 0.0
         self._rows, self._bytes = 0, 0
         connection.execute(
             """DELETE FROM history WHERE id IN (SELECT id FROM (
               SELECT id, row_number() OVER (PARTITION BY path ORDER BY id DESC) AS place FROM history)
               WHERE place > ?)""",
-            (HISTORY_OF_A_FILE,),
+            (REVISIONS_PER_FILE,),
         )
         self.count()
         self.prune()
@@ -52,7 +52,7 @@ class Pruning:
     def added(self, path: str, before: bytes | None) -> None:
         """Note that a row was added for a change of ``path``; ``before`` is the previous content."""
         self._added[path] += 1
-        if self._added[path] >= _MORE_OF_A_FILE:
+        if self._added[path] >= _PRUNE_AFTER_REVISIONS:
             self._grown.add(path)
         self._rows += 1
         self._bytes += len(before) if before is not None else 0
@@ -66,16 +66,16 @@ class Pruning:
         if len(self._added) > HISTORY_ROWS:
             self._added.clear()
         now = time.time()
-        too_old = now - HISTORY_DAYS * 86400 if now >= self._looked_at + _OLD_EVERY else 0.0
+        too_old = now - HISTORY_DAYS * 86400 if now >= self._age_checked_at + _AGE_CHECK_SECONDS else 0.0
         while self._rows > HISTORY_ROWS or self._bytes > HISTORY_BYTES or too_old:
             if not self._prune_oldest(too_old):
                 break
         if too_old:
-            self._looked_at = now
+            self._age_checked_at = now
 
     def _prune_file(self, path: str) -> None:
         last = "SELECT id FROM history WHERE path = ? ORDER BY id DESC LIMIT 1 OFFSET ?"
-        row = self._connection.execute(last, (path, HISTORY_OF_A_FILE)).fetchone()
+        row = self._connection.execute(last, (path, REVISIONS_PER_FILE)).fetchone()
         if row is None:
             return
         which = (path, row[0])
@@ -91,7 +91,7 @@ class Pruning:
         """
         oldest = "SELECT id, time, coalesce(length(before), 0) FROM history ORDER BY id LIMIT ?"
         rows, size, last = self._rows, self._bytes, None
-        for number, when, length in self._connection.execute(oldest, (_AT_ONCE,)).fetchall():
+        for number, when, length in self._connection.execute(oldest, (_BATCH_ROWS,)).fetchall():
             if rows <= HISTORY_ROWS and size <= HISTORY_BYTES and when >= too_old:
                 break
             rows, size, last = rows - 1, size - length, number

@@ -13,7 +13,7 @@ _ONE = """SELECT id, time, version, who, node, length(before), before FROM histo
 WHERE path = ? AND id = ?"""
 _LIST = """SELECT id, time, version, who, node, length(before) FROM history
 WHERE path = ? ORDER BY id DESC LIMIT ?"""
-MOST = 1000
+MAX_REVISIONS = 1000
 
 
 def read_history(database: Path, path: str, number: int = 0, most: int = 100) -> tuple[Revision, ...]:
@@ -27,7 +27,7 @@ def read_history(database: Path, path: str, number: int = 0, most: int = 100) ->
     try:
         uri = f"{database.resolve().as_uri()}?mode=ro"
         with contextlib.closing(sqlite3.connect(uri, uri=True, timeout=5)) as connection:
-            wanted = (_ONE, number) if number else (_LIST, max(1, min(most, MOST)))
+            wanted = (_ONE, number) if number else (_LIST, max(1, min(most, MAX_REVISIONS)))
             rows = connection.execute(wanted[0], (path, wanted[1]))
             return tuple(Revision(*row) for row in rows)
     except sqlite3.Error as error:

@@ -20,16 +20,16 @@ log = logging.getLogger(__name__)
 Handlers = TypeVar("Handlers", bound=type[pyfuse3.Operations])
 
 
-def answer_always(handlers: Handlers) -> Handlers:
+def eio_on_exception(handlers: Handlers) -> Handlers:
     """Class decorator that turns unexpected exceptions of all request handlers into EIO."""
     for name, original in vars(pyfuse3.Operations).items():
         handler = getattr(handlers, name)
         if inspect.iscoroutinefunction(original) and handler is not original:
-            setattr(handlers, name, _answering(handler))
+            setattr(handlers, name, _wrap_handler(handler))
     return handlers
 
 
-def _answering(handler: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+def _wrap_handler(handler: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     @functools.wraps(handler)
     async def answer(*arguments: Any, **named: Any) -> Any:
         try:

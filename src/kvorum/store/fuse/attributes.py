@@ -18,7 +18,7 @@ from kvorum.store.replica_driver import ReplicaDriver
 
 BLOCK = 4096
 _CACHE_SECONDS = 3600.0
-_KEPT_MAX = 8192
+_CACHE_MAX = 8192
 """The maximum number of paths whose attributes are cached. The cache speeds up directory listings, which need
 the attributes of every file, although few files change between two listings.
 """
@@ -46,7 +46,7 @@ class Attributes:
         self._inodes = inodes
         self._changing = changing
         self._quorate = quorate
-        self._kept: dict[str, tuple[File | None, int, EntryAttributes, FileNameT]] = {}
+        self._cache: dict[str, tuple[File | None, int, EntryAttributes, FileNameT]] = {}
         """The cache. Maps a path to (file, inode, attributes, encoded name). For a directory, the file is
         ``None``.
         """
@@ -63,22 +63,22 @@ class Attributes:
     @quorate.setter
     def quorate(self, quorate: bool) -> None:
         self._quorate = quorate
-        self._kept.clear()
+        self._cache.clear()
 
     def of(self, path: str) -> EntryAttributes:
         """Returns the attributes of ``path``. Raises ``FUSEError`` (ENOENT) if the path does not exist."""
         file, inode = self._tree.read(path), self._inodes.known(path)
         keepable = file is not None or self._tree.is_directory(path)
         if not keepable or inode is None or inode in self._changing:
-            return self._made(path)
-        kept = self._kept.get(path)
+            return self._build(path)
+        kept = self._cache.get(path)
         if kept is not None and kept[0] is file and kept[1] == inode:
             return kept[2]
-        entry = self._made(path)
-        if len(self._kept) >= _KEPT_MAX:
-            self._kept.clear()
+        entry = self._build(path)
+        if len(self._cache) >= _CACHE_MAX:
+            self._cache.clear()
         name = FileNameT(path.rpartition("/")[2].encode())
-        self._kept[path] = (file, inode, entry, name)
+        self._cache[path] = (file, inode, entry, name)
         return entry
 
     def listed(
@@ -92,7 +92,7 @@ class Attributes:
         thousands of names the calls would take a third of the listing's time.
         """
         files, numbers = self._tree.files_by_path, self._inodes.by_path
-        all_kept, changing = self._kept, self._changing
+        all_kept, changing = self._cache, self._changing
         for name in names:
             path = prefix + name
             file, number = files.get(path), numbers.get(path)
@@ -107,7 +107,7 @@ class Attributes:
             except FUSEError:
                 yield FileNameT(name.encode()), None, None
 
-    def _made(self, path: str) -> EntryAttributes:
+    def _build(self, path: str) -> EntryAttributes:
         write = 0o222 if self._quorate else 0
         private = is_hidden(path, self._driver.node)
         entry = EntryAttributes()
@@ -122,12 +122,14 @@ class Attributes:
         if self._tree.is_directory(path):
             entry.st_mode = ModeT(stat.S_IFDIR | ((0o700 if private else 0o755) & (0o555 | write)))
             entry.st_nlink = 2
-        elif (file := self._tree.read(path)) is not None or (handle is not None and handle.seen is not None):
+        elif (file := self._tree.read(path)) is not None or (
+            handle is not None and handle.uncommitted_content is not None
+        ):
             entry.st_mode = ModeT(stat.S_IFREG | ((0o600 if private else 0o640) & (0o440 | write)))
             entry.st_size = len(file.data) if file else 0
             when = file.mtime if file else when
-            if handle is not None and handle.seen is not None:
-                entry.st_size = len(handle.seen)
+            if handle is not None and handle.uncommitted_content is not None:
+                entry.st_size = len(handle.uncommitted_content)
         elif path in LINKS:
             entry.st_mode = ModeT(stat.S_IFLNK | (0o777 & (0o555 | write)))
             entry.st_size = len(link_target(path, self._driver.node))
@@ -146,7 +148,7 @@ class Attributes:
         entry.entry_timeout = entry.attr_timeout = 0
         entry.st_mode = ModeT(stat.S_IFREG | (0o600 if is_hidden(file.path, self._driver.node) else 0o640))
         handle = self._changing.get(inode)
-        own = handle.seen if handle is not None else None
+        own = handle.uncommitted_content if handle is not None else None
         entry.st_size = len(file.data if own is None else own)
         return self._finished(entry, inode, file.mtime)
 

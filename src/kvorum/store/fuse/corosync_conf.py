@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration, DocumentError, judge
-from kvorum.corosync.own_check import own_check
+from kvorum.corosync.own_check import check_with_corosync
 from kvorum.store.api import Operation, Rename, Write
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ REFUSED = "corosync-conf-refused"
 when a later version of the file takes effect.
 """
 REFUSED_SECONDS = 3600.0
-RUNNING = "corosync-config-version"
+RUNNING_VERSION_KEY = "corosync-config-version"
 """The key under which each node publishes the ``config_version`` that its Corosync is running."""
 
 
@@ -40,7 +40,7 @@ class Refused(Conflict):
     """The new corosync.conf can't replace the current one."""
 
 
-class Judge:
+class CorosyncConfValidator:
     """Validates the edits that programs on this node make to corosync.conf."""
 
     def __init__(self, driver: ReplicaDriver, membership: MembershipSource) -> None:
@@ -51,7 +51,7 @@ class Judge:
         when Corosync runs a higher version.
         """
 
-    def heard(self, published: Published) -> None:
+    def on_published(self, published: Published) -> None:
         """Watch this node's published values, and clear its ``REFUSED`` message when that is out of date.
 
         The message is out of date once this node's Corosync runs a newer version of corosync.conf. It does
@@ -62,8 +62,10 @@ class Judge:
         if published.key == REFUSED and published.value:
             newest = self._newest()
             self._refused_at = newest.config_version if newest else 0
-        elif published.key == RUNNING and number(published.value) > self._refused_at:
-            self._refused_at = number(published.value)
+        elif (
+            published.key == RUNNING_VERSION_KEY and parse_config_version(published.value) > self._refused_at
+        ):
+            self._refused_at = parse_config_version(published.value)
             self._forget_refusal()
 
     def _forget_refusal(self) -> None:
@@ -75,7 +77,7 @@ class Judge:
         text = self._new_text(operations)
         if text is None or self._membership.config is None:
             return
-        errors = self._errors(text) or await _read_by_corosync(text)
+        errors = self._errors(text) or await _check_with_corosync(text)
         if errors:
             sentence = "; ".join(errors)
             log.warning("refused a new corosync.conf: %s; the cluster keeps its present version", sentence)
@@ -107,9 +109,15 @@ class Judge:
             return ()
         members = self._membership.current.members
         told = {
-            node: value for (node, key), (value, _) in self._driver.values.current().items() if key == RUNNING
+            node: value
+            for (node, key), (value, _) in self._driver.values.current().items()
+            if key == RUNNING_VERSION_KEY
         }
-        behind = [m.name for m in members if m.online and number(told.get(m.name)) < old.config_version]
+        behind = [
+            m.name
+            for m in members
+            if m.online and parse_config_version(told.get(m.name)) < old.config_version
+        ]
         present = {member.nodeid for member in members if member.online}
         return judge(old, text, present, behind=behind, kept=True).errors
 
@@ -124,7 +132,9 @@ class Judge:
             log.warning(
                 "can't read '%s' to compare it with the new corosync.conf: %s", self._membership.config, error
             )
-        runs = number(self._driver.values.current().get((self._driver.node, RUNNING), (b"", 0.0))[0])
+        runs = parse_config_version(
+            self._driver.values.current().get((self._driver.node, RUNNING_VERSION_KEY), (b"", 0.0))[0]
+        )
         found = []
         for known in texts:
             try:
@@ -139,16 +149,16 @@ class Judge:
         return max(found, key=lambda one: one.config_version, default=None)
 
 
-def number(value: bytes | None) -> int:
+def parse_config_version(value: bytes | None) -> int:
     """Returns a published ``config_version`` as a number, or -1 if the value is missing or invalid."""
     return int(value) if value and value.isdigit() else -1
 
 
-async def _read_by_corosync(text: str) -> tuple[str, ...]:
+async def _check_with_corosync(text: str) -> tuple[str, ...]:
     """Returns the errors that corosync itself finds in ``text``.
 
     The check gets its own asyncio task, because it uses ``asyncio.timeout``. That timeout works only inside a
     task, and FUSE handlers do not run in one.
     """
-    said = await asyncio.ensure_future(own_check(text))
+    said = await asyncio.ensure_future(check_with_corosync(text))
     return (said,) if said else ()

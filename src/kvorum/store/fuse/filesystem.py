@@ -37,9 +37,9 @@ from pyfuse3 import (
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.store.api import Delete, MakeDirectory, Rename
-from kvorum.store.fuse.answers import answer_always
+from kvorum.store.fuse.answers import eio_on_exception
 from kvorum.store.fuse.attributes import BLOCK, Attributes
-from kvorum.store.fuse.corosync_conf import Judge
+from kvorum.store.fuse.corosync_conf import CorosyncConfValidator
 from kvorum.store.fuse.handles import Handles
 from kvorum.store.fuse.inodes import ROOT, Inodes
 from kvorum.store.fuse.kernel_cache import KernelCache
@@ -52,13 +52,13 @@ from kvorum.store.group.membership import MembershipSource
 from kvorum.store.locks import LOCK_SECONDS, Locks, is_lock
 from kvorum.store.names import check_path, is_hidden
 from kvorum.store.protocol import Changed, Published, StatusChanged
-from kvorum.store.replica_driver import Heard, ReplicaDriver
+from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 from kvorum.store.tree import MAX_ENTRIES, MAX_TOTAL_BYTES
 
 log = logging.getLogger(__name__)
 
 
-@answer_always
+@eio_on_exception
 class Filesystem(pyfuse3.Operations):
     """Answers the kernel's requests."""
 
@@ -85,13 +85,13 @@ class Filesystem(pyfuse3.Operations):
         quorate = membership.current.quorate
         self._attributes = Attributes(driver, self._virtual, self._inodes, self._handles.changing, quorate)
         self._locks = Locks(driver)
-        self._corosync_conf = Judge(driver, membership)
+        self._corosync_conf = CorosyncConfValidator(driver, membership)
         self._cache = KernelCache(driver, self._inodes, self._handles, stalled)
         self._transactions = Transactions(driver, membership, self._corosync_conf, self._cache)
         shared = driver.tree, self._virtual, self._inodes, self._handles, self._cache
         self._files = OpenFiles(*shared, self._transactions)
         self._directories = OpenDirectories(*shared, self._attributes)
-        self._forget = driver.listen(self._heard)
+        self._unsubscribe = driver.listen(self._on_event)
 
     async def finish(self) -> None:
         """Refuse new changes, and wait briefly until all data written to open files is committed."""
@@ -99,17 +99,17 @@ class Filesystem(pyfuse3.Operations):
 
     def close(self) -> None:
         """Stop listening for changes in the store."""
-        self._forget()
+        self._unsubscribe()
         self._locks.close()
         self._cache.close()
 
-    def _heard(self, heard: Heard) -> None:
+    def _on_event(self, heard: ListenerEvent) -> None:
         match heard:
             case Changed(_, changes, _):
                 for change in changes:
                     self._cache.changed(change)
             case Published():
-                self._corosync_conf.heard(heard)
+                self._corosync_conf.on_published(heard)
             case StatusChanged():
                 quorate = self._membership.current.quorate
                 if quorate != self._attributes.quorate:
@@ -274,7 +274,7 @@ class Filesystem(pyfuse3.Operations):
                     await self._transactions.commit(requester(ctx), Delete(path))
             elif handle is None:
                 raise FUSEError(errno.EISDIR if self._tree.is_directory(path) else errno.ENOENT)
-            self._cache.lost_its_name(path, file)
+            self._cache.mark_unlinked(path, file)
 
     async def rename(
         self,
@@ -298,7 +298,7 @@ class Filesystem(pyfuse3.Operations):
         replaced, overtaken = self._tree.read(target), self._inodes.known(source) is None
         with self._cache.removing(source):
             await self._transactions.commit(requester(ctx), Rename(source, target))
-        self._cache.lost_its_name(target, replaced)
+        self._cache.mark_unlinked(target, replaced)
         self._inodes.renamed(source, target)
         other_mode = is_hidden(source, self._driver.node) != is_hidden(target, self._driver.node)
         if overtaken or other_mode:  # the kernel's cached entry is out of date, and would move to the target

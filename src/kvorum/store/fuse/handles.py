@@ -60,7 +60,7 @@ class Handle:
         return self.written or self.pending
 
     @property
-    def seen(self) -> bytearray | None:
+    def uncommitted_content(self) -> bytearray | None:
         """The content that reads through this handle return, if it has uncommitted changes. Otherwise
         ``None``, and reads return the stored file.
         """
@@ -80,7 +80,7 @@ class Handle:
         ``base`` is the file's stored content. The first change after an open or a commit starts from a copy
         of it.
         """
-        buffer = self._own(base)
+        buffer = self._writable_buffer(base)
         if offset > len(buffer):
             buffer.extend(bytes(offset - len(buffer)))
         buffer[offset : offset + len(data)] = data
@@ -88,7 +88,7 @@ class Handle:
 
     def truncate(self, size: int, base: bytes) -> None:
         """Truncate or extend the buffer to ``size`` bytes."""
-        buffer = self._own(base)
+        buffer = self._writable_buffer(base)
         if size < len(buffer):
             del buffer[size:]
         else:
@@ -102,8 +102,8 @@ class Handle:
         self.mtime = None
         self.alone = False
 
-    def _own(self, base: bytes) -> bytearray:
-        buffer = self.seen
+    def _writable_buffer(self, base: bytes) -> bytearray:
+        buffer = self.uncommitted_content
         if buffer is None:
             buffer = self.buffer = bytearray(base)
         return buffer

@@ -22,7 +22,7 @@ store can hold.
 """
 STALL_SECONDS = 5.0
 """The longest time that the kernel may take for one notification, in seconds."""
-_LOOKS = 5
+_STALL_CHECKS = 5
 """How many times per ``STALL_SECONDS`` the event loop checks whether a notification is stuck.
 
 A notification counts as stuck when it is still unfinished after this many checks in a row. Measuring the
@@ -30,8 +30,9 @@ elapsed time instead would raise a false alarm after the machine was paused. A p
 only one check.
 """
 WAIT_SECONDS = 0.25
-"""The longest time that ``when_told`` waits, in seconds. The limit is reached when the node is too busy to
-run the notification thread."""
+"""The longest time that ``when_processed`` waits, in seconds. The limit is reached when the node is too busy
+to run the notification thread.
+"""
 
 
 class Invalidation:
@@ -41,7 +42,7 @@ class Invalidation:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._stalled = stalled
         self._loop = asyncio.get_running_loop()
-        self._look: asyncio.TimerHandle | None = None
+        self._stall_timer: asyncio.TimerHandle | None = None
         self._unfinished: tuple[float | None, int] = (None, 0)
         """A pair that detects a stuck notification. The first item is the value of ``_began`` at the last
         check. The second is the number of consecutive checks that saw this value.
@@ -54,26 +55,27 @@ class Invalidation:
         the kernel has processed.
         """
         self._awaited = 0
-        """The value that ``_taken`` must reach before ``when_told`` calls back."""
+        """The value that ``_taken`` must reach before ``when_processed`` calls back."""
         self._unawaited = 0
         """The number of the last notification that a pending request may block in the kernel. Notifications
         are numbered by ``_put``.
 
-        ``when_told`` does not wait for that notification. Nor does it wait for later ones that are stuck
+        ``when_processed`` does not wait for that notification. Nor does it wait for later ones that are stuck
         behind it in the queue.
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
         """The value of ``_taken`` at which the thread wakes the event loop to run the next callback."""
-        self._patience: asyncio.TimerHandle | None = None
+        self._wait_timer: asyncio.TimerHandle | None = None
         self._thread = threading.Thread(target=self._run, name="store-invalidate", daemon=True)
         self._thread.start()
 
     def put(self, notify: Callable[[], None], awaited: bool = True) -> None:
         """Queue a notification. Never blocks.
 
-        Pass ``awaited=False`` if a pending request may block the notification in the kernel. ``when_told``
-        then does not wait for it, or for later notifications that are stuck behind it in the queue.
+        Pass ``awaited=False`` if a pending request may block the notification in the kernel.
+        ``when_processed`` then does not wait for it, or for later notifications that are stuck behind it in
+        the queue.
         """
         if self._queue.qsize() < QUEUE_MAX:
             self._put += 1
@@ -84,10 +86,10 @@ class Invalidation:
             self._queue.put(notify)
         else:
             self._give_up()
-        if self._look is None and not self._given_up:
-            self._look_later()
+        if self._stall_timer is None and not self._given_up:
+            self._schedule_stall_check()
 
-    def when_told(self, then: Callable[[], None]) -> None:
+    def when_processed(self, then: Callable[[], None]) -> None:
         """Call ``then`` once the kernel has processed the notifications queued so far.
 
         The wait lasts at most ``WAIT_SECONDS``. Notifications that may be blocked are not waited for (see
@@ -97,18 +99,18 @@ class Invalidation:
             then()
             return
         self._waiting.append((self._awaited, then))
-        if self._patience is None:
-            self._patience = self._loop.call_later(WAIT_SECONDS, self._release)
-        self._tell_waiting()
+        if self._wait_timer is None:
+            self._wait_timer = self._loop.call_later(WAIT_SECONDS, self._release)
+        self._run_due_callbacks()
 
     def close(self) -> None:
         """Send the queued notifications, then stop. Waiting callbacks are called at once."""
-        if self._look is not None:
-            self._look.cancel()
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
         self._queue.put(None)
-        self.wait_no_more()
+        self.stop_waiting()
 
-    def wait_no_more(self) -> None:
+    def stop_waiting(self) -> None:
         """Stop waiting for the notifications that are already queued, and call the waiting callbacks now.
 
         This avoids a circular wait. A new request may block a queued notification in the kernel, while the
@@ -118,7 +120,7 @@ class Invalidation:
         if self._waiting:
             self._release()
 
-    def _tell_waiting(self) -> None:
+    def _run_due_callbacks(self) -> None:
         """Call each callback whose notifications the kernel has processed.
 
         If a callback has to wait longer, set ``_wake_at``, so that the thread wakes the event loop for it.
@@ -133,24 +135,24 @@ class Invalidation:
 
     def _release(self) -> None:
         waiting, self._waiting, self._wake_at = self._waiting, [], None
-        if self._patience is not None:
-            self._patience.cancel()
-            self._patience = None
+        if self._wait_timer is not None:
+            self._wait_timer.cancel()
+            self._wait_timer = None
         for _, then in waiting:
             then()
 
-    def _look_later(self) -> None:
-        self._look = self._loop.call_later(STALL_SECONDS / _LOOKS, self._looked)
+    def _schedule_stall_check(self) -> None:
+        self._stall_timer = self._loop.call_later(STALL_SECONDS / _STALL_CHECKS, self._check_stall)
 
-    def _looked(self) -> None:
-        self._look = None
+    def _check_stall(self) -> None:
+        self._stall_timer = None
         began = self._began
         last, found = self._unfinished
         self._unfinished = began, found + 1 if began is not None and began == last else 1
-        if began is not None and self._unfinished[1] > _LOOKS:
+        if began is not None and self._unfinished[1] > _STALL_CHECKS:
             self._give_up()
         elif began is not None or not self._queue.empty():
-            self._look_later()
+            self._schedule_stall_check()
 
     def _give_up(self) -> None:
         if not self._given_up:
@@ -177,6 +179,6 @@ class Invalidation:
 
     def _wake(self) -> None:
         try:
-            self._loop.call_soon_threadsafe(self._tell_waiting)
+            self._loop.call_soon_threadsafe(self._run_due_callbacks)
         except RuntimeError:
             log.debug("the event loop is closed already")

@@ -40,7 +40,7 @@ class KernelCache:
         """The last content of each unlinked inode, kept until the kernel forgets the inode. A program may
         still have the file open, or may still open it through a name in the kernel's cache.
         """
-        self.shown: dict[int, File] = {}
+        self.cached_files: dict[int, File] = {}
         """Maps each inode to the version of its file that the kernel may have cached. Updated at each lookup
         and each change.
         """
@@ -55,14 +55,14 @@ class KernelCache:
         skipped.
         """
         self._invalidation = Invalidation(stalled)
-        driver.show_before_synced(self._invalidation.when_told)
+        driver.set_sync_barrier(self._invalidation.when_processed)
 
     def close(self) -> None:
         """Send the queued notifications and stop the thread.
 
         From now on, the replica acknowledges changes without waiting for the kernel's cache.
         """
-        self._driver.show_before_synced(None)
+        self._driver.set_sync_barrier(None)
         self._invalidation.close()
 
     def looked_up(self, inode: int, path: str) -> None:
@@ -70,13 +70,13 @@ class KernelCache:
         self._inodes.looked_up(inode)
         file = self._tree.read(path)
         if file is not None:
-            self.shown[inode] = file
+            self.cached_files[inode] = file
 
     def forget(self, inode: int, count: int) -> None:
         """Decrease the inode's lookup count by ``count``, and drop its saved contents when that reaches 0."""
         if self._inodes.forget(inode, count):
             self.removed.pop(inode, None)
-            self.shown.pop(inode, None)
+            self.cached_files.pop(inode, None)
 
     def content(self, inode: int) -> bytes:
         """Returns the file's content, even if the file was unlinked."""
@@ -84,7 +84,7 @@ class KernelCache:
         file = self._tree.read(path) if path is not None else self.removed.get(inode)
         return file.data if file is not None else b""
 
-    def lost_its_name(self, path: str, file: File | None) -> None:
+    def mark_unlinked(self, path: str, file: File | None) -> None:
         """Note that ``path`` no longer exists. A program that has the file open can still read ``file``."""
         inode = self._inodes.known(path)
         if inode is not None and self._handles.is_open(inode):
@@ -101,7 +101,7 @@ class KernelCache:
         directories block on that lock, so nothing may wait for those notifications.
         """
         if directories:
-            self._invalidation.wait_no_more()
+            self._invalidation.stop_waiting()
         with _counted(self._changing, paths), _counted(self._locked, directories):
             yield
 
@@ -150,7 +150,7 @@ class KernelCache:
         - The change did not come through this mount.
         - No program has the file open for writing.
         """
-        old = self.shown.get(inode)
+        old = self.cached_files.get(inode)
         if (
             old is None
             or self._changing[change.path] > 0
@@ -158,7 +158,7 @@ class KernelCache:
             or self._handles.is_open_for_writing(inode)
         ):
             if change.file is not None:
-                self.shown[inode] = change.file
+                self.cached_files[inode] = change.file
             return False
         self.removed[inode] = old
         self._inodes.removed(change.path)

@@ -113,11 +113,11 @@ async def _unmount(place: Path) -> None:
 
     The mounts are looked up in mountinfo, because the kernel may answer ``stat`` from its cache.
     """
-    for _ in range(await asyncio.to_thread(_left_mounted, place)):
+    for _ in range(await asyncio.to_thread(_count_mounts, place)):
         await _detach(place)
 
 
-def _left_mounted(place: Path) -> int:
+def _count_mounts(place: Path) -> int:
     """Returns how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). Blocks."""
     found = 0
     for line in Path("/proc/self/mountinfo").read_text().splitlines():

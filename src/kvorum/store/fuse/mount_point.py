@@ -29,7 +29,7 @@ _GET_FLAGS, _SET_FLAGS = 0x80086601, 0x40086602
 _IMMUTABLE = 0x10
 _MNT_DETACH = 2
 _MS_RDONLY, _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 1, 2, 4, 8
-_NAMED = 20
+_MAX_NAMED = 20
 """The maximum number of file names in the warning about files found in the bare mount point."""
 
 
@@ -45,7 +45,7 @@ def guard(place: Path, aside: Path) -> None:
         if any(place.iterdir()):
             with contextlib.suppress(OSError):
                 _set_immutable(place, False)
-            _keep_aside(place, aside / time.strftime("written-without-store-%Y%m%d-%H%M%S"))
+            _move_aside(place, aside / time.strftime("written-without-store-%Y%m%d-%H%M%S"))
         _protect(place)
     except OSError as error:
         if error.errno != errno.EROFS:  # a read-only file system needs no protection
@@ -54,12 +54,14 @@ def guard(place: Path, aside: Path) -> None:
             )
 
 
-def _keep_aside(place: Path, kept: Path) -> None:
+def _move_aside(place: Path, kept: Path) -> None:
     names = list(_files(place))
     kept.mkdir(mode=0o700, parents=True)
     for entry in list(place.iterdir()):
         shutil.move(entry, kept / entry.name)
-    listed = ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")
+    listed = ", ".join(names[:_MAX_NAMED]) + (
+        f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    )
     log.warning(
         "%d files were written to '%s' while the store was not running, so the cluster does not have "
         "them: %s; they are saved in '%s'. Copy back the ones that you need",

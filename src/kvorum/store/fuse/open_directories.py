@@ -55,7 +55,7 @@ class OpenDirectories:
         """
         directory = self._inodes.path(self._handles.by_number[number].inode)
         prefix = f"{directory}/" if directory else ""
-        reply, shown, inodes = pyfuse3.readdir_reply, self._cache.shown, []
+        reply, shown, inodes = pyfuse3.readdir_reply, self._cache.cached_files, []
         index = start
         for name, file, entry in self._attributes.listed(prefix, self._names[number][start:]):
             index += 1

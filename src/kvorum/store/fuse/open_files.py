@@ -108,7 +108,7 @@ class OpenFiles:
         if handle.fixed:
             content = handle.content
         else:
-            own = handle.seen
+            own = handle.uncommitted_content
             content = self._cache.content(handle.inode) if own is None else own
         return bytes(content[offset : offset + size])
 
@@ -121,7 +121,7 @@ class OpenFiles:
             return len(data)
         self._transactions.need_quorum(begun=True)
         check_guest(self._tree, self._inodes.path(handle.inode) or "", "")
-        present, own = self._cache.content(handle.inode), handle.seen
+        present, own = self._cache.content(handle.inode), handle.uncommitted_content
         check_size(self._tree, len(present), max(len(present if own is None else own), offset + len(data)))
         handle.write(offset, data, present)
         self._handles.changing[handle.inode] = handle

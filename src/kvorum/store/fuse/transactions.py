@@ -11,7 +11,7 @@ from pyfuse3 import FUSEError, RequestContext
 
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.store.api import Operation, Rename, Touch, Write
-from kvorum.store.fuse.corosync_conf import Judge, Refused
+from kvorum.store.fuse.corosync_conf import CorosyncConfValidator, Refused
 from kvorum.store.fuse.kernel_cache import KernelCache
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.replica_driver import ReplicaDriver
@@ -27,7 +27,11 @@ class Transactions:
     """Commits the changes that programs make through the file system."""
 
     def __init__(
-        self, driver: ReplicaDriver, membership: MembershipSource, corosync_conf: Judge, cache: KernelCache
+        self,
+        driver: ReplicaDriver,
+        membership: MembershipSource,
+        corosync_conf: CorosyncConfValidator,
+        cache: KernelCache,
     ) -> None:
         self._driver = driver
         self._membership = membership

@@ -13,7 +13,7 @@ import msgspec
 
 from kvorum.store import cluster_log
 from kvorum.store.fuse.corosync_conf import REFUSED
-from kvorum.store.group.membership import WARNED, MembershipSource
+from kvorum.store.group.membership import WARNINGS_KEY, MembershipSource
 from kvorum.store.replica_driver import ReplicaDriver
 
 _STORE_LOG = logging.getLogger("kvorum.store")
@@ -46,7 +46,7 @@ class VirtualFiles:
         self._membership = membership
         self._guest_lines: dict[str, tuple[str, int, str]] = {}
         """A cache for ``.vmlist``. Maps each VM id to (configuration path, configuration version, line)."""
-        self._shown = (b"", b"")
+        self._vmlist_cache = (b"", b"")
         """The last generated ``.vmlist``, as a pair: the tree's checksum at that time, and the content."""
         self._makers: Mapping[str, Callable[[], bytes]] = {
             ".members": self._members,
@@ -116,10 +116,13 @@ class VirtualFiles:
         return {node: value.decode() for (node, key), (value, _) in values if key == REFUSED and value}
 
     def _warnings(self) -> list[str]:
-        """Returns the warnings that nodes have published (``WARNED``)."""
+        """Returns the warnings that nodes have published (``WARNINGS_KEY``)."""
         values = self._driver.values.current().items()
         lines = {
-            line for (_, key), (value, _) in values if key == WARNED for line in value.decode().split("\n")
+            line
+            for (_, key), (value, _) in values
+            if key == WARNINGS_KEY
+            for line in value.decode().split("\n")
         }
         return sorted(line for line in lines if line)
 
@@ -129,8 +132,8 @@ class VirtualFiles:
         Each guest's line is cached, because there may be thousands of guests. Even stat(2) calls this method,
         to get the file's size.
         """
-        if self._shown[0] == self._driver.root:
-            return self._shown[1]
+        if self._vmlist_cache[0] == self._driver.root:
+            return self._vmlist_cache[1]
         tree = self._driver.tree
         guests = tree.guests()
         newest = 0
@@ -145,8 +148,8 @@ class VirtualFiles:
             del self._guest_lines[vmid]
         lines = ",\n".join(self._guest_lines[vmid][2] for vmid in sorted(guests, key=int))
         ids = f"{{\n{lines}\n }}" if lines else "{}"
-        self._shown = self._driver.root, f'{{\n "version": {newest},\n "ids": {ids}\n}}\n'.encode()
-        return self._shown[1]
+        self._vmlist_cache = self._driver.root, f'{{\n "version": {newest},\n "ids": {ids}\n}}\n'.encode()
+        return self._vmlist_cache[1]
 
     def _version(self) -> bytes:
         tree = self._driver.tree

@@ -31,7 +31,7 @@ from kvorum.corosync import (
     Quorum,
     RingId,
     Votequorum,
-    open_patiently,
+    open_with_retry,
 )
 from kvorum.store.group.datagrams import PORT, DatagramTransport
 from kvorum.store.protocol import Ballot, DatagramReceived, Deliver, Event, Left, MembersChanged
@@ -78,7 +78,7 @@ class CorosyncGroup:
         """
         self._on_ballot = on_ballot
         self._settle_seconds = settle_seconds
-        self._inside = inside
+        self._in_namespace = inside
         self._address = address
         self._datagrams = DatagramTransport(nodeid, self._on_datagram)
         self._queue: deque[bytes] = deque()
@@ -87,32 +87,32 @@ class CorosyncGroup:
         self._votes: Votequorum | None = None
         self._handler: Callable[[Event], None] | None = None
         self._ring: tuple[int, int] | None = None
-        self._word: tuple[int, int] | None = None
+        self._quorate_ring: tuple[int, int] | None = None
         """The ring for which the quorum service has confirmed quorum, or ``None``. Corosync confirms quorum
         only after it knows the ring's members and votes."""
         self._members: tuple[Address, ...] = ()
-        self._gone: asyncio.Future[None] | None = None
+        self._session_ended: asyncio.Future[None] | None = None
         self._settling: asyncio.TimerHandle | None = None
         self._settled_file = settled
         self._settled_before = ""
         """The ring and members for which the QDevice's vote already counted before the store restarted, as
-        returned by ``_place``.
+        returned by ``_membership_key``.
         """
         if settled is not None and settled.exists():
             self._settled_before = settled.read_text()
         self._ballot = Ballot(votes=0, expected=1)
         self._counted_at = 0.0
-        self._left = ""
-        self._out = False
+        self._leave_reason = ""
+        self._withdrawn = False
         """Whether this node has withdrawn from the group and therefore drops the group's events."""
-        self._back = asyncio.Event()
-        self._back.set()
+        self._may_join = asyncio.Event()
+        self._may_join.set()
 
     async def run(self, handler: Callable[[Event], None]) -> None:
         self._handler = handler
         self._listen()
         try:
-            while not self._left:
+            while not self._leave_reason:
                 try:
                     await self._session()
                 except CorosyncError as error:
@@ -120,16 +120,16 @@ class CorosyncGroup:
                     if not isinstance(error, CorosyncBusy):
                         log.warning("the store lost the connection to its group: %s", error)
                     if not isinstance(error, CorosyncGone | CorosyncBusy):
-                        # ``open_patiently`` waits before it retries after ``CorosyncGone`` or
+                        # ``open_with_retry`` waits before it retries after ``CorosyncGone`` or
                         # ``CorosyncBusy``. It raises all other errors at once, so the wait must happen here.
                         await asyncio.sleep(_RETRY_SECONDS)
-            handler(Left(self._left))
+            handler(Left(self._leave_reason))
             await asyncio.get_running_loop().create_future()
         finally:
             self._datagrams.close()
 
     def multicast(self, frames: tuple[bytes, ...]) -> None:
-        if self._cpg is None or self._out:
+        if self._cpg is None or self._withdrawn:
             return
         self._queue.extend(frames)
         if len(self._queue) == len(frames):
@@ -138,11 +138,11 @@ class CorosyncGroup:
             self._woken.set()
 
     def send_datagram(self, to: tuple[int, ...], frame: bytes) -> None:
-        if not self._out:
-            self._datagrams.say(to, frame)
+        if not self._withdrawn:
+            self._datagrams.send(to, frame)
 
-    def meet(self, reach: Mapping[int, bytes]) -> None:
-        self._datagrams.meet(reach)
+    def set_peers(self, reach: Mapping[int, bytes]) -> None:
+        self._datagrams.set_peers(reach)
 
     def listen_at(self, address: str) -> bool:
         if not address or address == self._address:
@@ -153,24 +153,24 @@ class CorosyncGroup:
         return True
 
     def withdraw(self) -> None:
-        self._out = True
-        self._back.clear()
+        self._withdrawn = True
+        self._may_join.clear()
         self._queue.clear()
-        if self._gone is not None and not self._gone.done():
-            self._gone.set_result(None)
+        if self._session_ended is not None and not self._session_ended.done():
+            self._session_ended.set_result(None)
 
     def rejoin(self) -> None:
-        self._back.set()
+        self._may_join.set()
 
     def leave(self, reason: str) -> None:
-        self._left = reason
-        self._back.set()
-        if self._gone is not None and not self._gone.done():
-            self._gone.set_result(None)
+        self._leave_reason = reason
+        self._may_join.set()
+        if self._session_ended is not None and not self._session_ended.done():
+            self._session_ended.set_result(None)
 
     def _listen(self) -> None:
         try:
-            with self._inside():
+            with self._in_namespace():
                 self._datagrams.open(self._address)
         except OSError as error:
             log.warning(
@@ -183,14 +183,14 @@ class CorosyncGroup:
 
     async def _session(self) -> None:
         """Connect to Corosync and join the group. Stay until the connection is lost or this node leaves."""
-        await self._back.wait()
-        if self._left:  # the wait was ended by ``leave``, not by ``rejoin``
+        await self._may_join.wait()
+        if self._leave_reason:  # the wait was ended by ``leave``, not by ``rejoin``
             return
-        self._out = False
+        self._withdrawn = False
         loop = asyncio.get_running_loop()
-        self._gone = loop.create_future()
-        gone = self._gone
-        self._ring, self._word, self._members = None, None, ()
+        self._session_ended = loop.create_future()
+        gone = self._session_ended
+        self._ring, self._quorate_ring, self._members = None, None, ()
         self._queue.clear()
 
         def lost(error: CorosyncError) -> None:
@@ -198,10 +198,10 @@ class CorosyncGroup:
                 gone.set_exception(error)
 
         with ExitStack() as stack:
-            votes = stack.enter_context(await open_patiently(self._open_votes, timeout=_OPEN_SECONDS))
-            quorum = stack.enter_context(await open_patiently(self._open_quorum, timeout=_OPEN_SECONDS))
-            cpg = stack.enter_context(await open_patiently(self._open_cpg, timeout=_OPEN_SECONDS))
-            stack.callback(self._forget)
+            votes = stack.enter_context(await open_with_retry(self._open_votes, timeout=_OPEN_SECONDS))
+            quorum = stack.enter_context(await open_with_retry(self._open_quorum, timeout=_OPEN_SECONDS))
+            cpg = stack.enter_context(await open_with_retry(self._open_cpg, timeout=_OPEN_SECONDS))
+            stack.callback(self._clear_session)
             self._votes, self._cpg = votes, cpg
             votes.attach(lost)
             quorum.attach(lost)
@@ -220,7 +220,7 @@ class CorosyncGroup:
                         await asyncio.shield(cpg.leave(GROUP, timeout=1.0))
 
     def _open_votes(self) -> Votequorum:
-        with self._inside():
+        with self._in_namespace():
             return Votequorum(
                 quorum_change=lambda _quorate, _states: self._count(),
                 nodelist_change=lambda _ring, _nodes: self._count(),
@@ -228,14 +228,14 @@ class CorosyncGroup:
             )
 
     def _open_quorum(self) -> Quorum:
-        with self._inside():
-            return Quorum(quorum_change=self._said)
+        with self._in_namespace():
+            return Quorum(quorum_change=self._on_quorum_change)
 
     def _open_cpg(self) -> Cpg:
-        with self._inside():
+        with self._in_namespace():
             return Cpg(deliver=self._delivered, group_change=self._changed, totem_change=self._ring_changed)
 
-    def _forget(self) -> None:
+    def _clear_session(self) -> None:
         self._votes, self._cpg = None, None
         self._queue.clear()
         if self._settling is not None:
@@ -267,50 +267,50 @@ class CorosyncGroup:
     # Callbacks from the event loop
 
     def _delivered(self, nodeid: int, _pid: int, data: bytes) -> None:
-        self._count_again()
-        if self._handler is not None and not self._out:
+        self._recount_if_stale()
+        if self._handler is not None and not self._withdrawn:
             self._handler(Deliver(nodeid, data))
 
     def _on_datagram(self, nodeid: int, frame: bytes) -> None:
-        self._count_again()
-        if self._handler is not None and not self._out:
+        self._recount_if_stale()
+        if self._handler is not None and not self._withdrawn:
             self._handler(DatagramReceived(nodeid, frame))
 
     def _changed(
         self, members: tuple[Address, ...], _left: tuple[Departure, ...], _joined: tuple[Departure, ...]
     ) -> None:
         self._members = members
-        if self._word == self._ring:
-            self._word = None
-        self._tell_members()
+        if self._quorate_ring == self._ring:
+            self._quorate_ring = None
+        self._report_members()
 
     def _ring_changed(self, ring: RingId, _nodes: tuple[int, ...]) -> None:
         self._ring = (ring.nodeid, ring.seq)
-        self._tell_members()
+        self._report_members()
 
-    def _tell_members(self) -> None:
+    def _report_members(self) -> None:
         """Report the group's members and the current ring to the replica.
 
         When a new ring forms, Corosync reports the group's new members first and the new ring afterwards. So
         the replica gets the same members twice.
         """
-        if self._handler is not None and not self._out and self._ring is not None and self._members:
-            self._unsettle()
+        if self._handler is not None and not self._withdrawn and self._ring is not None and self._members:
+            self._restart_settling()
             members = frozenset((address.nodeid, address.pid) for address in self._members)
-            self._handler(MembersChanged(self._ring, members, time.time(), self._datagrams.reach()))
+            self._handler(MembersChanged(self._ring, members, time.time(), self._datagrams.rotate_key()))
 
     # Votes
 
-    def _said(self, quorate: bool, ring: RingId, _nodes: tuple[int, ...]) -> None:
+    def _on_quorum_change(self, quorate: bool, ring: RingId, _nodes: tuple[int, ...]) -> None:
         """Handle a notification from Corosync's quorum service, even one for an earlier ring."""
-        self._word = (ring.nodeid, ring.seq) if quorate else None
+        self._quorate_ring = (ring.nodeid, ring.seq) if quorate else None
         if not quorate and self._ballot.qdevice:
-            self._tell_ballot(Ballot(self._ballot.votes, self._ballot.expected))
+            self._report_ballot(Ballot(self._ballot.votes, self._ballot.expected))
         self._count()
         if quorate and not self._ballot.settled:
-            self._unsettle()
+            self._restart_settling()
 
-    def _count_again(self) -> None:
+    def _recount_if_stale(self) -> None:
         """Recount the votes if the last count is older than ``_COUNT_SECONDS``.
 
         This is needed because Corosync does not report every change of the QDevice's vote.
@@ -331,11 +331,11 @@ class CorosyncGroup:
         settled = self._ballot.settled and qdevice == self._ballot.qdevice
         ballot = Ballot(info.votes, max(info.expected, info.highest_expected), qdevice, settled)
         if ballot != self._ballot:
-            self._tell_ballot(ballot)
+            self._report_ballot(ballot)
             if qdevice and not settled:
-                self._unsettle()
+                self._restart_settling()
 
-    def _tell_ballot(self, ballot: Ballot) -> None:
+    def _report_ballot(self, ballot: Ballot) -> None:
         if bool(ballot.qdevice) != bool(self._ballot.qdevice):
             log.info("store: the QDevice's vote is %s", "here" if ballot.qdevice else "not here")
         self._ballot = ballot
@@ -345,7 +345,7 @@ class CorosyncGroup:
                 self._settling.cancel()
         self._on_ballot(ballot)
 
-    def _unsettle(self) -> None:
+    def _restart_settling(self) -> None:
         """Restart the settling time, after which the QDevice's vote counts."""
         if self._settling is not None:
             self._settling.cancel()
@@ -353,12 +353,12 @@ class CorosyncGroup:
             return
         ballot = self._ballot
         self._ballot = Ballot(ballot.votes, ballot.expected, ballot.qdevice, False)
-        said = self._word is not None and self._word == self._ring
-        held = said and self._settled_before == self._place()
+        said = self._quorate_ring is not None and self._quorate_ring == self._ring
+        held = said and self._settled_before == self._membership_key()
         seconds = 0.0 if held else self._settle_seconds(said)
         self._settling = asyncio.get_running_loop().call_later(seconds, self._settled)
 
-    def _place(self) -> str:
+    def _membership_key(self) -> str:
         """Returns the ring and the group's members as text."""
         return f"{self._ring} {sorted(address.nodeid for address in self._members)}"
 
@@ -371,7 +371,7 @@ class CorosyncGroup:
         self._settled_before = ""  # if the vote is lost and returns, it must settle again
         if self._settled_file is not None:
             with contextlib.suppress(OSError):  # without the file, a restarted store just waits again
-                self._settled_file.write_text(self._place())
+                self._settled_file.write_text(self._membership_key())
         ballot = self._ballot
         self._ballot = Ballot(ballot.votes, ballot.expected, ballot.qdevice, True)
         self._on_ballot(self._ballot)

@@ -55,11 +55,11 @@ class DatagramTransport:
         loop, never from within a public method of this class.
         """
         self._nodeid = nodeid
-        self._heard = heard
+        self._on_datagram = heard
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket | None = None
         self._cipher = AESGCM(_new_key())
-        self._said = 0
+        self._send_counter = 0
         """The counter of the last datagram."""
         self._members: dict[int, tuple[tuple[str, int], AESGCM]] = {}
 
@@ -84,7 +84,7 @@ class DatagramTransport:
             self._socket.close()
             self._socket = None
 
-    def reach(self) -> bytes:
+    def rotate_key(self) -> bytes:
         """Generate a new key, and forget the other members' addresses and keys.
 
         Call this at each membership change. Returns this node's address and the new key as an encoded
@@ -98,7 +98,7 @@ class DatagramTransport:
         address, port = self._socket.getsockname()[:2]
         return msgspec.msgpack.encode(PeerAddress(address, port, key))
 
-    def meet(self, reach: Mapping[int, bytes]) -> None:
+    def set_peers(self, reach: Mapping[int, bytes]) -> None:
         """Set the peers. ``reach`` maps each member's node id to its encoded address and key."""
         self._members = {}
         for nodeid, told in reach.items():
@@ -109,12 +109,12 @@ class DatagramTransport:
             except (msgspec.MsgspecError, ValueError) as error:
                 log.warning("can't send datagrams to node id %d: %s", nodeid, error)
 
-    def say(self, to: Iterable[int], what: bytes) -> None:
+    def send(self, to: Iterable[int], what: bytes) -> None:
         """Send a datagram to each of these members. If a send would block or fails, that copy is dropped."""
         if self._socket is None:
             return
-        self._said += 1
-        head = _HEAD.pack(self._nodeid, self._said)
+        self._send_counter += 1
+        head = _HEAD.pack(self._nodeid, self._send_counter)
         datagram = head + self._cipher.encrypt(head, what, None)
         for member in to:
             if member in self._members:
@@ -147,7 +147,7 @@ class DatagramTransport:
             what = self._members[sender][1].decrypt(head, datagram[_HEAD.size :], None)
         except InvalidTag:
             return
-        self._heard(sender, what)
+        self._on_datagram(sender, what)
 
 
 def _new_key() -> bytes:

@@ -29,7 +29,7 @@ class Group(Protocol):
         """Send a datagram to these members. Each copy may be lost. Never blocks."""
         ...
 
-    def meet(self, reach: Mapping[int, bytes]) -> None:
+    def set_peers(self, reach: Mapping[int, bytes]) -> None:
         """Set the members' datagram addresses and encryption keys. ``reach`` has them by node id."""
         ...
 
@@ -75,7 +75,7 @@ class LocalGroup:
     def send_datagram(self, to: tuple[int, ...], frame: bytes) -> None:
         """Do nothing: there are no other members."""
 
-    def meet(self, reach: Mapping[int, bytes]) -> None:
+    def set_peers(self, reach: Mapping[int, bytes]) -> None:
         """Do nothing: there are no other members."""
 
     def listen_at(self, address: str) -> bool:

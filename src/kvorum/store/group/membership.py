@@ -16,7 +16,7 @@ REMOVED = "removed-from-cluster"
 """The name of a marker file in the database's directory. The file exists if the cluster has removed this
 node. Its content is shown as the reason why the node is read-only.
 """
-WARNED = "cluster-warnings"
+WARNINGS_KEY = "cluster-warnings"
 """The key under which a node publishes its warnings about links and clocks, one per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
 """The keys in corosync.conf that hold a node's addresses, one per link. A node need not have link 0, so the
@@ -58,7 +58,7 @@ class MembershipSource:
             if status.changing
             else (status.writable, status.reason, status.adoptable)
         )
-        if self.config is not None and (told := self._told_removed()):
+        if self.config is not None and (told := self._removal_reason()):
             quorate, reason, adoptable = False, told, False
         settled = quorate and (self.config is None or not status.changing)
         if self.config is None:
@@ -76,7 +76,7 @@ class MembershipSource:
         self.current = replace(new, version=old.version + 1)
         return True
 
-    def _told_removed(self) -> str:
+    def _removal_reason(self) -> str:
         try:
             return self._removed.read_text().strip() if self._removed is not None else ""
         except (OSError, UnicodeDecodeError):

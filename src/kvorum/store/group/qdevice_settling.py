@@ -38,7 +38,7 @@ from kvorum.store.protocol import PAUSE_SECONDS
 
 _TOKEN_MS, _COEFFICIENT_MS = 3000, 650
 _DEVICE_MS, _DEVICE_SYNC_MS = 10_000, 30_000
-_GIVEN_UP = 1.5 * 0.8
+_QNETD_TIMEOUT_FACTOR = 1.5 * 0.8
 """The time after which QNetd drops a silent node, as a multiple of the QDevice's ``timeout``. QNetd waits for
 1.5 heartbeat intervals, and one interval is 0.8 times ``timeout``.
 """
@@ -61,16 +61,16 @@ def of_configuration(configuration: Configuration, said: bool = False) -> float:
     quorum = configuration.document.section("quorum")
     device = quorum.section("device") if quorum is not None else None
     if device is not None and said and _by_ffsplit(device):
-        return _GIVEN_UP * _milliseconds(device, "timeout", _DEVICE_MS) / 1000
+        return _QNETD_TIMEOUT_FACTOR * _milliseconds(device, "timeout", _DEVICE_MS) / 1000
     held = _DEVICE_MS + _DEVICE_SYNC_MS
     if device is not None:
         held = _milliseconds(device, "timeout", _DEVICE_MS) + _milliseconds(
             device, "sync_timeout", _DEVICE_SYNC_MS
         )
-    return held / 1000 + notice_seconds(configuration) + PAUSE_SECONDS
+    return held / 1000 + failure_detection_seconds(configuration) + PAUSE_SECONDS
 
 
-def notice_seconds(configuration: Configuration) -> float:
+def failure_detection_seconds(configuration: Configuration) -> float:
     """Returns the longest time in seconds that Corosync takes to notice missing members."""
     totem = configuration.totem
     coefficient = _milliseconds(totem, "token_coefficient", _COEFFICIENT_MS)

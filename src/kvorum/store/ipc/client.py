@@ -128,11 +128,11 @@ class StoreClient(Store):
         writer = await self._wait_connected(timeout)
         self._requests += 1
         left = max(0.1, until - loop.time())
-        wanted = tuple(self._exactly(one) for one in expect)
+        wanted = tuple(self._with_digest(one) for one in expect)
         message = messages.Transact(self._requests, tuple(operations), wanted, who, left)
         return await self._ask(writer, message, left + _GRACE)
 
-    def _exactly(self, expect: Expect) -> Expect:
+    def _with_digest(self, expect: Expect) -> Expect:
         """Returns the precondition with the file's digest added, so that the content is checked too.
 
         The digest is added only if it is missing and the mirror has the expected version of the file.
@@ -151,7 +151,7 @@ class StoreClient(Store):
         check_lease(name, owner, seconds)
         return await self._claim(name, owner, seconds)
 
-    async def let_go(self, name: str, owner: str) -> None:
+    async def release_lease(self, name: str, owner: str) -> None:
         if self._holders.get(name) == owner:
             await self._claim(name, owner, 0.0)
 
@@ -299,7 +299,7 @@ class StoreClient(Store):
             writer.write(messages.frame(messages.Hello(self._mark)))
             self._writer = writer
             while True:
-                self._told(messages.read_server_message(await messages.read_frame(reader)))
+                self._on_message(messages.read_server_message(await messages.read_frame(reader)))
         finally:
             writer.close()
             self._disconnected()
@@ -316,7 +316,7 @@ class StoreClient(Store):
                     )
                 )
 
-    def _told(self, message: messages.ServerMessage | messages.Unknown) -> None:
+    def _on_message(self, message: messages.ServerMessage | messages.Unknown) -> None:
         match message:
             case messages.Unknown():
                 log.debug("ignored a message of pve-cluster, whose version is newer than this program")
@@ -324,7 +324,7 @@ class StoreClient(Store):
                 self._version, self._mark = version, mark
                 self._apply(changes)
             case messages.Reply() | messages.History() | messages.Leased():
-                self._answered(message)
+                self._on_reply(message)
             case messages.Holders(owners):
                 self._holders = owners
             case messages.Value(node, key, value, ttl):
@@ -348,7 +348,7 @@ class StoreClient(Store):
                 if mark == self._mark:
                     self._version = version
 
-    def _answered(self, message: messages.Reply | messages.History | messages.Leased) -> None:
+    def _on_reply(self, message: messages.Reply | messages.History | messages.Leased) -> None:
         future = self._waiting.get(message.id)
         if future is None or future.done():
             return

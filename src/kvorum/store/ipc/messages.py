@@ -167,8 +167,8 @@ ClientMessage: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory
 ServerMessage: TypeAlias = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
 
 _encoder = msgspec.msgpack.Encoder()
-asking: msgspec.msgpack.Decoder[ClientMessage] = msgspec.msgpack.Decoder(ClientMessage)
-told: msgspec.msgpack.Decoder[ServerMessage] = msgspec.msgpack.Decoder(ServerMessage)
+client_decoder: msgspec.msgpack.Decoder[ClientMessage] = msgspec.msgpack.Decoder(ClientMessage)
+server_decoder: msgspec.msgpack.Decoder[ServerMessage] = msgspec.msgpack.Decoder(ServerMessage)
 
 
 ERRORS: dict[str, Callable[[str], KvorumError]] = {
@@ -188,10 +188,10 @@ class Unknown(msgspec.Struct, frozen=True):
     """The request's id, if the message is a request."""
 
 
-def read_asking(data: bytes) -> ClientMessage | Unknown:
+def read_client_message(data: bytes) -> ClientMessage | Unknown:
     """Decode a client's message. Raises ``msgspec.MsgspecError`` and ``ValueError`` for invalid data."""
     try:
-        return asking.decode(data)
+        return client_decoder.decode(data)
     except msgspec.ValidationError:
         if (unknown := _unknown(data, ClientMessage)) is None:
             raise
@@ -199,9 +199,9 @@ def read_asking(data: bytes) -> ClientMessage | Unknown:
 
 
 def read_server_message(data: bytes) -> ServerMessage | Unknown:
-    """Decode a server's message. Raises like ``read_asking``."""
+    """Decode a server's message. Raises like ``read_client_message``."""
     try:
-        return told.decode(data)
+        return server_decoder.decode(data)
     except msgspec.ValidationError:
         if (unknown := _unknown(data, ServerMessage)) is None:
             raise

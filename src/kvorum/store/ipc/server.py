@@ -26,19 +26,19 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.store.api import File
 from kvorum.store.disk.revisions import read_history
-from kvorum.store.fuse.corosync_conf import RUNNING
+from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages as stream
 from kvorum.store.names import is_hidden
 from kvorum.store.protocol import Changed, DiskSynced, LeaseTaken, Published, StatusChanged
-from kvorum.store.replica_driver import Heard, ReplicaDriver
+from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 
 log = logging.getLogger(__name__)
 
 _BACKLOG = 2048
 _BACKLOG_BYTES = 1 << 20
-_BEHIND_BYTES = 192 << 20
-_REQUESTS = 256
+_MAX_UNSENT_BYTES = 192 << 20
+_MAX_REQUESTS = 256
 
 _GATHER_SECONDS = 0.005
 """The minimum time between two deliveries of changes to the clients. Changes that arrive during this time are
@@ -48,7 +48,7 @@ sent together.
 _HELD_SECONDS = 0.05
 """How long to wait for a change to reach this node's disk. After that, the clients get the change anyway."""
 
-_OLDER = (
+_UNSUPPORTED_TEXT = (
     "pve-cluster on this node is older than the program that uses it and does not support this request; "
     "nothing was changed. Run: systemctl restart pve-cluster"
 )
@@ -69,7 +69,7 @@ class _Client:
     def send(self, data: bytes = b"") -> None:
         if self.queued:
             data, self.queued = b"".join((*self.queued, data)), []
-        if self.writer.transport.get_write_buffer_size() > _BEHIND_BYTES:
+        if self.writer.transport.get_write_buffer_size() > _MAX_UNSENT_BYTES:
             log.warning("closing the connection to a local client of the store, because it reads too slowly")
             self.writer.transport.abort()
         else:
@@ -88,12 +88,12 @@ class Server:
         self._backlog_bytes = 0
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
-        self._held: asyncio.TimerHandle | None = None
+        self._send_timer: asyncio.TimerHandle | None = None
         """The timer that delays sending the queued changes. It first runs while more changes are gathered,
         and then limits the wait for the disk.
         """
         self._gathered = False
-        self._told_at = float("-inf")
+        self._sent_at = float("-inf")
         """When changes were last sent to the clients, by the event loop's clock."""
         self._on_disk = False
         """Whether the queued changes are on disk."""
@@ -108,13 +108,13 @@ class Server:
         self._path.chmod(0o660)
         with contextlib.suppress(KeyError, PermissionError):
             os.chown(self._path, -1, grp.getgrnam("www-data").gr_gid)
-        forget = self._driver.listen(self._heard)
+        forget = self._driver.listen(self._on_event)
         try:
             yield
         finally:
             forget()
             server.close()
-            self._release()
+            self._send_queued()
             for client in list(self._clients):
                 client.writer.transport.abort()
             self._path.unlink(missing_ok=True)
@@ -133,27 +133,27 @@ class Server:
 
     # Sending
 
-    def _heard(self, heard: Heard) -> None:
+    def _on_event(self, heard: ListenerEvent) -> None:
         match heard:
             case Changed(version, changes, root):
                 message = stream.Changes(version, root, changes)
                 self._remember(message)
-                self._hold(message)
+                self._queue_change(message)
             case DiskSynced():
                 self._on_disk = True
                 if self._gathered:
-                    self._release()
+                    self._send_queued()
             case StatusChanged():
                 self.refresh()
-                self._tell_holders()
+                self._broadcast_holders()
             case LeaseTaken():
-                self._tell_holders()
+                self._broadcast_holders()
             case Published(node, key, value, ttl):
-                if key == RUNNING and node == self._driver.node:
+                if key == RUNNING_VERSION_KEY and node == self._driver.node:
                     self.refresh()  # an offline node may have been removed from corosync.conf
                 self._broadcast(stream.Value(node, key, value, ttl))
 
-    def _tell_holders(self) -> None:
+    def _broadcast_holders(self) -> None:
         """Send the owners of all leases to the clients if an owner has changed. A renewal sends nothing."""
         owners = {lease.name: lease.owner for lease in self._driver.leases()}
         if owners != self._holders:
@@ -167,7 +167,7 @@ class Server:
         while len(self._backlog) > _BACKLOG or self._backlog_bytes > _BACKLOG_BYTES:
             self._backlog_bytes -= _size(self._backlog.popleft()[1])
 
-    def _hold(self, message: stream.Changes) -> None:
+    def _queue_change(self, message: stream.Changes) -> None:
         """Queue a change, to be sent to the clients once it is on this node's disk.
 
         Changes that follow each other quickly are sent in one batch. Each delivery wakes the clients, which
@@ -177,25 +177,25 @@ class Server:
         for client, data in self._framed(message):
             client.queued.append(data)
         self._on_disk = False
-        if self._held is None:
-            since = self._loop.time() - self._told_at
+        if self._send_timer is None:
+            since = self._loop.time() - self._sent_at
             if since < _GATHER_SECONDS:
-                self._held = self._loop.call_later(_GATHER_SECONDS - since, self._gather_ended)
+                self._send_timer = self._loop.call_later(_GATHER_SECONDS - since, self._gather_ended)
             else:
                 self._gather_ended()
 
     def _gather_ended(self) -> None:
         self._gathered = True
         if self._on_disk:
-            self._release()
+            self._send_queued()
         else:
-            self._held = self._loop.call_later(_HELD_SECONDS, self._release)
+            self._send_timer = self._loop.call_later(_HELD_SECONDS, self._send_queued)
 
-    def _release(self) -> None:
-        if self._held is not None:
-            self._held.cancel()
-            self._held, self._gathered = None, False
-            self._told_at = self._loop.time()
+    def _send_queued(self) -> None:
+        if self._send_timer is not None:
+            self._send_timer.cancel()
+            self._send_timer, self._gathered = None, False
+            self._sent_at = self._loop.time()
             for client in list(self._clients):
                 if client.queued:
                     client.send()
@@ -260,7 +260,7 @@ class Server:
         self._clients.add(client)
         try:
             while True:
-                self._asked(client, stream.read_asking(await stream.read_frame(reader)))
+                self._on_message(client, stream.read_client_message(await stream.read_frame(reader)))
         except (asyncio.IncompleteReadError, ConnectionError):
             pass
         except (ValueError, msgspec.MsgspecError) as error:
@@ -274,12 +274,12 @@ class Server:
                 task.cancel()
             writer.transport.abort()
 
-    def _asked(self, client: _Client, message: stream.ClientMessage | stream.Unknown) -> None:
+    def _on_message(self, client: _Client, message: stream.ClientMessage | stream.Unknown) -> None:
         if isinstance(message, stream.Hello):
             self._greet(client, message.mark)
             return
         if isinstance(message, stream.Unknown):
-            client.send(stream.frame(stream.Reply(message.id, 0, "error", _OLDER)))
+            client.send(stream.frame(stream.Reply(message.id, 0, "error", _UNSUPPORTED_TEXT)))
             return
         if not client.private:
             action = (
@@ -287,9 +287,9 @@ class Server:
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", f"only root may {action}")))
             return
-        if len(client.requests) >= _REQUESTS:
+        if len(client.requests) >= _MAX_REQUESTS:
             text = (
-                f"{_REQUESTS} requests of this connection are already waiting; nothing was changed, try "
+                f"{_MAX_REQUESTS} requests of this connection are already waiting; nothing was changed, try "
                 "again later"
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", text)))

@@ -46,7 +46,7 @@ class PendingAcks:
 
     def waits(self, member: int, place: int) -> None:
         """Note that ``member`` waits for an acknowledgement up to the sequence number ``place``."""
-        if self._fallback.reaches(member, place):
+        if self._fallback.uses_datagrams(member, place):
             self._by_datagram[member] = place
         else:
             self._by_multicast = place

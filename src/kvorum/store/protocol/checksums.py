@@ -6,7 +6,7 @@ who can send to the group can write anyway. Each checksum is a truncated SHA-256
 accelerate SHA-256.
 
 Members exchange the tree's checksum in their ``State`` messages. The existing fields of that message must
-never change (``wire.GREETING``), so a new checksum algorithm needs an additional field.
+never change (``wire.HANDSHAKE_VERSION``), so a new checksum algorithm needs an additional field.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from kvorum.store.protocol.messages import Held, Hold
 LOST_TEXT = (
     "the cluster's members or votes changed before the lease was confirmed; assume that it was not granted"
 )
-MET_TEXT = "another node got the lease '{name}' first"
+CONFLICT_TEXT = "another node got the lease '{name}' first"
 BUSY_TEXT = "this node is already requesting '{name}'; wait for the answer, then try again"
 
 
@@ -67,7 +67,7 @@ class Claims:
         elif sender == self._state.me:
             pending = self._pending.pop(hold.claim, None)
             if pending is not None:
-                self._answer(pending.claim, Outcome.CONFLICT, MET_TEXT.format(name=pending.claim.name))
+                self._answer(pending.claim, Outcome.CONFLICT, CONFLICT_TEXT.format(name=pending.claim.name))
 
     def _on_held(self, sender: int, held: Held, members: frozenset[int]) -> None:
         """Record a member's confirmation of a claim. Answer the caller once all members have confirmed it."""

@@ -13,7 +13,7 @@ from kvorum.store.protocol.acks import PendingAcks
 from kvorum.store.protocol.fallback import MulticastFallback
 from kvorum.store.protocol.member_state import MemberState
 from kvorum.store.protocol.messages import Ack, AckRequest, Append, Propose, Resend
-from kvorum.store.protocol.requests import Flight, Requests
+from kvorum.store.protocol.requests import InFlightMessage, Requests
 from kvorum.store.protocol.sequence_buffer import SequenceBuffer
 from kvorum.store.protocol.sequencer import Sequencer
 
@@ -36,11 +36,11 @@ class DatagramSequencer(Sequencer):
         self._fallback = MulticastFallback(reach)
         self._acks = PendingAcks(self._fallback)
 
-    def propose(self, flight: Flight) -> None:
-        if self.me == self.first:
+    def propose(self, flight: InFlightMessage) -> None:
+        if self.me == self.sequencer_id:
             self._number(self.me, flight.message)
         else:
-            flight.multicast = not self._send((self.first,), flight.message)
+            flight.multicast = not self._send((self.sequencer_id,), flight.message)
 
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
         """Send a message to the members in ``to``; returns whether it was sent as a datagram.
@@ -48,7 +48,9 @@ class DatagramSequencer(Sequencer):
         A datagram is used only if every recipient currently gets datagrams (``MulticastFallback``) and has
         already sent an acknowledgement in this view. In all other cases the message is multicast.
         """
-        if all(self._on_disk[member] >= 0 and self._fallback.reaches(member, self.place) for member in to):
+        if all(
+            self._on_disk[member] >= 0 and self._fallback.uses_datagrams(member, self.place) for member in to
+        ):
             return self._outbox.send_datagram(to, message)
         self._outbox.send(message)
         return False
@@ -80,7 +82,7 @@ class DatagramSequencer(Sequencer):
 
     # Lost datagrams
 
-    def repeat_lost(self, requests: Requests) -> None:
+    def resend_lost(self, requests: Requests) -> None:
         """Recover from a lost datagram, because one of this node's requests is overdue.
 
         Three kinds of message may have been lost:
@@ -89,14 +91,14 @@ class DatagramSequencer(Sequencer):
         - The sequencer's ``Append``. This node asks for it with ``Resend``.
         - Another member's ``Ack``. This node asks for it with ``AckRequest``.
         """
-        place = requests.judged_at
+        place = requests.highest_awaited
         if place is not None and any(self._on_disk[member] < place for member in self._others):
             self._outbox.send(AckRequest(self.view, place))
-        unjudged = requests.unjudged
+        unjudged = requests.unsequenced
         for flight in unjudged:
             if not flight.multicast:
                 flight.multicast = True
-                self._fallback.lost(self.first, self.place)
+                self._fallback.lost(self.sequencer_id, self.place)
                 self._outbox.send(flight.message)
         if unjudged:
             self._outbox.send(Resend(self.view, self.place))
@@ -109,7 +111,7 @@ class DatagramSequencer(Sequencer):
         self._send_acks(on_disk)
 
     def _on_resend(self, member: int, place: int) -> None:
-        for kept in self._buffer.lacking(place):
+        for kept in self._buffer.to_resend(place):
             kept.multicast = True
             self._fallback.lost(member, self.place)
             self._outbox.send(kept.ordered)

@@ -86,7 +86,7 @@ class Entries:
         self.origins = requests.note_applied(self.origins, change, self.version)
         return Applied(changes, before)
 
-    def take_over(self, lead: messages.State, fetched: Fetched | None) -> Applied:
+    def sync_from_leader(self, lead: messages.State, fetched: Fetched | None) -> Applied:
         """Replace this member's history by the leader's. ``lead`` is the leader's ``State``.
 
         ``fetched`` is the difference between this member's tree and the leader's, or ``None`` if the trees

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-FALLBACK_PLACES = 8
+FALLBACK_LENGTH = 8
 """The length of the multicast period after a first lost datagram, in sequence numbers."""
 FALLBACK_MAX = 1024
 """The maximum length of a multicast period, in sequence numbers. A period grows to this length if datagrams
@@ -29,13 +29,13 @@ class MulticastFallback:
         self._until: dict[int, tuple[int, int]] = {}
         """Maps a member to its latest multicast period, as (last sequence number, length)."""
 
-    def reaches(self, member: int, place: int) -> bool:
+    def uses_datagrams(self, member: int, place: int) -> bool:
         """Returns whether to use a datagram for ``member`` at the sequence number ``place``."""
         return member in self._reached and place > self._until.get(member, (-1, 0))[0]
 
     def lost(self, member: int, place: int) -> None:
         """Start a multicast period for ``member``, which missed a datagram at sequence number ``place``."""
         until, span = self._until.get(member, (-1, 0))
-        again = span and place <= until + FALLBACK_PLACES
-        span = min(2 * span, FALLBACK_MAX) if again else FALLBACK_PLACES
+        again = span and place <= until + FALLBACK_LENGTH
+        span = min(2 * span, FALLBACK_MAX) if again else FALLBACK_LENGTH
         self._until[member] = place + span, span

@@ -26,7 +26,7 @@ _FIRST, _LAST, _PACKED = 1, 2, 4
 _PACK_BYTES = 16 * 1024
 """The smallest message that may be compressed."""
 _SAMPLE_BYTES = 8 * 1024
-_WHOLE = tuple(bytes((version, _FIRST | _LAST)) for version in range(256))
+_SINGLE_FRAME_HEADERS = tuple(bytes((version, _FIRST | _LAST)) for version in range(256))
 """The precomputed header of a single-frame message, for each protocol version. Most messages fit into one
 frame."""
 
@@ -34,7 +34,7 @@ frame."""
 def split(message: bytes, version: int) -> tuple[bytes, ...]:
     """Returns the frames that carry ``message``, in order. ``version`` is its protocol version."""
     if len(message) < _PACK_BYTES:
-        return (_WHOLE[version] + message,)
+        return (_SINGLE_FRAME_HEADERS[version] + message,)
     packed = _pack(message)
     kind = 0 if packed is None else _PACKED
     message = message if packed is None else packed
@@ -47,7 +47,7 @@ def split(message: bytes, version: int) -> tuple[bytes, ...]:
     )
 
 
-def whole(frame: bytes) -> bytes:
+def unwrap_single(frame: bytes) -> bytes:
     """Returns the message in ``frame``, which must be the message's only frame.
 
     Raises ``ValueError`` if the frame is damaged or contains only a part of a message.

@@ -52,9 +52,9 @@ class Leases:
         """The number of the most recent grant. Renewals and releases count as grants, too."""
         self._now = 0.0
         self._leases: dict[str, Lease] = {}
-        self._heard: dict[str, float] = {}
+        self._renewed_at: dict[str, float] = {}
         """Maps each lease's name to the time when this replica received its last grant or renewal."""
-        self._remembers_from = seconds_max + MARGIN_SECONDS
+        self._paused_until = seconds_max + MARGIN_SECONDS
         """The time until which no new leases are granted. Before this time, an unknown lease may still be
         valid, such as one from before a restart.
         """
@@ -71,7 +71,7 @@ class Leases:
         restart may still be valid.
         """
         if not self._now:
-            self._remembers_from += now
+            self._paused_until += now
         self._now = now
 
     def follows(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
@@ -94,7 +94,7 @@ class Leases:
                     f"there are already {LEASES_MAX} leases, which is the limit; '{name}' can't be added"
                 )
             return 0
-        left = self._heard[name] + held.seconds + MARGIN_SECONDS - self._now
+        left = self._renewed_at[name] + held.seconds + MARGIN_SECONDS - self._now
         if left > 0:
             return Refusal(f"'{name}' is held by {held.owner} for another {left:.0f} s, unless it is renewed")
         return held.number
@@ -115,28 +115,30 @@ class Leases:
             before = held.seconds if held is not None and held.owner == hold.owner else 0.0
             seconds = max(before, hold.seconds)
             self._leases[hold.name] = Lease(hold.name, hold.owner, seconds, self.count)
-            self._heard[hold.name] = self._now
+            self._renewed_at[hold.name] = self._now
         else:
             self._leases.pop(hold.name, None)
-            self._heard.pop(hold.name, None)
+            self._renewed_at.pop(hold.name, None)
         return True
 
     @property
     def forgotten_for(self) -> float:
-        """The seconds until new leases are granted again, or 0 if granting is not paused (see ``forget``)."""
-        return max(0.0, self._remembers_from - self._now)
+        """The seconds until new leases are granted again, or 0 if granting is not paused (see
+        ``pause_grants``).
+        """
+        return max(0.0, self._paused_until - self._now)
 
-    def adopt(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
+    def replace_all(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
         """Replace this replica's leases with the leader's. The duration of each lease starts again now."""
         self._leases = {lease.name: lease for lease in leases}
-        self._heard = dict.fromkeys(self._leases, self._now)
+        self._renewed_at = dict.fromkeys(self._leases, self._now)
         self.count = count
-        self._remembers_from = self._now + forgotten_for
+        self._paused_until = self._now + forgotten_for
 
-    def forget(self) -> None:
+    def pause_grants(self) -> None:
         """Pause the granting of leases, because this replica may not know all earlier leases.
 
         Granting resumes when the longest possible lease has expired. Renewals are paused too, because the
         lost nodes may have granted a known lease to another owner.
         """
-        self._remembers_from = self._now + self._seconds_max + MARGIN_SECONDS
+        self._paused_until = self._now + self._seconds_max + MARGIN_SECONDS

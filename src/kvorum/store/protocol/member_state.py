@@ -29,7 +29,7 @@ class MemberState:
         self.date = 0.0
         """The time of the last ``Clock`` event, in Unix seconds."""
 
-    def were_together(self, date: float) -> None:
+    def mark_connected(self, date: float) -> None:
         """Note that all members of the current view were still connected to each other at ``date``."""
         self.view = replace(self.view, time=max(self.view.time, date))
 

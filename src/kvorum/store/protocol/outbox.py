@@ -70,7 +70,7 @@ class Outbox:
         """
         self.serial += 1
         limit = stall.SLOW_SECONDS if origins is None else stall.TRANSFER_SECONDS
-        self._stalls.handed(self.serial, limit)
+        self._stalls.mark_submitted(self.serial, limit)
         record = Record(
             serial=self.serial,
             version=entries.version,
@@ -86,7 +86,7 @@ class Outbox:
         )
         self.effects.append(Persist(record))
 
-    def show(self, status: Status) -> None:
+    def set_status(self, status: Status) -> None:
         """Set the status, and report it if it changed."""
         if status != self.status:
             self.status = status

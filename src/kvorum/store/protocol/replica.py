@@ -114,12 +114,12 @@ class Replica:
     def step(self, event: Event) -> list[Effect]:
         """Take one event; returns the effects to carry out, in order."""
         self._outbox.effects = []
-        self._happened(event)
+        self._dispatch(event)
         if self._replication is not None:
             self._replication.send_requests()
         return self._outbox.effects
 
-    def _happened(self, event: Event) -> None:
+    def _dispatch(self, event: Event) -> None:
         # Each case that is tried costs time. So the frequent cases come first, and avoid positional patterns.
         match event:
             case DatagramReceived():
@@ -139,7 +139,7 @@ class Replica:
                 if number == self._outbox.timer:
                     self._timer_expired()
             case Left() | Moved() | DiskFailed():
-                self._no_member(event)
+                self._on_membership_lost(event)
             case Clock():
                 self._state.leases.clock(event.now)
                 self._withdrawal.clock(event.now, event.date)
@@ -148,7 +148,7 @@ class Replica:
                     f"{reason}; this node is read-only until its disk can be written to again"
                 )
             case Cancel() | RequestOverdue() | PublishLocal() | Claim():
-                self._asked(event)
+                self._on_local_call(event)
 
     # Views
 
@@ -163,7 +163,7 @@ class Replica:
         self._replication = None
         self._claims.give_up()
 
-    def _no_member(self, event: Left | Moved | DiskFailed) -> None:
+    def _on_membership_lost(self, event: Left | Moved | DiskFailed) -> None:
         """Handle an event that takes this node out of the group. After ``Moved``, the node rejoins."""
         if isinstance(event, DiskFailed):
             self._withdrawal.leave_permanently(event.reason)
@@ -171,7 +171,7 @@ class Replica:
         if self._withdrawal.withdrawn:
             return
         if isinstance(event, Left):
-            self._view_change.write_together()
+            self._view_change.persist_connected()
             self._view_change.leave_group(event.reason, changing=False, patience=REJOIN_AFTER)
         elif self.phase is not Phase.ALONE:
             self._withdrawal.leave_and_rejoin(event.reason)
@@ -180,7 +180,7 @@ class Replica:
         """Fail the waiting requests and refuse new ones, if the store is still not writable."""
         if self.status.writable:
             return
-        self._view_change.name_missing()
+        self._view_change.report_unfinished()
         self._refusing = True
         self._outbox.effects += self._requests.give_up(self.status.reason)
 
@@ -202,13 +202,13 @@ class Replica:
         else:
             self._requests.add(request)
 
-    def _asked(self, event: Cancel | RequestOverdue | PublishLocal | Claim) -> None:
+    def _on_local_call(self, event: Cancel | RequestOverdue | PublishLocal | Claim) -> None:
         match event:
             case Cancel(request_id):
                 self._outbox.effects += self._requests.cancel(request_id)
             case RequestOverdue():
                 if self._replication is not None:
-                    self._replication.sequencer.repeat_lost(self._requests)
+                    self._replication.sequencer.resend_lost(self._requests)
             case PublishLocal(key, value, ttl):
                 if self.phase is Phase.ALONE:
                     self._outbox.effects.append(Published(self._state.name, key, value, ttl))
@@ -229,7 +229,7 @@ class Replica:
         try:
             message = self._state.wire.decode(sender, frame)
         except UnknownVersion as error:
-            self._view_change.speaks_unknown(sender, error.version)
+            self._view_change.mark_unknown_version(sender, error.version)
         except ValueError as error:
             self._outbox.effects.append(Note(f"dropped a message of node id {sender}: {error}"))
         else:

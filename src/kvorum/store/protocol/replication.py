@@ -44,8 +44,8 @@ class Replication:
         for change in turn.changes:
             self._apply_change(turn, change)
         if turn.sender == self._state.me:
-            self._requests.landed(turn.changes[-1].seq, turn.number)
-        if self._state.stalls.completes(turn.number):
+            self._requests.mark_sequenced(turn.changes[-1].seq, turn.number)
+        if self._state.stalls.mark_message_end(turn.number):
             self.sequencer.synced(turn.number)
 
     def _apply_change(self, turn: Append, change: Change) -> None:

@@ -22,11 +22,11 @@ from dataclasses import dataclass
 from kvorum.store.protocol.events import Answer, Outcome, Request
 from kvorum.store.protocol.messages import Change, Origin, Propose
 
-_ORIGINS = 64
-_FAILED = 1024
+_MAX_ORIGINS = 64
+_MAX_FAILED = 1024
 BATCH_CHANGES = 64
 BATCH_BYTES = 192 * 1024
-FLYING_MAX = 2
+MAX_IN_FLIGHT = 2
 """The maximum number of messages that this node may have in flight. A message is in flight until every member
 has it on disk. Further requests wait, and are sent together in the next message.
 """
@@ -58,7 +58,7 @@ class _Pending:
 
 
 @dataclass(slots=True)
-class Flight:
+class InFlightMessage:
     """A message in flight: it carries this node's requests, and not every member has it on disk yet."""
 
     message: Propose
@@ -76,7 +76,7 @@ class Requests:
         self._seq = 0
         self._pending: dict[int, _Pending] = {}
         self._unsent: deque[int] = deque()
-        self._flying: deque[Flight] = deque()
+        self._in_flight: deque[InFlightMessage] = deque()
         self._after = 0
         """The request number of the last request that was sent in this view, or 0 if none was sent."""
 
@@ -89,9 +89,9 @@ class Requests:
         self._pending[self._seq] = _Pending(request, self._seq)
         self._unsent.append(self._seq)
 
-    def take(self, view: int) -> Iterator[Flight]:
+    def take(self, view: int) -> Iterator[InFlightMessage]:
         """Yields the messages to send now, each with as many requests as fit. Marks them as sent."""
-        while self._unsent and len(self._flying) < FLYING_MAX:
+        while self._unsent and len(self._in_flight) < MAX_IN_FLIGHT:
             changes: list[Change] = []
             size = 0
             while self._unsent and len(changes) < BATCH_CHANGES and size < BATCH_BYTES:
@@ -100,9 +100,9 @@ class Requests:
                     changes.append(self._message(pending, view))
                     size += pending.request.size
             if changes:
-                flight = Flight(Propose(tuple(changes), self._after))
+                flight = InFlightMessage(Propose(tuple(changes), self._after))
                 self._after = changes[-1].seq
-                self._flying.append(flight)
+                self._in_flight.append(flight)
                 yield flight
 
     def _message(self, pending: _Pending, view: int) -> Change:
@@ -137,12 +137,12 @@ class Requests:
         if (pending := self._pending.get(seq)) is not None:
             pending.place, pending.refusal, pending.errno = place, text, number
 
-    def landed(self, seq: int, place: int) -> None:
+    def mark_sequenced(self, seq: int, place: int) -> None:
         """Note that one of this node's messages was applied, and that its sequence number is ``place``.
 
         ``seq`` identifies the message by the last request number in it.
         """
-        for flight in self._flying:
+        for flight in self._in_flight:
             if flight.message.changes[-1].seq == seq:
                 flight.place = place
 
@@ -151,8 +151,8 @@ class Requests:
 
         ``place`` is the highest sequence number that all members have acknowledged.
         """
-        while self._flying and self._flying[0].place is not None and self._flying[0].place <= place:
-            self._flying.popleft()
+        while self._in_flight and self._in_flight[0].place is not None and self._in_flight[0].place <= place:
+            self._in_flight.popleft()
         answers: list[Answer] = []
         while self._pending:
             pending = next(iter(self._pending.values()))
@@ -167,16 +167,16 @@ class Requests:
         return answers
 
     @property
-    def judged_at(self) -> int | None:
+    def highest_awaited(self) -> int | None:
         """The highest sequence number for which this node awaits acknowledgements, or ``None``."""
-        places = [flight.place for flight in self._flying if flight.place is not None]
+        places = [flight.place for flight in self._in_flight if flight.place is not None]
         places += [pending.place for pending in self._pending.values() if pending.place is not None]
         return max(places, default=None)
 
     @property
-    def unjudged(self) -> list[Flight]:
+    def unsequenced(self) -> list[InFlightMessage]:
         """The messages that have not come back from the sequencer with a sequence number yet."""
-        return [flight for flight in self._flying if flight.place is None]
+        return [flight for flight in self._in_flight if flight.place is None]
 
     def cancel(self, request_id: int) -> list[Answer]:
         """Fail a request whose deadline has passed.
@@ -203,7 +203,7 @@ class Requests:
         answered once all members have the view's first entry on disk. All other requests are sent again.
         """
         self._unsent.clear()
-        self._flying.clear()
+        self._in_flight.clear()
         self._after = 0
         for pending in self._pending.values():
             if origin is None or pending.seq > origin.seq:
@@ -224,12 +224,12 @@ class Requests:
 def note_applied(origins: Mapping[str, Origin], change: Change, version: int) -> dict[str, Origin]:
     """Returns a copy of ``origins`` in which ``change`` is recorded as applied at ``version``.
 
-    If the table then has more than ``_ORIGINS`` origins, the one with the lowest version is dropped.
+    If the table then has more than ``_MAX_ORIGINS`` origins, the one with the lowest version is dropped.
     """
     old = origins.get(change.origin)
     failed = tuple(seq for seq in old.failed if seq >= change.floor) if old else ()
     result = {**origins, change.origin: Origin(change.seq, version, failed)}
-    if len(result) > _ORIGINS:
+    if len(result) > _MAX_ORIGINS:
         del result[min(result, key=lambda name: (result[name].version, name))]
     return result
 
@@ -237,5 +237,5 @@ def note_applied(origins: Mapping[str, Origin], change: Change, version: int) ->
 def note_refused(origins: Mapping[str, Origin], change: Change) -> dict[str, Origin]:
     """Returns a copy of ``origins`` in which ``change`` is recorded as refused."""
     old = origins.get(change.origin, Origin(0, 0))
-    failed = (*(seq for seq in old.failed if seq >= change.floor), change.seq)[-_FAILED:]
+    failed = (*(seq for seq in old.failed if seq >= change.floor), change.seq)[-_MAX_FAILED:]
     return {**origins, change.origin: Origin(change.seq, old.version, failed)}

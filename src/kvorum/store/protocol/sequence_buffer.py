@@ -4,8 +4,8 @@ The sequencer takes each member's messages in the order in which they were sent,
 next sequence number. Every member applies the messages in the order of these numbers. So a member can lag
 behind the others, but its history never differs from theirs.
 
-The sequencer keeps messages so that it can resend them. A member may have at most ``FLYING_MAX`` messages
-that are not yet on every member's disk. So it is enough to keep the last ``FLYING_MAX`` messages of each
+The sequencer keeps messages so that it can resend them. A member may have at most ``MAX_IN_FLIGHT`` messages
+that are not yet on every member's disk. So it is enough to keep the last ``MAX_IN_FLIGHT`` messages of each
 member, and memory use is bounded. This module does no I/O.
 """
 
@@ -16,11 +16,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from kvorum.store.protocol.messages import Append, Propose
-from kvorum.store.protocol.requests import FLYING_MAX
+from kvorum.store.protocol.requests import MAX_IN_FLIGHT
 
 
 @dataclass(slots=True)
-class Kept:
+class RetainedMessage:
     """A numbered message that the sequencer keeps in case it has to resend it."""
 
     ordered: Append
@@ -41,27 +41,29 @@ class SequenceBuffer:
         """The highest request number (``seq``) that the sequencer has accepted from each member."""
         self._waiting: dict[int, dict[int, Propose]] = {member: {} for member in members}
         """Maps each member to its messages that arrived out of order, keyed by ``Propose.after``."""
-        self._kept: dict[int, deque[Kept]] = {member: deque(maxlen=FLYING_MAX) for member in members}
+        self._kept: dict[int, deque[RetainedMessage]] = {
+            member: deque(maxlen=MAX_IN_FLIGHT) for member in members
+        }
 
     # For the sequencer
 
-    def admit(self, view: int, sender: int, message: Propose) -> Iterator[Kept]:
+    def admit(self, view: int, sender: int, message: Propose) -> Iterator[RetainedMessage]:
         """Accept a member's message, and yield the messages that can now get a sequence number.
 
         Messages are numbered in the order in which the member sent them. So a message that arrives early is
         held back until its predecessor arrives. Duplicates are ignored.
         """
         waiting = self._waiting[sender]
-        if message.after >= self._admitted[sender] and len(waiting) < FLYING_MAX:
+        if message.after >= self._admitted[sender] and len(waiting) < MAX_IN_FLIGHT:
             waiting[message.after] = message
         while (turn := waiting.pop(self._admitted[sender], None)) is not None:
             self._admitted[sender] = turn.changes[-1].seq
             self._numbered += 1
-            kept = Kept(Append(view, self._numbered, sender, turn.changes))
+            kept = RetainedMessage(Append(view, self._numbered, sender, turn.changes))
             self._kept[sender].append(kept)
             yield kept
 
-    def lacking(self, place: int) -> list[Kept]:
+    def to_resend(self, place: int) -> list[RetainedMessage]:
         """Returns the messages to resend to a member whose last sequence number is ``place``, in order.
 
         Messages that were already multicast are left out, because they can't have been lost.
@@ -76,7 +78,7 @@ class SequenceBuffer:
 
     def take(self, ordered: Append) -> Iterator[Append]:
         """Buffer the message ``ordered``, and yield all buffered messages that are next in sequence."""
-        if self.place < ordered.number <= self.place + FLYING_MAX * len(self._kept):
+        if self.place < ordered.number <= self.place + MAX_IN_FLIGHT * len(self._kept):
             self._early[ordered.number] = ordered
         while (turn := self._early.pop(self.place + 1, None)) is not None:
             self.place += 1

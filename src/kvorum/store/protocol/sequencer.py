@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from kvorum.store.protocol.member_state import MemberState
 from kvorum.store.protocol.messages import Ack, AckRequest, Append, Propose, Resend
-from kvorum.store.protocol.requests import Flight, Requests
+from kvorum.store.protocol.requests import InFlightMessage, Requests
 
 
 class Sequencer:
@@ -40,7 +40,7 @@ class Sequencer:
         self.me = state.me
         self.view = state.view.number
         self.members = members
-        self.first = min(members)
+        self.sequencer_id = min(members)
         """The node id of the sequencer."""
         self.place = 0
         """The sequence number of the last message that this member has applied, or 0 at first."""
@@ -57,9 +57,9 @@ class Sequencer:
         waiting for an acknowledgement.
         """
 
-    def propose(self, flight: Flight) -> None:
+    def propose(self, flight: InFlightMessage) -> None:
         """Send this member's changes to the sequencer."""
-        if self.me == self.first:
+        if self.me == self.sequencer_id:
             self._number(self.me, flight.message)
         else:
             self._outbox.send(flight.message)
@@ -72,16 +72,16 @@ class Sequencer:
             case Ack():
                 self._acked(sender, message.place)
             case Append():
-                if sender == self.first != self.me and message.sender in self.members:
+                if sender == self.sequencer_id != self.me and message.sender in self.members:
                     self._take(message)
             case Propose():
-                if self.me == self.first and sender != self.me:
+                if self.me == self.sequencer_id and sender != self.me:
                     self._number(sender, message)
             case AckRequest():
                 if sender != self.me:
                     self._on_ack_request(sender, message.place)
             case Resend():
-                if self.me == self.first:
+                if self.me == self.sequencer_id:
                     self._on_resend(sender, message.place)
 
     def _is_current(self, view: int) -> bool:
@@ -117,7 +117,7 @@ class Sequencer:
 
     # Lost messages
 
-    def repeat_lost(self, requests: Requests) -> None:
+    def resend_lost(self, requests: Requests) -> None:
         """Resend messages that may have been lost. Does nothing here, because Corosync loses none."""
 
     def _on_ack_request(self, member: int, place: int) -> None:

@@ -26,7 +26,7 @@ TRANSFER_SECONDS = 30.0
 
 
 @dataclass(slots=True)
-class _Handed:
+class _PendingWrite:
     serial: int
     since: float | None
     limit: float
@@ -42,18 +42,18 @@ class StallDetector:
 
     def __init__(self) -> None:
         self._now: float | None = None
-        self._unsynced: deque[_Handed] = deque()
+        self._unsynced: deque[_PendingWrite] = deque()
 
     @property
     def synced_all(self) -> bool:
         """Whether everything that was passed to the disk is written."""
         return not self._unsynced
 
-    def handed(self, serial: int, limit: float = SLOW_SECONDS) -> None:
+    def mark_submitted(self, serial: int, limit: float = SLOW_SECONDS) -> None:
         """Note that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
-        self._unsynced.append(_Handed(serial, self._now, limit))
+        self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
-    def completes(self, place: int) -> bool:
+    def mark_message_end(self, place: int) -> bool:
         """Note that all records of the message with the sequence number ``place`` were passed to the disk.
 
         Returns whether all records are already on disk. If they are not, ``synced`` reports ``place`` later.
@@ -74,12 +74,12 @@ class StallDetector:
             place = place if handed.place is None else handed.place
         return place
 
-    def pause(self, now: float) -> float:
+    def advance_clock(self, now: float) -> float:
         """Set the time; returns the seconds since the last call."""
         before, self._now = self._now, now
         return 0.0 if before is None else now - before
 
-    def late(self) -> float:
+    def overdue_seconds(self) -> float:
         """Returns how many seconds the oldest overdue record has waited, or 0 if no record is overdue."""
         if self._now is None:
             return 0.0

@@ -39,9 +39,9 @@ REJOIN_AFTER = 10.0
 """The seconds for which requests wait for this node to rejoin the group, for example while Corosync is not
 running. After this time, requests are refused.
 """
-TOGETHER_EVERY = 3600.0
+PERSIST_CONNECTED_EVERY = 3600.0
 """How often a node records on disk that the view's members are still connected, in seconds."""
-STATES_AFTER = 10.0
+VIEW_CHANGE_TIMEOUT = 10.0
 """How long a view change may take, in seconds. After this time, the node refuses requests and reports which
 members have not answered.
 """
@@ -123,7 +123,7 @@ class ViewChange:
         Requests wait for ``patience`` seconds before they are refused.
         """
         if self.phase is Phase.ACTIVE:
-            self._state.were_together(self._state.date)
+            self._state.mark_connected(self._state.date)
         self.phase = Phase.ALONE
         self._on_interrupted()
         self._direct = False
@@ -145,20 +145,20 @@ class ViewChange:
         if self._ballot.qdevice:
             self._ballot = replace(self._ballot, settled=False)
         if self.phase is Phase.ACTIVE:  # the view change writes this time to disk
-            self._state.were_together(change.now)
+            self._state.mark_connected(change.now)
         self._now, self._reach = change.now, change.reach
         self._ballots = here
         self._wire.reset()
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
-    def write_together(self) -> None:
+    def persist_connected(self) -> None:
         """Record on disk that all members of the writable view are still connected at this time.
 
         If this node later starts alone, its status shows the time as "last seen together".
         """
         if self.phase is not Phase.ACTIVE or len(self._round.ids) == 1:
             return
-        self._state.were_together(self._state.date)
+        self._state.mark_connected(self._state.date)
         view = self._state.view
         self._outbox.persist(self._entries, Applied((), ()), view=view, time=view.time)
 
@@ -167,7 +167,7 @@ class ViewChange:
         self.phase = Phase.GATHERING
         self._on_interrupted()
         self._set_status(False, True, "the members of the cluster changed; comparing their states")
-        self._outbox.start_timer(STATES_AFTER)
+        self._outbox.start_timer(VIEW_CHANGE_TIMEOUT)
         self._outbox.send(
             self._state.state_message(
                 begun.tag, self._direct, self._ballot, time=self._now, reach=self._reach
@@ -186,18 +186,18 @@ class ViewChange:
         self._round.states[sender] = state
         self._ballots[sender] = state.ballot
         if self._round.complete:
-            self._all_states()
+            self._on_all_states()
 
-    def _all_states(self) -> None:
-        foreign = views.foreign(self._round.states, self._ballots)
+    def _on_all_states(self) -> None:
+        foreign = views.foreign_cluster_errors(self._round.states, self._ballots)
         if foreign:
             # Each foreign member leaves the group by itself, which starts a new view change without it.
             if self._state.me in foreign:
                 self._outbox.effects.append(Leave(foreign[self._state.me]))
             return
-        version = wire.common(self._round.states)
+        version = wire.common_version(self._round.states)
         if not version:
-            self._set_status(False, False, wire.outdated(self._round.states))
+            self._set_status(False, False, wire.incompatible_message(self._round.states))
             self._outbox.start_timer(REFUSE_AFTER)
             return
         self._wire.use(version)
@@ -215,7 +215,7 @@ class ViewChange:
         elif self._state.view.history != history:
             self._state.view = replace(self._state.view, history=history)
         if self._entries.root == self._round.lead.root:
-            self._in_step()
+            self._adopt_leader_history()
         else:
             self._round.begin_fetching()
             self._outbox.send(messages.Index(self._round.tag, self._entries.checksums.entries))
@@ -234,16 +234,16 @@ class ViewChange:
             if following is not None:
                 self._outbox.send(following)
         elif piece.to == self._state.me and begun.fetched is not None and begun.fetched.add(piece):
-            self._in_step()
+            self._adopt_leader_history()
 
-    def _in_step(self) -> None:
+    def _adopt_leader_history(self) -> None:
         """Take over the leader's history, and write it to disk together with the new view.
 
         Called when this member's tree already equals the leader's, or when the last piece of the difference
         has arrived.
         """
         begun = self._round
-        taken = self._entries.take_over(begun.lead, begun.fetched)
+        taken = self._entries.sync_from_leader(begun.lead, begun.fetched)
         begun.fetched = None
         if begun.forming is not None:
             # This member now has the leader's history, so it may count itself as part of the new view. But
@@ -277,7 +277,7 @@ class ViewChange:
         else:
             self.phase = Phase.READ_ONLY
             self._set_status(False, False, verdict.reason, adoptable=verdict.adoptable)
-            if not verdict.count.quorate or verdict.count.firm:
+            if not verdict.count.quorate or verdict.count.exclusive_majority:
                 self._outbox.start_timer(REFUSE_AFTER)
             else:
                 self._outbox.stop_timer()  # the QDevice's vote will count soon, so requests wait for it
@@ -290,11 +290,11 @@ class ViewChange:
         self._ballot = replace(self._ballot, adopt=False)
         entries.version = max(state.version for state in self._round.states.values()) + 1
         entries.last_view = self._state.view.number
-        leases.adopt(lead.leases, lead.lease_count, lead.forgotten_for)
+        leases.replace_all(lead.leases, lead.lease_count, lead.forgotten_for)
         if any(ballot.adopt for ballot in self._ballots.values()):
-            leases.forget()
+            leases.pause_grants()
         self._outbox.persist(entries, Applied((), ()), node=self._state.name, time=self._now)
-        self._state.stalls.completes(0)
+        self._state.stalls.mark_message_end(0)
         self._outbox.effects.append(Changed(entries.version, (), entries.root))
         self._on_begin(self._round.ids, self._round.reach)
         self._set_status(True, False, "")
@@ -315,10 +315,10 @@ class ViewChange:
         if decided is None:
             return
         adopt = ballot.adopt and not decided.writable
-        if votes.firm != decided.count.firm or adopt:
+        if votes.exclusive_majority != decided.count.exclusive_majority or adopt:
             self._start_round(self._round.again())
 
-    def speaks_unknown(self, member: int, version: int) -> None:
+    def mark_unknown_version(self, member: int, version: int) -> None:
         """Note that ``member`` sent a message in a protocol version that this node does not support.
 
         The sender may run an incompatible version of Kvorum. Or the message may be left over from an earlier
@@ -326,7 +326,7 @@ class ViewChange:
         """
         self._round.unknown[member] = version
 
-    def name_missing(self) -> None:
+    def report_unfinished(self) -> None:
         """Report this node as read-only if the view change has still not finished.
 
         The status names the members that have not answered.
@@ -337,4 +337,4 @@ class ViewChange:
             self._set_status(False, False, missing or self._outbox.status.reason)
 
     def _set_status(self, writable: bool, changing: bool, reason: str, *, adoptable: bool = False) -> None:
-        self._outbox.show(Status(writable, changing, reason, self._round.ids, adoptable))
+        self._outbox.set_status(Status(writable, changing, reason, self._round.ids, adoptable))

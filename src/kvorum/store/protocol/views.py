@@ -48,7 +48,7 @@ class Count:
         return 2 * self.members > self.expected
 
     @property
-    def firm(self) -> bool:
+    def exclusive_majority(self) -> bool:
         """Whether the partition has a majority that no other partition can claim at the same time."""
         return self.majority_of_members or (self.quorate and self.settled)
 
@@ -90,7 +90,7 @@ def leader(states: Mapping[int, State]) -> int:
     return max(states, key=lambda node: (states[node].last_view, states[node].version, -node))
 
 
-def foreign(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
+def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
     """Returns an error message for each member that has another cluster's configuration, by node id.
 
     Members with the same history name form one side. The side with the most votes stays, and all other
@@ -134,7 +134,7 @@ def judge(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> Verdict
     view = View(number, known, max(view.time for view in newest))
     if not votes.quorate:
         return Verdict(False, votes, _no_majority(states, votes), view)
-    if not votes.firm:
+    if not votes.exclusive_majority:
         reason = "the QDevice has only just given its vote; waiting until no other node can still rely on it"
         return Verdict(False, votes, reason, view)
     agreed = all(other.members == known for other in newest)

@@ -5,8 +5,8 @@ each member's ``State`` names the oldest and the newest protocol version that it
 newest version that all its members support. A cluster therefore switches to a new protocol version when its
 last member is upgraded, and switches back if a member is downgraded.
 
-Some messages can be sent before the members have agreed on a version. They are listed in ``_BEFORE``, and
-always use version 3.
+Some messages can be sent before the members have agreed on a version. They are listed in
+``_HANDSHAKE_MESSAGES``, and always use version 3.
 
 To introduce a protocol version, add its format to ``FORMATS``. Keep the oldest version as long as users may
 upgrade from a release that supports nothing newer.
@@ -29,13 +29,13 @@ class Format:
     decode: Callable[[bytes], Message]
 
 
-GREETING = 3
+HANDSHAKE_VERSION = 3
 """The protocol version for messages that are sent before the members have agreed on a version. This number
 must never change.
 """
-_BEFORE = (messages.State, messages.Votes, messages.Publish)
-_GREETING_FORMAT = Format(messages.encode, messages.decode)
-FORMATS: Mapping[int, Format] = {3: _GREETING_FORMAT}
+_HANDSHAKE_MESSAGES = (messages.State, messages.Votes, messages.Publish)
+_HANDSHAKE_FORMAT = Format(messages.encode, messages.decode)
+FORMATS: Mapping[int, Format] = {3: _HANDSHAKE_FORMAT}
 """Maps each supported protocol version to its format. The version numbers must be consecutive."""
 
 
@@ -54,7 +54,7 @@ class Wire:
         """``package`` is this node's package version. Error messages on other nodes may show it."""
         self.package = package
         self.speaks = min(formats), max(formats)
-        self._formats = {GREETING: _GREETING_FORMAT, **formats}
+        self._formats = {HANDSHAKE_VERSION: _HANDSHAKE_FORMAT, **formats}
         self._assembly = frames.Assembly()
         self.use(self.speaks[0])
 
@@ -69,8 +69,8 @@ class Wire:
 
     def frames(self, message: Message) -> tuple[bytes, ...]:
         """Returns the frames that carry ``message``, in order."""
-        if isinstance(message, _BEFORE):
-            return frames.split(_GREETING_FORMAT.encode(message), GREETING)
+        if isinstance(message, _HANDSHAKE_MESSAGES):
+            return frames.split(_HANDSHAKE_FORMAT.encode(message), HANDSHAKE_VERSION)
         return frames.split(self._encode(message), self.version)
 
     def decode(self, sender: int, frame: bytes) -> Message | None:
@@ -90,22 +90,22 @@ class Wire:
         Raises the same errors as ``decode``. Also raises ``ValueError`` if the frame contains only a part of
         a message.
         """
-        return self._format_of(frame).decode(frames.whole(frame))
+        return self._format_of(frame).decode(frames.unwrap_single(frame))
 
     def _format_of(self, frame: bytes) -> Format:
-        spoken = self._formats.get(frame[0]) if frame else _GREETING_FORMAT
+        spoken = self._formats.get(frame[0]) if frame else _HANDSHAKE_FORMAT
         if spoken is None:
             raise UnknownVersion(frame[0])
         return spoken
 
 
-def common(states: Mapping[int, State]) -> int:
+def common_version(states: Mapping[int, State]) -> int:
     """Returns the newest version that all members speak, or 0 if they have none in common."""
     newest = min(state.speaks[1] for state in states.values())
     return newest if newest >= max(state.speaks[0] for state in states.values()) else 0
 
 
-def outdated(states: Mapping[int, State]) -> str:
+def incompatible_message(states: Mapping[int, State]) -> str:
     """Returns the error message for members without a common version. It names the nodes to upgrade."""
     latest = max(states.values(), key=lambda state: (state.speaks, state.name))
     old = [state for _, state in sorted(states.items()) if state.speaks[1] < latest.speaks[0]]

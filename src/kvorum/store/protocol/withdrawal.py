@@ -9,7 +9,13 @@ from __future__ import annotations
 from kvorum.store.protocol import stall
 from kvorum.store.protocol.events import Rejoin, Withdraw
 from kvorum.store.protocol.member_state import MemberState
-from kvorum.store.protocol.view_change import REFUSE_AFTER, REJOIN_AFTER, TOGETHER_EVERY, Phase, ViewChange
+from kvorum.store.protocol.view_change import (
+    PERSIST_CONNECTED_EVERY,
+    REFUSE_AFTER,
+    REJOIN_AFTER,
+    Phase,
+    ViewChange,
+)
 
 
 class Withdrawal:
@@ -23,8 +29,8 @@ class Withdrawal:
 
     def clock(self, now: float, date: float) -> None:
         """Handle a ``Clock`` event. Leave the group if this process was frozen or the disk is slow."""
-        pause = self._state.stalls.pause(now)
-        late = self._state.stalls.late()
+        pause = self._state.stalls.advance_clock(now)
+        late = self._state.stalls.overdue_seconds()
         self._state.date = date
         if self.withdrawn:
             return
@@ -35,8 +41,8 @@ class Withdrawal:
                 f"this node's disk has not completed a write for {late:.0f} s, so the node is read-only "
                 "until it does; the other nodes continue"
             )
-        elif date - self._state.view.time > TOGETHER_EVERY:
-            self._view_change.write_together()
+        elif date - self._state.view.time > PERSIST_CONNECTED_EVERY:
+            self._view_change.persist_connected()
 
     def leave(self, reason: str, *, patience: float = REFUSE_AFTER, changing: bool = False) -> None:
         """Leave the group until all pending records are on disk."""

@@ -103,9 +103,9 @@ class FuseWorkers:
         try:
             waits_for = worker.send(None)
         except StopIteration:
-            self._gone(None)
+            self._on_worker_exit(None)
         except BaseException as error:
-            self._gone(error)
+            self._on_worker_exit(error)
         else:
             if waits_for is _REQUEST:
                 self._wait(worker)
@@ -115,7 +115,7 @@ class FuseWorkers:
                 waits_for._asyncio_future_blocking = False  # as a task does when it starts to wait
                 waits_for.add_done_callback(lambda _: self._resume(worker))
 
-    def _gone(self, error: BaseException | None) -> None:
+    def _on_worker_exit(self, error: BaseException | None) -> None:
         self._count -= 1
         if error is not None:
             log.error("a worker of the file system failed: %r", error)
@@ -137,7 +137,7 @@ class FuseWorkers:
     def notify_closing(self, _fd: int) -> None:
         """Wake all idle workers, which then end. Busy workers end after their current request."""
         self._closing = True
-        self._watch_no_more()
+        self._stop_watching()
         idle, self._idle = self._idle, []
         for worker in idle:
             self._loop.call_soon(self._resume, worker)
@@ -152,9 +152,9 @@ class FuseWorkers:
         if self._idle:
             self._resume(self._idle.pop())
         else:
-            self._watch_no_more()
+            self._stop_watching()
 
-    def _watch_no_more(self) -> None:
+    def _stop_watching(self) -> None:
         if self._watched is not None:
             self._loop.remove_reader(self._watched)
             self._watched = None

@@ -90,7 +90,7 @@ class KernelFlusher(Flusher):
         try:
             self._call(self._submit, self._context, ctypes.c_long(1), self._controls)
         except OSError as error:
-            self._loop.call_soon(self._tell, error)
+            self._loop.call_soon(self._call_done, error)
 
     def close(self) -> None:
         self._loop.remove_reader(self._eventfd)
@@ -109,9 +109,9 @@ class KernelFlusher(Flusher):
         if self._call(self._getevents, self._context, one, one, ctypes.byref(self._event), None) != 1:
             return
         result = int(self._event.result)
-        self._tell(OSError(-result, os.strerror(-result)) if result < 0 else None)
+        self._call_done(OSError(-result, os.strerror(-result)) if result < 0 else None)
 
-    def _tell(self, error: OSError | None) -> None:
+    def _call_done(self, error: OSError | None) -> None:
         done, self._done = self._done, None
         if done is not None:
             done(error)

@@ -192,8 +192,8 @@ async def test_the_token_that_a_node_came_with_goes_with_it(
     node: tuple[Cluster, PlayedHost, MemoryStore],
 ) -> None:
     _, _, store = node
-    tokens, came, _ = Tokens().made("root@pam", 10, 1.0)
-    tokens, other, _ = tokens.used_by(came, "n3", 2.0).made("root@pam", 10, 3.0)
+    tokens, came, _ = Tokens().with_new_token("root@pam", 10, 1.0)
+    tokens, other, _ = tokens.bind_to_node(came, "n3", 2.0).with_new_token("root@pam", 10, 3.0)
     await store.write(join_token.FILE, tokens.text())
     await remove(store, "n3", "root@pam")
     file = store.read(join_token.FILE)
@@ -205,8 +205,8 @@ async def test_a_node_whose_join_never_ended_keeps_its_token(
 ) -> None:
     _, _, store = node
     await store.transact([Delete("nodes/n3/pve-ssl.pem")])
-    tokens, came, _ = Tokens().made("root@pam", 10, 1.0)
-    text = tokens.used_by(came, "n3", 2.0).text()
+    tokens, came, _ = Tokens().with_new_token("root@pam", 10, 1.0)
+    text = tokens.bind_to_node(came, "n3", 2.0).text()
     await store.write(join_token.FILE, text)
     await remove(store, "n3", "root@pam")
     file = store.read(join_token.FILE)
@@ -340,8 +340,8 @@ async def test_a_removed_node_stops_its_corosync_and_reports_why(
 
 def test_the_list_of_former_nodes_is_bounded_and_ignores_garbage() -> None:
     text = "garbage"
-    for n in range(removed.KEPT + 5):
+    for n in range(removed.MAX_ENTRIES + 5):
         text = removed.added(text, Removed(f"n{n}", f"{n:02X}", n, "root@pam"))
     rows = removed.read(text)
-    assert len(rows) == removed.KEPT and rows[-1].node == "n104" and rows[0].node == "n5"
+    assert len(rows) == removed.MAX_ENTRIES and rows[-1].node == "n104" and rows[0].node == "n5"
     assert removed.read("[1]") == ()

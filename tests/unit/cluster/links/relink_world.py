@@ -88,14 +88,14 @@ class World(Peers):
         quorate = here >= min(self.now.quorum, self.expected // 2 + 1)
         self.store.set_membership(Membership("home", members, quorate=quorate, version=1, config_version=1))
 
-    def meet(self) -> None:
+    def form_memberships(self) -> None:
         """Updates the membership: only nodes with a usable address on link 0 are online."""
         usable = [n.name for n in self.now.nodes if n.addresses[0] not in self.unusable]
         self.members([name for name in self.online if name in usable])
 
     def expect(self, votes: int) -> None:
         self.expected = votes
-        self.meet()
+        self.form_memberships()
 
     @property
     def now(self) -> Configuration:
@@ -112,7 +112,7 @@ class World(Peers):
 
     async def followed(self, version: int) -> list[str]:
         self.store.moment()
-        self.meet()
+        self.form_memberships()
         return self.late
 
     async def call(

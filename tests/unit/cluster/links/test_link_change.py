@@ -9,12 +9,12 @@ from kvorum.cluster.links.change import (
     Change,
     added,
     addresses_of,
-    ending,
     moved,
+    recovery_change,
     refusals,
     removed,
 )
-from kvorum.cluster.links.pending_change import UnderWay
+from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.corosync import Configuration, ConfiguredNode
 
@@ -61,7 +61,7 @@ def test_from_any_version_in_between_a_change_goes_on_or_back(link: int) -> None
     for change in (moved(old, link, "n2", "10.9.0.2", None), removed(old, link), added(old, 3, NEW, None)):
         versions = [old, *way(old, change)]
         for at in versions:
-            to = ending(at, change)
+            to = recovery_change(at, change)
             end = [at, *way(at, to)][-1]
             wanted = change.after if at is versions[-1] else change.before
             assert addresses_of(end, change.link) == dict(wanted)
@@ -70,11 +70,11 @@ def test_from_any_version_in_between_a_change_goes_on_or_back(link: int) -> None
 
 def test_a_change_is_kept_as_text() -> None:
     old = configuration()
-    under = UnderWay(moved(old, 1, "n3", "10.1.0.33", 4), "n1")
-    assert UnderWay.read(under.text()) == under
+    under = PendingLinkChange(moved(old, 1, "n3", "10.1.0.33", 4), "n1")
+    assert PendingLinkChange.read(under.text()) == under
     for text in ("", "{}", '{"link": "x"}'):
         with pytest.raises(ValueError, match=r"link-change\.json.*remove it"):
-            UnderWay.read(text)
+            PendingLinkChange.read(text)
 
 
 def test_a_record_of_version_0_1_0_is_read() -> None:
@@ -86,10 +86,10 @@ def test_a_record_of_version_0_1_0_is_read() -> None:
     )
     before, after = {"n1": "10.0.0.1", "n2": "10.0.0.2"}, {"n1": "10.0.0.1", "n2": "10.0.0.22"}
     parts = (0, before, after, {"knet_link_priority": "1"}, {})
-    assert UnderWay.read(text % "") == UnderWay(Change(*parts), "n1")
+    assert PendingLinkChange.read(text % "") == PendingLinkChange(Change(*parts), "n1")
     listed = ', "listed": {"name": "n2", "nodeid": 2, "votes": 1, "addresses": {"0": "10.0.0.2"}}'
     node = ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})
-    assert UnderWay.read(text % listed) == UnderWay(Readdress(*parts, node), "n1")
+    assert PendingLinkChange.read(text % listed) == PendingLinkChange(Readdress(*parts, node), "n1")
 
 
 def test_a_node_that_was_removed_meanwhile_has_no_part_in_it() -> None:

@@ -13,8 +13,8 @@ import pytest
 from relink_world import PowerCut, World, configuration
 
 from kvorum.cluster.leave.removal import draft
-from kvorum.cluster.links.pending_change import FILE, UnderWay
-from kvorum.cluster.links.readdress import Readdress, refusals, stands_aside
+from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
+from kvorum.cluster.links.readdress import Readdress, is_temporarily_removed, refusals
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration
 
@@ -57,10 +57,10 @@ def has(world: World, address: str, old: Configuration = OLD) -> bool:
 
 
 async def settle(world: World) -> None:
-    task = asyncio.create_task(world.relinker().tend(world.log.append))
+    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
     async with asyncio.timeout(10):
         while world.store.read(FILE) is not None:
-            world.meet()
+            world.form_memberships()
             await asyncio.sleep(0)
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
@@ -97,7 +97,7 @@ async def test_power_cut_at_any_moment_the_node_has_one_address_or_the_other(old
         assert has(world, "10.0.0.3", old) or has(world, NEW_ADDRESS, old), f"cut at moment {cut}"
         holds(world, old)
         if not has(world, NEW_ADDRESS, old):
-            world.meet()
+            world.form_memberships()
             await world.relinker().carry_out(moving(world.now), "root@pam", world.log.append)
         assert has(world, NEW_ADDRESS, old)
         cut += 1
@@ -122,7 +122,7 @@ async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: 
 
 async def test_the_first_online_node_finishes_the_change_of_an_offline_node(world: World) -> None:
     heavy = OLD.with_votes("n1", 2)
-    await world.store.write(FILE, UnderWay(moving(heavy), "n2").text())
+    await world.store.write(FILE, PendingLinkChange(moving(heavy), "n2").text())
     await world.store.write("corosync.conf", heavy.without_node("n3").bumped().text)
     world.online = ("n1", "n3")
     await settle(world)
@@ -131,10 +131,10 @@ async def test_the_first_online_node_finishes_the_change_of_an_offline_node(worl
 
 
 async def test_the_change_of_another_online_node_is_left_to_it(world: World) -> None:
-    await world.store.write(FILE, UnderWay(moving(), "n2").text())
-    task = asyncio.create_task(world.relinker().tend(world.log.append))
+    await world.store.write(FILE, PendingLinkChange(moving(), "n2").text())
+    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
     for _ in range(20):
-        world.meet()
+        world.form_memberships()
         await asyncio.sleep(0)
     assert world.store.read(FILE) is not None and not world.log
     task.cancel()
@@ -142,15 +142,17 @@ async def test_the_change_of_another_online_node_is_left_to_it(world: World) -> 
 
 
 def test_a_change_of_address_is_stored_as_text() -> None:
-    under = UnderWay(moving(), "n1")
-    assert UnderWay.read(under.text()) == under
-    assert UnderWay.read(under.text()).change.aside == "n3"
+    under = PendingLinkChange(moving(), "n1")
+    assert PendingLinkChange.read(under.text()) == under
+    assert PendingLinkChange.read(under.text()).change.aside == "n3"
 
 
 def test_only_the_affected_node_leaves_the_configuration() -> None:
     without = OLD.without_node("n3").bumped()
-    assert stands_aside(moving(), "n3", without)
-    assert not stands_aside(moving(), "n2", without) and not stands_aside(moving(), "n3", OLD)
+    assert is_temporarily_removed(moving(), "n3", without)
+    assert not is_temporarily_removed(moving(), "n2", without) and not is_temporarily_removed(
+        moving(), "n3", OLD
+    )
 
 
 HEAVY = OLD.with_votes("n3", 2).without_node("n2")
@@ -181,7 +183,7 @@ async def test_all_checks_run_before_anything_is_changed(world: World) -> None:
 
 
 async def test_a_node_that_is_removed_is_not_listed_again(world: World) -> None:
-    await world.store.write(FILE, UnderWay(moving(), "n2").text())
+    await world.store.write(FILE, PendingLinkChange(moving(), "n2").text())
     removal = draft(world.store, "n3", "root@pam", 0.0)
     other = draft(world.store, "n2", "root@pam", 0.0)
     assert removal is not None and other is not None

@@ -10,7 +10,7 @@ import pytest
 from relink_world import PowerCut, World, configuration
 
 from kvorum.cluster.links.change import Change, added, addresses_of, moved, removed
-from kvorum.cluster.links.pending_change import FILE, UnderWay
+from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.store import Operation, Write
 
@@ -40,7 +40,7 @@ def holds(world: World) -> None:
 
 async def settle(world: World) -> None:
     """Starts a daemon and waits until it has finished the interrupted change."""
-    task = asyncio.create_task(world.relinker().tend(world.log.append))
+    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
     async with asyncio.timeout(10):
         while world.store.read(FILE) is not None:
             await asyncio.sleep(0)
@@ -142,7 +142,7 @@ async def test_the_last_link_between_two_nodes_is_not_removed(world: World) -> N
 
 
 async def test_the_second_of_two_concurrent_changes_is_refused(world: World) -> None:
-    await world.store.write(FILE, UnderWay(CHANGES["add"], "n2").text())
+    await world.store.write(FILE, PendingLinkChange(CHANGES["add"], "n2").text())
     for attempt in (
         world.relinker().check(CHANGES["move"]),
         world.relinker().carry_out(CHANGES["move"], "root@pam", world.log.append),
@@ -155,7 +155,7 @@ async def test_the_second_of_two_concurrent_changes_is_refused(world: World) -> 
 async def test_the_next_node_finishes_the_change_of_an_offline_node(world: World) -> None:
     change = CHANGES["move"]
     await world.store.write("corosync.conf", OLD.without_link(1).bumped().text)
-    await world.store.write(FILE, UnderWay(change, "n2").text())
+    await world.store.write(FILE, PendingLinkChange(change, "n2").text())
     world.members(["n1", "n3"])
     await world.relinker().take_over(world.log.append)
     assert addresses_of(world.now, 1) == dict(change.before) and world.store.read(FILE) is None
@@ -164,7 +164,7 @@ async def test_the_next_node_finishes_the_change_of_an_offline_node(world: World
 
 async def test_a_conflict_before_anything_was_written_takes_nothing_back(world: World) -> None:
     """Another node began a link change a moment earlier. This node must fail without undoing that change."""
-    theirs = UnderWay(CHANGES["add"], "n2").text()
+    theirs = PendingLinkChange(CHANGES["add"], "n2").text()
     original = type(world.store).transact
 
     async def transact(operations: Sequence[Operation], *args: object, **more: object) -> int:

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
 from qnetd_authority import Authority
 
-from kvorum.cluster.qdevice.certificate import Request, Signed, answer_of, authority_in
+from kvorum.cluster.qdevice.certificate import Request, Signed, authority_in, parse_signed
 from kvorum.cluster.qdevice.qnetd import commands_by_hand
 from kvorum.core.errors import KvorumError
 
@@ -58,7 +58,7 @@ def test_the_line_of_the_commands_by_hand_is_read(authority: Authority, request_
     assert base64.b64encode(request_.der).decode() in commands[1]
     signed = authority.sign(request_.der)
     line = f"{base64.b64encode(signed.certificate).decode()}.{base64.b64encode(signed.authority).decode()}\n"
-    assert answer_of(line) == signed
+    assert parse_signed(line) == signed
     for cut in (line[:-9], line[: len(line) // 2], "", "a.b"):
         with pytest.raises(KvorumError, match="the answer is incomplete"):
-            answer_of(cut)
+            parse_signed(cut)

@@ -68,11 +68,11 @@ class World(Peers):
             self.reached(f"{what} {'with' if self.has_device else 'before'} the device")
         return {"installed": True, "way": self.way if node == "n2" else ""}
 
-    async def behind(self, version: int) -> list[str]:
+    async def wait_for_version(self, version: int) -> list[str]:
         self.reached("corosync")
         return []
 
-    async def cast(self) -> bool:
+    async def has_device_vote(self) -> bool:
         self.reached("vote")
         return True
 
@@ -265,7 +265,7 @@ async def test_a_removal_that_breaks_off_is_finished_when_the_daemon_is_back(
 async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_daemon(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recovery, "LEAST_PAUSE_S", 0.0)
+    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
     await world.set_up()
     world.at = "corosync"
@@ -276,7 +276,7 @@ async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_d
         await remove(world.changer, lambda line: None)
     world.at = ""
     async with asyncio.timeout(5):
-        while world.changer.journal.there():
+        while world.changer.journal.has_unfinished():
             await asyncio.sleep(0.01)
     assert not world.has_device and not world.has_certificates
     task.cancel()

@@ -10,8 +10,8 @@ from kvorum.cluster.qdevice.device import (
     advice,
     algorithm_of,
     check_setup,
-    misfit,
-    suitable,
+    choose_algorithm_and_votes,
+    mismatch_warning,
     with_device,
     without_device,
 )
@@ -35,7 +35,7 @@ def test_an_even_count_gets_ffsplit_and_an_odd_one_lms(
     count: int, algorithm: str, votes: int, total: int, quorum: int
 ) -> None:
     configuration = cluster(count)
-    chosen, device_votes = suitable(configuration)
+    chosen, device_votes = choose_algorithm_and_votes(configuration)
     assert (chosen, device_votes) == (algorithm, votes)
     made = with_device(configuration, Device("10.0.0.9", chosen, device_votes))
     assert made.config_version == configuration.config_version + 1
@@ -113,8 +113,10 @@ def test_an_odd_count_and_unequal_votes_are_warned_about() -> None:
 
 
 def test_a_device_that_no_longer_suits_the_nodes_is_reported() -> None:
-    assert misfit(cluster(2)) == ""
+    assert mismatch_warning(cluster(2)) == ""
     two = with_device(cluster(2), Device("10.0.0.9", "ffsplit", 1))
-    assert misfit(two) == ""
+    assert mismatch_warning(two) == ""
     three = two.with_node(ConfiguredNode("n3", 3, 1, {0: "10.0.0.3"}))
-    assert "does not fit 3 nodes; set it up again (pvecm qdevice setup 10.0.0.9 --force)" in misfit(three)
+    assert "does not fit 3 nodes; set it up again (pvecm qdevice setup 10.0.0.9 --force)" in mismatch_warning(
+        three
+    )

@@ -64,7 +64,7 @@ class Node(LocalDevice):
     async def follow(self) -> None:
         """Apply the store with a new follower, as after a restart of pvedaemon."""
         with contextlib.suppress(KvorumError):
-            await DeviceFollower(self.store, self, lambda: 99).now()
+            await DeviceFollower(self.store, self, lambda: 99).apply_now()
 
     async def set_up(self) -> None:
         await self.store.write(AUTHORITY_FILE, "authority")

@@ -10,7 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.qdevice.guests import Guest, Known, guest_at, guest_with, look, node_of_guest_at
+from kvorum.cluster.qdevice.guests import (
+    Guest,
+    MachineAddresses,
+    guest_at,
+    guest_with,
+    node_of_guest_at,
+    resolve_addresses,
+)
 from kvorum.store.memory import MemoryStore
 
 MAC = "bc:24:11:00:00:07"
@@ -29,27 +36,29 @@ GUESTS = [(Guest("100", "n1"), OTHER), (Guest("101", "n2"), VOTER)]
 @pytest.mark.parametrize(
     ("known", "guest"),
     [
-        (Known(frozenset({"10.0.0.7"}), frozenset({MAC})), Guest("101", "n2")),
-        (Known(frozenset({"10.0.0.9"})), Guest("100", "n1")),
-        (Known(frozenset({"10.0.0.7"})), None),
-        (Known(frozenset({"10.0.0.5"}), frozenset({"bc:24:11:00:00:05"})), None),
-        (Known(frozenset()), None),
+        (MachineAddresses(frozenset({"10.0.0.7"}), frozenset({MAC})), Guest("101", "n2")),
+        (MachineAddresses(frozenset({"10.0.0.9"})), Guest("100", "n1")),
+        (MachineAddresses(frozenset({"10.0.0.7"})), None),
+        (MachineAddresses(frozenset({"10.0.0.5"}), frozenset({"bc:24:11:00:00:05"})), None),
+        (MachineAddresses(frozenset()), None),
     ],
 )
 def test_a_guest_is_known_by_its_hardware_address_or_its_configured_one(
-    known: Known, guest: Guest | None
+    known: MachineAddresses, guest: Guest | None
 ) -> None:
     assert guest_with(known, GUESTS) == guest
 
 
 def test_the_mac_of_an_address_is_read_from_the_kernel(tmp_path: Path) -> None:
     arp = tmp_path / "arp"
-    assert look("10.0.0.7", arp) == Known(frozenset({"10.0.0.7"})), "no table, no hardware"
+    assert resolve_addresses("10.0.0.7", arp) == MachineAddresses(frozenset({"10.0.0.7"})), (
+        "no table, no hardware"
+    )
     arp.write_text(ARP)
-    assert look("10.0.0.7", arp) == Known(frozenset({"10.0.0.7"}), frozenset({MAC}))
-    assert look("10.0.0.8", arp).hardware == frozenset(), "nobody answers there"
+    assert resolve_addresses("10.0.0.7", arp) == MachineAddresses(frozenset({"10.0.0.7"}), frozenset({MAC}))
+    assert resolve_addresses("10.0.0.8", arp).hardware == frozenset(), "nobody answers there"
     for nobody in ("no such name.invalid", ""):
-        assert look(nobody, arp) == Known(frozenset())
+        assert resolve_addresses(nobody, arp) == MachineAddresses(frozenset())
 
 
 async def test_the_store_and_etc_pve_give_the_same_result(tmp_path: Path) -> None:
@@ -67,6 +76,6 @@ async def test_the_store_and_etc_pve_give_the_same_result(tmp_path: Path) -> Non
 
 def test_a_hanging_lookup_blocks_no_caller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hang = threading.Event()
-    monkeypatch.setattr("kvorum.cluster.qdevice.guests.look", lambda address: hang.wait(20))
+    monkeypatch.setattr("kvorum.cluster.qdevice.guests.resolve_addresses", lambda address: hang.wait(20))
     assert node_of_guest_at("10.0.0.9", tmp_path, 0.05) == ""
     hang.set()

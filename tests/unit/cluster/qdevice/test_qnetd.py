@@ -41,10 +41,10 @@ class Machine:
 async def test_a_qnetd_that_is_off_serves_nobody_and_is_started() -> None:
     machine = Machine("off")
     host = QnetdHost(machine)
-    assert await host.served("home") == 0
+    assert await host.count_connected_nodes("home") == 0
     await host.start()
     assert machine.state == "running"
-    assert await host.served("home") == 2
+    assert await host.count_connected_nodes("home") == 2
 
 
 async def test_a_masked_qnetd_is_reported_with_the_remedy() -> None:
@@ -84,4 +84,4 @@ async def test_in_a_container_a_qnetd_that_runs_is_enough(state: str, made: bool
         with pytest.raises(KvorumError, match=said):
             await QnetdHost(machine).start()
     assert not [words for words in machine.ran if words.startswith("systemctl")]
-    assert await QnetdHost(machine).served("home") == (2 if state == "running" else 0)
+    assert await QnetdHost(machine).count_connected_nodes("home") == (2 if state == "running" else 0)

@@ -9,7 +9,7 @@ import pytest
 from kvorum.cluster.rename.names import FormerName, hosts, present_name, read_former, renamed, with_former
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.store.rename_marker import listed_name, naming_text
+from kvorum.store.rename_marker import listed_name, marker_text
 
 CASES = {
     "storage.cfg": (
@@ -97,7 +97,7 @@ def test_a_former_name_leads_to_the_present_one_until_it_is_reused() -> None:
 def test_between_two_names_the_listed_one_counts(tmp_path) -> None:  # type: ignore[no-untyped-def]
     marker = tmp_path / "renaming"
     assert listed_name("hp", ["n1", "n3"], marker) == "hp"
-    marker.write_text(naming_text("n3", "hp"))
+    marker.write_text(marker_text("n3", "hp"))
     assert listed_name("hp", ["n1", "n3"], marker) == "n3"
     assert listed_name("n3", ["n1", "hp"], marker) == "hp"
     assert listed_name("n1", ["n3", "hp"], marker) == "n1"

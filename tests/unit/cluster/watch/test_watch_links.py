@@ -3,21 +3,21 @@
 import pytest
 
 from kvorum.cluster.watch.links import (
-    Counted,
     LinkState,
+    LinkStats,
     Sample,
     Trouble,
-    kept,
     measured,
     sentence,
     troubles,
+    with_sample,
 )
 
 DOWN, LOSS, SLOW = (Trouble(kind, 2, 0) for kind in ("down", "loss", "slow"))
 
 
 def sample(at: float, pings: int, pongs: int, *, connected: bool = True, downs: int = 0) -> Sample:
-    return Sample(at, {(2, 0): Counted(connected, 400, pings, pongs, downs)})
+    return Sample(at, {(2, 0): LinkStats(connected, 400, pings, pongs, downs)})
 
 
 def state(loss: float | None = 0.0, latency_us: int = 400, *, connected: bool = True) -> LinkState:
@@ -27,10 +27,10 @@ def state(loss: float | None = 0.0, latency_us: int = 400, *, connected: bool = 
 def test_loss_is_counted_over_the_last_minute_alone() -> None:
     samples: tuple[Sample, ...] = ()
     for at, pings, pongs in ((0, 0, 0), (10, 36, 0), (70, 250, 214), (80, 286, 250)):
-        samples = kept(samples, sample(at, pings, pongs))
+        samples = with_sample(samples, sample(at, pings, pongs))
     assert measured(samples)[0].loss_percent == 0.0  # the losses of the first ten seconds no longer count
     assert len(samples) <= 3
-    samples = kept(samples, sample(90, 322, 268))
+    samples = with_sample(samples, sample(90, 322, 268))
     assert measured(samples)[0].loss_percent == pytest.approx(100 * (286 - 1 - 268) / 286, abs=0.1)
 
 
@@ -84,7 +84,7 @@ def test_pings_to_a_peer_that_was_away_are_not_lost_frames() -> None:
     pings = [(0, 0, 0), (10, 40, 40), (20, 80, 50), (50, 200, 50), (60, 240, 90), (70, 280, 130)]
     away = {20: frozenset({2})}
     samples = tuple(
-        Sample(at, {(2, 0): Counted(True, 400, sent, got, at >= 20)}, away.get(at, frozenset()))
+        Sample(at, {(2, 0): LinkStats(True, 400, sent, got, at >= 20)}, away.get(at, frozenset()))
         for at, sent, got in pings
     )
     assert measured(samples)[0].loss_percent == 0.0

@@ -15,7 +15,7 @@ from kvorum.cluster import certificates
 from kvorum.cluster.methods.link_status import LinksRow, link_status
 from kvorum.cluster.node_files import CA, CA_KEY
 from kvorum.cluster.watch import watcher
-from kvorum.cluster.watch.links import Counted, Key
+from kvorum.cluster.watch.links import Key, LinkStats
 from kvorum.cluster.watch.report import KEY, Report, decode, encode, warnings
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.corosync import CorosyncGone
@@ -31,11 +31,11 @@ class Counters:
     def __init__(self) -> None:
         self.lost, self.connected, self.gone, self.pings = 0.0, True, False, 0
 
-    def __call__(self, keys: list[Key]) -> dict[Key, Counted]:
+    def __call__(self, keys: list[Key]) -> dict[Key, LinkStats]:
         if self.gone:
             raise CorosyncGone("cmap_initialize", "CS_ERR_LIBRARY", "corosync does not run")
         return {
-            key: Counted(self.connected, 300, self.pings, round(self.pings * (1 - self.lost)), 0)
+            key: LinkStats(self.connected, 300, self.pings, round(self.pings * (1 - self.lost)), 0)
             for key in keys
         }
 
@@ -88,9 +88,9 @@ async def test_links_and_clocks_are_published_to_all_nodes(two: tuple[Context, C
     counters = Counters()
     it = Watcher(ctx.store, count=counters, port=clock.port)
     assert (await told(ctx))["silent"] == ["n1", "n2"]
-    await it.look(0)
+    await it.check_once(0)
     counters.pings = 40
-    await it.look(10)
+    await it.check_once(10)
     row = await told(ctx)
     (link,) = row["links"]
     assert link["node"] == "n1" and link["to"] == "n2" and link["connected"] and link["loss_percent"] == 0.0
@@ -108,14 +108,14 @@ async def test_a_problem_and_its_end_are_each_reported_once(two: tuple[Context, 
     it = Watcher(ctx.store, notes.append, count=counters, port=clock.port)
     counters.connected = False
     for at in (0, 10, 20):
-        await it.look(at)
+        await it.check_once(at)
     assert len(notes) == 2
     assert any(note.startswith("Link 0 between n1 and n2 is down") for note in notes)
     assert any(note.startswith("The clocks of n1 and n2 differ by 300 s") for note in notes)
     assert [w["kind"] for w in (await told(ctx))["warnings"]] == ["clock-apart", "link-down"]
     counters.connected, clock.ahead = True, 0.0
-    await it.look(60)
-    await it.look(70)
+    await it.check_once(60)
+    await it.check_once(70)
     assert notes[2:] == ["resolved: n1, n2 (clock-apart)", "resolved: link 0 between n1 and n2 (link-down)"]
     assert (await told(ctx))["warnings"] == []
 
@@ -127,7 +127,7 @@ async def test_an_unlisted_peer_is_not_trusted(
     listed = ctx.store.read("nodes/n1/pve-ssl.pem")
     assert listed is not None
     await ctx.store.write("nodes/n2/pve-ssl.pem", listed.text)  # n2's certificate is signed but not listed
-    report = await Watcher(ctx.store, count=Counters(), port=clock.port).look(0)
+    report = await Watcher(ctx.store, count=Counters(), port=clock.port).check_once(0)
     assert report.clocks == () and clock.asked == 0
 
 
@@ -135,18 +135,18 @@ async def test_without_corosync_no_links_are_reported(two: tuple[Context, Clock]
     ctx, clock = two
     counters = Counters()
     it = Watcher(ctx.store, count=counters, port=clock.port)
-    await it.look(0)
+    await it.check_once(0)
     counters.gone = True
-    assert (await it.look(10)).links == ()
+    assert (await it.check_once(10)).links == ()
     counters.gone = False
-    assert len((await it.look(20)).links) == 1
+    assert len((await it.check_once(20)).links) == 1
 
 
 async def test_both_ends_of_a_link_make_one_warning(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
     counters.connected = False
-    report = await Watcher(ctx.store, count=counters, port=clock.port).look(0)
+    report = await Watcher(ctx.store, count=counters, port=clock.port).check_once(0)
     both = decode({"n1": encode(report), "n2": encode(report), "n3": b"of another version"})
     assert set(both) == {"n1", "n2"}
     assert len(warnings(both)) == 1

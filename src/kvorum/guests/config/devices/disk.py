@@ -90,7 +90,7 @@ _FLAGS = frozenset(
     {"iothread", "ssd", "ro", "backup", "replicate", "shared", "snapshot", "detect_zeroes",
      "pre-enrolled-keys"}
 )  # fmt: skip
-_NAMED = {"serial": 20, "model": 40, "vendor": 8, "product": 16}
+_MAX_IDENTITY_BYTES = {"serial": 20, "model": 40, "vendor": 8, "product": 16}
 """The maximum length in bytes of each string that a disk reports to its guest, after percent-decoding."""
 THROTTLES = frozenset(name for name in _DISK_KEYS if name.startswith(("bps", "iops", "mbps")))
 """The names of a disk's I/O limits. Values are whole numbers, but ``mbps`` limits may have a fraction."""
@@ -149,7 +149,7 @@ class Disk:
             form = r"\d+(\.\d+)?" if key.startswith("mbps") else r"\d+"
             if key in THROTTLES and not re.fullmatch(form, value):
                 raise ValueError(f"{key}={value} is not a number of 0 or more")
-            _check_told(key, value)
+            _check_identity_and_queues(key, value)
         if "size" in self.options:
             parse_size(self.options["size"])
 
@@ -188,7 +188,7 @@ class Disk:
         except ValueError:
             return default
 
-    def named(self, name: str) -> str:
+    def decoded_option(self, name: str) -> str:
         """Returns the percent-decoded value of an option such as ``serial``; empty if it is not set."""
         return unquote(self.options.get(name, ""))
 
@@ -198,13 +198,18 @@ class Disk:
         return Disk(str(volume), {**kept, "size": render_size(size_bytes)})
 
 
-def _check_told(key: str, value: str) -> None:
+def _check_identity_and_queues(key: str, value: str) -> None:
     """Check ``serial``, ``model``, ``vendor``, ``product``, ``wwn`` and ``queues``. Raises ``ValueError``."""
-    if key in _NAMED:
+    if key in _MAX_IDENTITY_BYTES:
         decoded = unquote(value)
-        if not 1 <= len(decoded.encode()) <= _NAMED[key] or not decoded.isprintable() or "," in decoded:
+        if (
+            not 1 <= len(decoded.encode()) <= _MAX_IDENTITY_BYTES[key]
+            or not decoded.isprintable()
+            or "," in decoded
+        ):
             raise ValueError(
-                f"{key}={value} is not valid; use 1 to {_NAMED[key]} printable bytes without a comma"
+                f"{key}={value} is not valid; use 1 to {_MAX_IDENTITY_BYTES[key]} printable bytes "
+                "without a comma"
             )
     if key == "wwn" and not re.fullmatch(r"0x[0-9a-fA-F]{16}", value):
         raise ValueError(f"wwn={value} is not a World Wide Name; write 0x and 16 hexadecimal digits")

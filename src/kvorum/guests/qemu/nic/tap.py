@@ -36,7 +36,7 @@ def tap_name(vmid: int, number: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Taps:
+class OpenTap:
     """An open tap that is attached to a bridge. It has one descriptor per queue, which the caller closes."""
 
     fds: tuple[int, ...]
@@ -48,7 +48,7 @@ class Taps:
     """
 
 
-async def open_tap(vmid: int, key: str, nic: Nic) -> Taps:
+async def open_tap(vmid: int, key: str, nic: Nic) -> OpenTap:
     """Create the tap for a network card, attach it to the card's bridge, and bring it up.
 
     The tap has a name like ``tap100i0``, and gets the card's VLANs and rate limit. Raises a ``GuestError``
@@ -89,7 +89,7 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
     return Bridge(name, aware, int((folder / "mtu").read_text()), tuple(ports))
 
 
-def _open(name: str, key: str, nic: Nic, bridge: str) -> Taps:
+def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
     plan = cable(key, nic, read_bridge(bridge))
     descriptors: list[int] = []
     try:
@@ -102,7 +102,7 @@ def _open(name: str, key: str, nic: Nic, bridge: str) -> Taps:
         if isinstance(error, OSError):
             raise GuestError(f"'{name}' can't be connected to '{plan.bridge}': {error}") from error
         raise
-    return Taps(tuple(descriptors), plan.mtu, one_way)
+    return OpenTap(tuple(descriptors), plan.mtu, one_way)
 
 
 def _queue(name: str, many: bool) -> int:

@@ -22,7 +22,7 @@ DEFAULT_VLAN = 1
 """The VLAN that Linux bridges use for untagged frames (ip-link(8), vlan_default_pvid)."""
 NAME_MAX = 15
 """The longest name of a network interface (IFNAMSIZ)."""
-_GUESTS = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
+_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
     if not tag:
         return plain
     own = f"{bridge.name}v{tag}"
-    carriers = tuple(Carrier(port, tag) for port in bridge.ports if not _GUESTS.fullmatch(port))
+    carriers = tuple(Carrier(port, tag) for port in bridge.ports if not _GUEST_INTERFACE.fullmatch(port))
     for name in (own, *(carrier.name for carrier in carriers)):
         if len(name) > NAME_MAX:
             raise GuestError(
