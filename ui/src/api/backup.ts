@@ -88,4 +88,4 @@ export interface LastBackup {
 }
 
 /** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
-export const useLastBackups = () => useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], untold: true });
+export const useLastBackups = () => useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], polled: true });

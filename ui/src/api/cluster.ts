@@ -22,7 +22,7 @@ export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/confi
 export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS);
 /** Returns the QDevice's status. It is polled, because no event reports that its daemon has started or has lost QNetd. */
 export const useDevice = () =>
-  useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, untold: true });
+  useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
 export const usePageCertificate = (node: string) =>
   useLive<PageCertificate | null>(["certificate", node], certificatePath(node), { missing: null });
 

@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters, type Verb } from "./client";
-import { refreshAll, UNTOLD_MS, useLive } from "./live";
+import { refreshAll, POLLED_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
 /** A row of GET /cluster/ha/status/current. A daemon's state has no field of its own; it is part of the text `status`. */
@@ -101,7 +101,7 @@ export interface NodeOutlook {
 }
 
 export const useOutlook = () =>
-  useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", { missing: NO_OUTLOOK, untold: true });
+  useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", { missing: NO_OUTLOOK, polled: true });
 const NO_OUTLOOK: NodeOutlook[] = [];
 
 /** The polling interval while a node is being fenced. The HA status must be polled, because it has no events. */
@@ -111,7 +111,7 @@ export const useHaStatus = () =>
   useQuery({
     queryKey: ["ha", "status"],
     queryFn: () => call<HaRow[]>("GET", "/cluster/ha/status/current"),
-    refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_MS : UNTOLD_MS),
+    refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_MS : POLLED_MS),
   });
 
 /** Returns the HA resources. They leave the cache as soon as no component uses them, so a form starts with current values. */

@@ -36,7 +36,7 @@ const ABSENT_MS = 30_000;
 /** The polling interval for a node's load average and swap usage, which are not part of any event. */
 const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
-export const UNTOLD_MS = 10_000;
+export const POLLED_MS = 10_000;
 const REALMS = "realms";
 /** How often a failed request about a guest is retried. During a migration, the guest's node may briefly be unknown. */
 const MOVING_TRIES = 4;
@@ -70,9 +70,9 @@ export function forgetAll(): void {
 
 /** Returns the rows of /cluster/status. The list is empty for users who may not see the cluster. */
 export const useClusterStatus = () =>
-  useTold<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NOT_SHOWN });
-export const useResources = () => useTold<Resource>("resources", "/cluster/resources", applyResources);
-export const useTasks = () => useTold<TaskRow>("tasks", "/cluster/tasks", applyTasks);
+  useEventList<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NOT_SHOWN });
+export const useResources = () => useEventList<Resource>("resources", "/cluster/resources", applyResources);
+export const useTasks = () => useEventList<TaskRow>("tasks", "/cluster/tasks", applyTasks);
 export const useConfiguredNodes = () =>
   useLive<ConfiguredNode[]>(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
 export const useQuorum = () => useLive<QuorumAnswer | null>(["quorum"], "/kvorum/quorum", { missing: null });
@@ -82,7 +82,7 @@ export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
     queryFn: () => call<LinksAnswer>("GET", "/kvorum/links"),
-    refetchInterval: UNTOLD_MS,
+    refetchInterval: POLLED_MS,
   });
 
 export const useNodeStatus = (node: string) => useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
@@ -121,12 +121,12 @@ export const useVersion = () =>
 
 /**
  * Returns the answer to GET `path`, and requests it again when it is outdated. `missing` is returned if this server has no such
- * method. Set `untold` for data that has no events, so that it is polled while the page shows it.
+ * method. Set `polled` for data that has no events, so that it is polled while the page shows it.
  */
 export function useLive<T>(
   key: readonly unknown[],
   path: string,
-  optional?: { missing: T; untold?: boolean },
+  optional?: { missing: T; polled?: boolean },
 ): Live<T> {
   const poll = useFeed(pollMs);
   return useQuery({
@@ -141,7 +141,7 @@ export function useLive<T>(
     },
     refetchInterval: (query) => {
       if (optional && query.state.data === optional.missing && poll !== false) return ABSENT_MS;
-      return optional?.untold && poll === false ? UNTOLD_MS : poll;
+      return optional?.polled && poll === false ? POLLED_MS : poll;
     },
   });
 }
@@ -149,7 +149,7 @@ export function useLive<T>(
 type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
 
 /** Returns a list that is kept up to date by events. Events that arrive during the request are applied to its answer, too. */
-function useTold<Row>(key: string, path: string, apply: Apply<Row>, instead?: { forbidden: Row[] }): Live<Row[]> {
+function useEventList<Row>(key: string, path: string, apply: Apply<Row>, instead?: { forbidden: Row[] }): Live<Row[]> {
   const poll = useFeed(pollMs);
   return useQuery({
     queryKey: [key],

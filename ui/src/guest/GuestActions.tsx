@@ -8,7 +8,7 @@ import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster, Guest } from "../tree/model";
-import { isMore, needsWord, type GuestAction, type MoreAction } from "./choices";
+import { isMore, needsConfirmation, type GuestAction, type MoreAction } from "./choices";
 import { ConfirmPower } from "./ConfirmPower";
 import { MigrateDialog } from "./MigrateDialog";
 
@@ -60,11 +60,11 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
   return (
     <Context value={{ begin, refusal }}>
       {children}
-      {asked && guest && needsWord(asked.action) && (
+      {asked && guest && needsConfirmation(asked.action) && (
         <ConfirmPower
           guest={guest}
           action={asked.action}
-          onConfirm={() => needsWord(asked.action) && void act(guest, asked.action)}
+          onConfirm={() => needsConfirmation(asked.action) && void act(guest, asked.action)}
           onClose={close}
         />
       )}

@@ -42,7 +42,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
 }
 
 /** Returns whether the action needs a simple confirmation. The others run at once or have their own dialogs. */
-export function needsWord(action: GuestAction): action is Exclude<PowerAction, "start" | "resume"> {
+export function needsConfirmation(action: GuestAction): action is Exclude<PowerAction, "start" | "resume"> {
   return action !== "start" && action !== "resume" && action !== "migrate" && !isMore(action);
 }
 

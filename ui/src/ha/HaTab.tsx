@@ -11,7 +11,7 @@ import { Table, wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
 import { OffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
-import { missingDaemons, nameOf, readHa, riskOf, stateWord, vmidOf, waitsFor, waitsForWord, type Ha, type Managed } from "./model";
+import { missingDaemons, nameOf, readHa, riskOf, stateWord, vmidOf, waitsFor, awaitsConfirmation, type Ha, type Managed } from "./model";
 import { Rules } from "./Rules";
 
 const ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm";
@@ -124,7 +124,7 @@ function Resources({ ha, since, guests, refused, onOpen }: ResourcesProps) {
             <td className="kv-acts">
               {managed.request !== undefined && (
                 <span>
-                  {waitsForWord(managed, ha) && (
+                  {awaitsConfirmation(managed, ha) && (
                     <Act name={t.ha.isOff(managed.node)} refused={refused} onClick={() => onOpen({ does: "confirm", managed })} />
                   )}
                   <Act name={t.ha.edit} label={t.ha.editThis(name)} refused={refused} onClick={() => onOpen({ does: "edit", managed })} />

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import type { HaRow, HaRule } from "../api/ha";
 import { en } from "../i18n/en";
 import type { Guest } from "../tree/model";
-import { byPriority, fateText, missingDaemons, readHa, readSettings, riskOf, ruleText, stateWord, waitsFor, waitsForWord } from "./model";
+import { byPriority, fateText, missingDaemons, readHa, readSettings, riskOf, ruleText, stateWord, waitsFor, awaitsConfirmation } from "./model";
 
 const NODES = [
   { name: "n1", state: "online" },
@@ -104,7 +104,7 @@ test.each<[string, string, Partial<HaRow>, boolean]>([
 ])("whether a guest that is %s on %s waits for a confirmation: %j", (what, node, more, expected) => {
   const row: HaRow = { type: "service", sid: "vm:100", node, state: what === "frozen" ? "freeze" : "fence", status: "", ...more };
   const ha = readHa([...ALL, row], NODES);
-  expect(ha.managed.map((managed) => waitsForWord(managed, ha))).toEqual([expected]);
+  expect(ha.managed.map((managed) => awaitsConfirmation(managed, ha))).toEqual([expected]);
 });
 
 test.each<[string, Partial<HaRow>, string | undefined]>([

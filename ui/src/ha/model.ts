@@ -134,7 +134,7 @@ function toldWait({ node, waits }: Managed, t: Dictionary, passed: number): stri
 }
 
 /** Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is off. */
-export function waitsForWord({ state, node, fencing }: Managed, ha: Ha): boolean {
+export function awaitsConfirmation({ state, node, fencing }: Managed, ha: Ha): boolean {
   const isOffline = ha.agents.some((agent) => agent.node === node && agent.state === "offline");
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
 }

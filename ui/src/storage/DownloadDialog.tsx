@@ -8,12 +8,12 @@ import { CheckField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { ChecksumField, TypeField } from "./fields";
-import { checksumIn, kindOf, nameAs, nameIn, type Brought } from "./model";
+import { checksumIn, kindOf, nameAs, nameIn, type UploadContent } from "./model";
 
 interface Props {
   node: string;
   storage: string;
-  taken: readonly Brought[];
+  taken: readonly UploadContent[];
   onClose: () => void;
 }
 
@@ -22,7 +22,7 @@ export function DownloadDialog({ node, storage, taken, onClose }: Props) {
   const { follow } = useTaskFocus();
   const [url, setUrl] = useState("");
   const [named, setNamed] = useState<string>();
-  const [picked, setPicked] = useState<Brought>();
+  const [picked, setPicked] = useState<UploadContent>();
   const [checksum, setChecksum] = useState("");
   const [verify, setVerify] = useState(true);
   const { errors, attempt, ...state } = useAttempt("url", "filename", "checksum");

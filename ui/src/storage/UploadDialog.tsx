@@ -9,12 +9,12 @@ import { Dialog } from "../shell/Dialog";
 import { Field } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { ChecksumField, TypeField } from "./fields";
-import { checksumIn, kindOf, nameAs, nameFault, storedName, type Brought } from "./model";
+import { checksumIn, kindOf, nameAs, nameFault, storedName, type UploadContent } from "./model";
 
 interface Props {
   node: string;
   storage: string;
-  taken: readonly Brought[];
+  taken: readonly UploadContent[];
   /** The present content of the storage. */
   rows: readonly VolumeRow[];
   /** A file that was dropped on the page. */
@@ -26,7 +26,7 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
   const t = useText();
   const { follow } = useTaskFocus();
   const [file, setFile] = useState(dropped);
-  const [kind, setKind] = useState<Brought>(() => (dropped && kindOf(dropped.name, taken)) ?? taken[0] ?? "iso");
+  const [kind, setKind] = useState<UploadContent>(() => (dropped && kindOf(dropped.name, taken)) ?? taken[0] ?? "iso");
   const [name, setName] = useState(dropped?.name ?? "");
   const [checksum, setChecksum] = useState("");
   const [qcow2, setQcow2] = useState(true);

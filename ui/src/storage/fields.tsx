@@ -4,12 +4,12 @@ import { FormGroup } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { CheckField, SelectField } from "../shell/fields";
 import { Field } from "../shell/form";
-import { checksumIn, type Brought } from "./model";
+import { checksumIn, type UploadContent } from "./model";
 
 interface TypeProps {
-  taken: readonly Brought[];
-  value: Brought;
-  onChange: (kind: Brought) => void;
+  taken: readonly UploadContent[];
+  value: UploadContent;
+  onChange: (kind: UploadContent) => void;
 }
 
 export function TypeField({ taken, value, onChange }: TypeProps) {
@@ -20,7 +20,7 @@ export function TypeField({ taken, value, onChange }: TypeProps) {
       label={t.files.type}
       value={value}
       options={taken.map((each) => ({ value: each, label: t.files.types[each] }))}
-      onChange={(next) => onChange(next as Brought)}
+      onChange={(next) => onChange(next as UploadContent)}
       hint={t.files.typesText[value]}
     />
   );

@@ -8,15 +8,15 @@ const NAMES = {
   import: /\.(qcow2|raw|vmdk|ova|ovf)$/i,
   vztmpl: /\.tar\.(gz|xz|zst|bz2)$/i,
 } as const;
-export type Brought = keyof typeof NAMES;
+export type UploadContent = keyof typeof NAMES;
 
 /** Returns the content types of a storage for which files can be uploaded. */
-export function broughtTo(content: string): Brought[] {
+export function broughtTo(content: string): UploadContent[] {
   return (["iso", "import", "vztmpl"] as const).filter((each) => content.split(",").includes(each));
 }
 
 /** Returns the type of a file by its name, or undefined if the name doesn't tell. */
-export function kindOf(name: string, taken: readonly Brought[]): Brought | undefined {
+export function kindOf(name: string, taken: readonly UploadContent[]): UploadContent | undefined {
   return taken.find((each) => NAMES[each].test(name));
 }
 
@@ -24,11 +24,11 @@ export function kindOf(name: string, taken: readonly Brought[]): Brought | undef
  * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by `.qcow2` or `.raw`. The
  * default is `.qcow2`, because cloud images that end in `.img` have this format.
  */
-export function nameAs(kind: Brought, name: string, qcow2 = true): string {
+export function nameAs(kind: UploadContent, name: string, qcow2 = true): string {
   return kind === "import" ? name.replace(/\.img$/i, qcow2 ? ".qcow2" : ".raw") : name;
 }
 
-const ENDINGS: Readonly<Record<Brought, string>> = {
+const ENDINGS: Readonly<Record<UploadContent, string>> = {
   iso: ".iso, .img",
   import: ".qcow2, .raw, .vmdk, .ova, .ovf",
   vztmpl: ".tar.gz, .tar.xz, .tar.zst, .tar.bz2",
@@ -40,7 +40,7 @@ export function storedName(name: string): string {
 }
 
 /** Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes. */
-export function nameFault(kind: Brought, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
+export function nameFault(kind: UploadContent, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
   const stored = storedName(name);
   if (!NAMES[kind].test(stored)) return { ending: ENDINGS[kind] };
   return rows.some(({ volid, content }) => content === kind && fileName(volid) === stored) ? "taken" : undefined;
