@@ -1,9 +1,15 @@
-"""Changes a guest's settings: at once, in its running QEMU, or at its next start.
+"""Changes a guest's settings, whether the guest is stopped or running.
 
-While the guest is running, a setting changes at once only if it doesn't affect QEMU. Every other change is
-first saved as pending. If the change can be hotplugged, it is then applied to QEMU and stops being pending.
-Because of this order, no change is lost if the daemon dies or the guest does not release a device. The change
-just stays pending until the guest's next start.
+For a stopped guest, the new value is simply saved. For a running guest, there are three cases:
+
+- A setting that QEMU doesn't use, such as ``onboot``, is simply saved too.
+- A setting that can't be hotplugged, such as ``bios``, is saved as pending, and takes effect at the guest's
+  next start.
+- A setting that can be hotplugged, such as a new disk, is first saved as pending. Then it is applied to the
+  running QEMU, and saved as the current value.
+
+Saving before hotplugging ensures that the new value is never lost. If the daemon dies or the hotplug fails,
+the value is still pending, and takes effect at the next start.
 """
 
 from __future__ import annotations
@@ -209,8 +215,8 @@ class Changes:
     async def catch_up(self, guest: RunningGuest) -> None:
         """Apply the pending changes that were waiting for the guest to release a device.
 
-        A guest may release a device long after it was asked to. If the device is meant to stay in the
-        configuration after all, it is plugged in again. Raises ``KvorumError``.
+        A guest may release a device long after the request to unplug it. If the configuration still needs the
+        released device, the device is plugged in again. Raises ``KvorumError``.
         """
         if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
@@ -271,9 +277,10 @@ class Changes:
     async def _save_hotplugged(
         self, guest: RunningGuest, config: GuestConfig, then: GuestConfig, key: str, who: str
     ) -> GuestConfig:
-        """Save the configuration ``then`` after the setting ``key`` has been hotplugged.
+        """Save the configuration after the setting ``key`` has been hotplugged.
 
-        If the change destroys a drive or replaces a cloud-init drive, the old volume is removed too.
+        ``config`` is the old configuration, and ``then`` is the new one. If the change destroys a drive or
+        replaces a cloud-init drive, the old volume is removed too.
         """
         if then is not config:
             doomed = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
@@ -308,8 +315,8 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
-    It is too late once the guest has been asked to release the setting's device, because that request can't
-    be withdrawn. The caller passes only the keys of such settings in ``leaving``.
+    It is too late once the guest has been asked to release a device, because that request can't be withdrawn.
+    ``leaving`` contains the keys that the user wants to revert and whose devices are being unplugged.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "

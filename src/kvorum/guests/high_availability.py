@@ -49,8 +49,10 @@ class HighAvailability:
     def armed(self) -> bool:
         """Returns whether HA is armed, which means that it may fence nodes and restart their guests.
 
-        HA is armed if it has at least one resource, unless an administrator has disarmed it. It also counts
-        as armed while disarming is still under way, and as soon as arming has been requested.
+        HA is unarmed in only two cases:
+
+        - HA has no resources.
+        - An administrator has disarmed HA, the disarming is complete, and nobody has asked to arm HA again.
         """
         return False
 

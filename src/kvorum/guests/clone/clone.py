@@ -1,8 +1,8 @@
 """Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
 
 The new guest is created with the lock ``clone``. A final write to the store removes the lock and commits the
-clone. Until then, the clone is not a valid guest. ``Unfinished`` keeps a record of its configuration and
-volumes, and removes them if the operation is interrupted.
+clone. Until then, the clone is not a valid guest. If cloning is interrupted, the service ``Unfinished``
+removes the clone's configuration and volumes, which it has recorded for this purpose.
 """
 
 from __future__ import annotations
@@ -277,9 +277,7 @@ class Clones:
     async def _finish(
         self, options: CloneOptions, clone: GuestConfig, made: Mapping[str, Disk], who: str
     ) -> None:
-        """Commit the clone with one write that sets its drives, unlocks it, and moves it to the
-        target node.
-        """
+        """Commit the clone: set its drives, unlock it, and move it to the target node, all in one write."""
         whole = clone.edit({key: str(disk) for key, disk in made.items()}, frozenset({"lock"}))
         if not options.node or options.node == self._store.node:
             await self._registry.replace(clone, whole, who=who)

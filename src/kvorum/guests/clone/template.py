@@ -1,8 +1,8 @@
 """Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
 The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
-never rolled back. If it is interrupted, the remaining disks are converted later. If the user has chosen
-a single disk, a record on disk (``Conversion``) says which one.
+never rolled back. If it is interrupted, the remaining disks are converted later. The user can limit the
+conversion to one disk. That choice is saved in a file (``Conversion``), so that it survives an interruption.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ from kvorum.storage import Storages
 
 
 class Conversion(msgspec.Struct, frozen=True):
-    """The on-disk record of a conversion that is limited to one disk. Without it, all disks are converted."""
+    """The saved choice of a single disk to convert.
+
+    If a guest has no such record, all disks are converted.
+    """
 
     disk: str
 

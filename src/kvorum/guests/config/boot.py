@@ -43,10 +43,11 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
 
 
 def _keep_boot_disk(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
-    """Returns a ``boot`` setting and a log line that keep the guest booting from its old disk, ``present``.
+    """Returns a ``boot`` setting and a log line, so that the guest still boots from its old disk.
 
-    ``after`` is the configuration after the change, and ``new`` is the key of its first disk. Both results
-    are empty if the first disk is unchanged, or if ``boot`` or ``bootdisk`` is set.
+    ``present`` is the key of the old boot disk. ``after`` is the configuration with the added disks, and
+    ``new`` is the disk key that sorts first in ``after``. Both results are empty if ``new`` equals
+    ``present``, or if ``boot`` or ``bootdisk`` is set.
     """
     if "boot" in after.settings or "bootdisk" in after.settings or new == present:
         return {}, ""

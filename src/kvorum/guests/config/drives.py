@@ -136,8 +136,8 @@ def kept_volumes(
 ) -> dict[str, str]:
     """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
 
-    ``delete`` contains the keys that are removed from ``settings``, and ``made`` contains the new values.
-    ``taken`` contains further keys that must not be overwritten, such as those of invalid lines.
+    ``settings`` are the current settings, ``delete`` contains the keys to remove, and ``made`` contains the
+    new values. The result avoids the keys in ``taken``, such as an ``unused0`` whose line is invalid.
     """
     kept: dict[str, str] = {}
     used = {*settings, *made, *taken}

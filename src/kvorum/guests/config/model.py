@@ -123,7 +123,10 @@ class GuestConfig:
 
     @property
     def free_unused(self) -> str:
-        """The first free ``unusedN`` key. The key of an invalid line is not free: it may name a volume."""
+        """The first free ``unusedN`` key.
+
+        A key with an invalid value counts as taken, because that value may still name a volume.
+        """
         return free_key("unused", {*self.settings, *self.unread})
 
     def applied(self) -> GuestConfig:

@@ -8,7 +8,8 @@ from kvorum.guests.qemu.guest import RunningGuest
 END_DEADLINE_S = 5.0
 """How long to wait for QEMU to exit after it has closed a console connection.
 
-QEMU closes its sockets before it exits, so only this wait shows whether the guest has stopped.
+The wait is needed to find out whether the guest has stopped, because an exiting QEMU closes its sockets
+before its process ends.
 """
 
 

@@ -100,9 +100,9 @@ async def cancel_move(monitor: Monitor, key: str) -> None:
 async def cancel_job(monitor: Monitor, key: str) -> None:
     """Cancel a disk's mirror job, but leave the copy's block node open.
 
-    If the copy is on a network storage, its connection is closed first. Without this step, a write that waits
-    for an unreachable storage would make the cancellation block QEMU. Raises ``QmpLate`` if the job does not
-    end in time.
+    If the copy is on a network storage, the connection to that storage is closed first. The storage may be
+    unreachable, and QEMU would hang if it cancelled the job while a write was stuck. Raises ``QmpLate`` if
+    the job does not end in time.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         file, present = await block_nodes.current_file(monitor, key), await block_nodes.query_nodes(monitor)

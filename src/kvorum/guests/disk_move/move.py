@@ -1,9 +1,14 @@
 """Moves a disk to another storage or converts its format, even while the guest runs.
 
-First the request is checked. Then the new volume is recorded for clean-up (see ``Unfinished``) and created.
-QEMU copies the data if the guest is running, and qemu-img copies it otherwise. One write to the store then
-changes the configuration, and QEMU switches to the new volume. That write is the commit point. If the daemon
-is killed, the next daemon continues with the volume that the configuration names.
+A move has these steps:
+
+1. The request is checked.
+2. The new volume is recorded for clean-up (see ``Unfinished``) and created.
+3. The data is copied, by QEMU if the guest is running, and otherwise by qemu-img.
+4. One write to the store puts the new volume into the configuration. This write commits the move.
+5. If the guest is running, QEMU switches to the new volume.
+
+If the daemon is killed, the next daemon continues with the volume that the configuration names.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, fo
 def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:
     """Returns the configuration with the disk's old volume replaced by ``volume``, in pending changes too.
 
-    The old volume becomes ``unused``, unless it is to be deleted or does not belong to the guest.
+    The old volume is kept as ``unused`` if it belongs to the guest and ``options.delete`` is false.
     """
     old = disk_of(config, options.key)
     assert old.volume is not None, "volume_of gives a volume"

@@ -146,7 +146,8 @@ class Reassigner:
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
         """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``.
 
-        An id that a configuration names is not free, even without a file. Its rename may be awaiting a retry.
+        An id counts as taken if its file exists, or if a configuration names it. In the second case, an
+        earlier reassignment may still have to rename its volume to this id.
         """
         await kind.activate()
         for number in range(MAX_DISKS):

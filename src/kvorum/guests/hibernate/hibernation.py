@@ -1,9 +1,11 @@
 """Hibernates and resumes guests, and cleans up after interrupted attempts.
 
 Each of the two operations is committed by one write to the guest's configuration (see ``state``). Hibernating
-records the saved memory in the configuration, and resuming removes it again. The guest is paused before this
-write, and stays paused until it is known whether the write has succeeded. Otherwise the guest could change
-its disks, and a later start could load saved memory that no longer matches them.
+adds a reference to the saved memory, and resuming removes that reference.
+
+The guest is paused before the write, and stays paused until the daemon knows whether the write has succeeded.
+A running guest would change its disks, and a later start could then load saved memory that no longer matches
+the disks.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 ``lock: suspending`` means that the memory is being saved, and nothing is committed yet. One write then
 commits the hibernation: it sets ``lock: suspended``, ``vmstate``, ``runningmachine`` and ``runningcpu``. From
-then on, the guest must continue from the saved memory, and its old QEMU must never run it again. Removing
-these settings makes the saved memory invalid.
+then on, the guest must continue from the saved memory, and must never run in its old QEMU again. Once these
+four settings are removed, the saved memory is invalid.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Starts guests when their host boots, and shuts them down when it shuts down (``pve-guests.service``).
+"""Starts and shuts down guests together with their host (``pve-guests.service``).
 
-The start task first waits for quorum, because only then does the node know which guests belong to it. While
-the task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the marker and
-starts the remaining guests. A reboot removes the marker.
+At boot, the start task first waits for quorum, because only then does the node know which guests belong to
+it. While the task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the
+marker and starts the remaining guests. A reboot removes the marker.
 
-The shutdown task cancels the start task if that is still running. Shutting down changes no
+When the host shuts down, the shutdown task first cancels an unfinished start task. Shutting down changes no
 configuration, and needs no quorum.
 """
 

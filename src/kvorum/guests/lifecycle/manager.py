@@ -179,7 +179,7 @@ class GuestManager:
         await self._elsewhere.check_none(vmid)
 
     def check_unused(self, vmid: int) -> None:
-        """Raise ``GuestError`` if a QEMU with this id runs on any node, even without a configuration."""
+        """Raise ``GuestError`` if a guest with this id runs on any node, even if it has no configuration."""
         if vmid in self._running:
             raise GuestError(self._records.of(vmid).trouble or f"VM {vmid} is running on this node")
         if node := self._elsewhere.node_of(vmid):

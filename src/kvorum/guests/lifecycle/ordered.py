@@ -55,11 +55,12 @@ async def shut_down_in_order(
 ) -> None:
     """Shut down guests in reverse start order.
 
-    Each guest's time limit is the ``down`` value in its ``startup`` setting, or ``timeout_s`` if it has none.
+    Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
     If ``force`` is set, a guest that is still running after its time limit is stopped.
 
-    Set ``host_goes`` if the host is shutting down. Locks and missing quorum are then ignored. If a guest is
-    busy with another operation, its shutdown is then retried until its time limit has passed.
+    Set ``host_goes`` if the host is shutting down. This has two effects. Locks and missing quorum are
+    ignored. And if a guest is busy with another operation, the shutdown is retried until the guest's time
+    limit has passed.
     """
 
     async def one(vmid: int, log: TaskLog) -> None:

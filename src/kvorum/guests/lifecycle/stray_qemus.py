@@ -74,8 +74,8 @@ class StrayQemus:
     async def check_none(self, vmid: int, besides: str = "") -> None:
         """Raise ``GuestError`` if the guest runs on another node.
 
-        First waits up to ``PROPAGATION_S``, in case the guest has just stopped and that node has not
-        published this yet.
+        The other node's report may be out of date if the guest has just stopped. So this method waits up to
+        ``PROPAGATION_S`` for a newer report before it raises the error.
         """
         for _ in range(round(PROPAGATION_S / _POLL_S)):
             if not self.node_of(vmid, besides):

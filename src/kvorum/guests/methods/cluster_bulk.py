@@ -317,9 +317,10 @@ async def _wait_for_task(peers: Peers, node: str, upid: str) -> str:
 def _should_include(record: GuestRecord | None, wanted: str) -> bool:
     """Returns whether a bulk action should include a guest, judging by the guest's status.
 
-    ``record`` is the status that the guest's node has published, and ``wanted`` is the status that the action
-    needs. If there is no record, or if ``wanted`` is empty, the guest is included. In all other cases its
-    status must match, and it must not be a template. A paused guest matches both ``running`` and ``stopped``.
+    ``record`` is what the guest's node has published about the guest. The guest is included if it has the
+    status ``wanted`` and is not a template. A paused guest counts as both ``running`` and ``stopped``.
+
+    Without a record, or with an empty ``wanted``, there is nothing to compare, so the guest is included.
     """
     if record is None or not wanted:
         return True

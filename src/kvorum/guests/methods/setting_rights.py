@@ -78,8 +78,8 @@ def check_host_resources(
 ) -> None:
     """Check that the caller may use the host devices, snippets and bridges that ``settings`` refer to.
 
-    ``present`` is the guest's current configuration. Snippets and bridges that are the same in ``present``
-    are not checked. Raises ``PermissionDenied``.
+    ``present`` is the guest's current configuration. Snippets and bridges are checked only if their settings
+    change. Raises ``PermissionDenied``.
     """
     had = present.settings if present is not None else {}
     for key, value in sorted(settings.items()):
@@ -92,8 +92,8 @@ def check_host_resources(
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     """Check that the caller may copy these settings from a guest to its clone. Raises ``PermissionDenied``.
 
-    If a guest has a root-only setting, only root may clone the guest. The exception is ``hookscript``. Root
-    chose that script, and it gives the clone no access to the node.
+    Only root may clone a guest that has a root-only setting other than ``hookscript``. A hook script is
+    allowed because root has chosen it, and because it gives the clone no access to the node.
     """
     paths = {key for key, disk in parse_drives(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):

@@ -360,8 +360,8 @@ def require_suspend_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
-    ``flag`` and ``place`` are used in error messages. ``flag`` is the API's name for the parameter
-    ``to_disk``, and ``place`` is its name for ``storage``.
+    ``flag`` is the name that the API gives to the parameter ``to_disk``, and ``place`` is the name that it
+    gives to ``storage``. Both names are used only in an error message.
 
     Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
     without ``to_disk``.

@@ -1,9 +1,9 @@
 """Finds out whether a migrating guest has arrived on this node, by asking the store and the guest's QEMU.
 
 The source commits a migration with one transaction, which moves the guest's configuration to this node and
-removes its lock ``migrate``. A configuration that arrives with the lock was therefore moved by somebody else:
-an administrator or high availability. In that case, the source may still run the guest, and the memory on
-this node may be incomplete.
+removes the lock ``migrate``. So if the configuration arrives here and is still locked, the source has not
+committed. Instead, an administrator or high availability has moved the configuration. In that case, the
+source may still run the guest, and the memory on this node may be incomplete.
 """
 
 from __future__ import annotations
@@ -57,9 +57,10 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
 async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
     """Wait until the store shows how the migration has ended, and return that ending.
 
-    If the configuration is on the source and has no lock, the source has normally cancelled the migration.
-    But at the start of a migration, the lock may not have reached this node's copy of the store yet. So this
-    function first waits for the lock to appear. Set ``locked`` to skip that wait.
+    An unlocked configuration on the source can mean two things. Either the source has cancelled the
+    migration, or the migration has just begun and the lock has not reached this node yet. So this function
+    reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if the lock is
+    known to have appeared already.
     """
     there, changed = config_path(source, vmid), asyncio.Event()
     move = _Move(there, config_path(store.node, vmid))

@@ -43,8 +43,8 @@ async def move_configuration(
 async def settle(manager: GuestManager, vmid: int, version: int, target: str) -> None:
     """Find out whether an unconfirmed commit has succeeded. If it hasn't, make sure that it never will.
 
-    The commit requires the configuration to have ``version``. So this function blocks a delayed commit by
-    writing the configuration again, which changes its version.
+    A commit succeeds only while the configuration still has the version number ``version``. To block a
+    delayed commit, this function rewrites the unchanged configuration, which gives it a new version number.
 
     Returns normally if the commit has succeeded. Raises ``MigrationFailed`` if the commit has failed for
     good, and ``OutcomeUnknown`` if the store can't tell yet.

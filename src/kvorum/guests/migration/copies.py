@@ -26,9 +26,10 @@ class Copy:
     record: str
     """The name of the dirty bitmap that records the guest's writes since the copies were updated."""
     uses: int
-    """The number of operations that had used the guest's disks before the copies were updated.
+    """How many operations had used the guest's disks when the copies were updated.
 
-    ``Copies.is_current`` compares it with the current number, to notice changes to a stopped guest's disks.
+    For a stopped guest, ``Copies.is_current`` checks this count to find out whether another operation may
+    have changed the disks since then.
     """
 
 

@@ -290,9 +290,10 @@ async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> 
 async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
     """Close the NBD connections to the target, so that the guest's writes can't hang if the target is gone.
 
-    If ``memory`` is set, also closes the connection that carries the memory. Call this before sending any
-    other command to QEMU. Cancelling a block job would block QEMU's main loop while the job still waits for
-    the target.
+    If ``memory`` is set, also closes the connection that carries the memory.
+
+    When you undo a migration, call this before sending any other command to QEMU. QEMU's main loop would hang
+    if a block job were cancelled while it was still waiting for the target.
     """
     await yank.yank_connections(monitor, {_job(key) for key in keys}, migration=memory)
 

@@ -167,7 +167,7 @@ class Outgoing:
         return not seen and (not disk.is_cdrom or is_cloudinit(disk))
 
     def _is_copied(self, each: VolumeReference) -> bool:
-        """Returns whether the target would need a copy of a volume. Cloud-init drives never need one."""
+        """Returns whether a migration would copy a volume's data. Always false for a cloud-init drive."""
         if is_cloudinit(each.disk):
             return False
         return self._needs_copy(each.volume, each.disk)

@@ -1,8 +1,9 @@
-"""Cleans up on the source after a restart of the daemon has interrupted a migration.
+"""Cleans up on the source node after a migration was interrupted by a restart of the daemon.
 
 The source's QEMU is ended only if the guest has certainly left: all its memory was sent, and the store shows
-the migration's commit. Moving the configuration by hand doesn't count as a commit. A configuration that was
-moved by hand can be recognized because it still has the lock ``migrate``.
+that the migration was committed. It is not enough that the configuration is on another node, because an
+administrator may have moved it by hand. The lock ``migrate`` tells the two cases apart: a commit removes the
+lock, and a move by hand does not.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ _UNDER_WAY = frozenset({"setup", "active", "pre-switchover", "device", "cancelli
 
 
 def note_paused(manager: GuestManager, vmid: int, paused: bool) -> None:
-    """Record whether a guest is paused when its migration begins. ``recover_source`` then leaves it paused.
+    """Record whether a guest is already paused when its migration begins.
 
-    QEMU can't tell this later, because it reports the same status for every guest whose memory was sent.
+    ``recover_source`` needs this record to leave such a guest paused. It can't ask QEMU, because QEMU reports
+    the status ``postmigrate`` for every guest whose memory was sent.
     """
     if paused:
         _paused_file(manager, vmid).touch()
@@ -42,9 +44,11 @@ def _paused_file(manager: GuestManager, vmid: int) -> Path:
 async def recover_stopped(manager: GuestManager) -> None:
     """Unlock stopped guests whose migration from this node was interrupted.
 
-    Such a guest either was stopped all along, or lost its QEMU when the node went down. If the migration's
-    commit is still under way, the store accepts either the commit or the unlock, never both. If the target is
-    still waiting, it sees that the lock is gone and ends its side of the migration.
+    Such a guest either was stopped all along, or lost its QEMU when the node went down.
+
+    Unlocking is safe even if the migration's commit is still under way, because the store accepts either the
+    commit or the unlock, never both. If the target is still waiting for the guest, it sees that the lock is
+    gone, and gives up.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():
@@ -74,9 +78,9 @@ async def recover_stopped(manager: GuestManager) -> None:
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     """Clean up after the interrupted migration of a running guest.
 
-    If all of the guest's memory was sent, the target may already be running the guest. So before the guest is
-    resumed on this node, ``commit.settle`` makes sure that the commit has not happened and can't happen
-    later. If the commit has happened, the guest's QEMU on this node is ended instead.
+    If all of the guest's memory was sent, the target may already be running the guest. So this function first
+    finds out whether the migration was committed. If it was, the guest's QEMU on this node is ended. If it
+    was not, ``commit.settle`` blocks a late commit, and the guest is resumed on this node.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)
@@ -119,7 +123,8 @@ async def _stop_sending(guest: RunningGuest) -> None:
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:
     """Returns whether the interrupted migration was committed. If it was not, prevents a late commit.
 
-    ``version`` is the version of the locked configuration, which a late commit may have moved away by now.
+    ``version`` is the version that the locked configuration had when the caller read it. A late commit may
+    have moved the configuration to the target since then.
     """
     while True:
         try:

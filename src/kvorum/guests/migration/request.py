@@ -97,7 +97,7 @@ def copied(request: Request) -> list[str]:
 
 
 def copied_attached(request: Request) -> list[str]:
-    """Returns the keys from ``copied`` that are attached to the guest, which means all except ``unusedN``."""
+    """Returns the keys of the drives that must be copied, as ``copied`` does, but without ``unusedN``."""
     return [key for key in copied(request) if not key.startswith("unused")]
 
 

@@ -81,10 +81,12 @@ class State:
 def begin(*, online: bool, local_disks: bool) -> State:
     """Returns the initial state, with the steps of one migration.
 
-    A running guest with local disks needs additional steps. Its QEMU holds back the last part of the memory
-    until the last disk changes have been sent. After the commit, that QEMU must exit before the local disks
-    can be removed. Without local disks, the source's QEMU exits in the background after the migration (see
-    ``departure``).
+    A running guest with local disks needs additional steps. The source's QEMU holds back the last part of the
+    memory until it has sent the last disk changes. After the commit, the migration waits for that QEMU to
+    exit, and then removes the local disks.
+
+    If the guest has no local disks, the migration does not wait, and the source's QEMU is ended in the
+    background (see ``departure``).
     """
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:

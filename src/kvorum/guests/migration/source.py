@@ -2,8 +2,8 @@
 
 The module ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
 
-If the user cancels a migration, it is undone as after a failure. However, the final steps, during which the
-guest is paused, can't be cancelled (``_WHILE_PAUSED``). They normally take only milliseconds. They take
+The user can cancel a migration until its final steps, during which the guest is paused (``_WHILE_PAUSED``). A
+cancelled migration is undone like a failed one. The final steps normally take only milliseconds, but take
 longer if the source has to find out whether the commit has succeeded.
 """
 

@@ -348,10 +348,10 @@ class Incoming:
             await self._manager.start(vmid, say=log.info)
 
     async def _commit(self, session: Session) -> None:
-        """Commit the migration in place of the source, after somebody else has moved the configuration here.
+        """Commit the migration on the source's behalf, after somebody else has moved the configuration here.
 
-        Waits for quorum. Then removes the lock from the configuration, and replaces the source's volumes with
-        their copies on this node.
+        Waits for quorum. Then edits the configuration: removes the lock, and replaces the names of the
+        source's volumes with the names of their copies on this node.
         """
         store, registry = self._manager.store, self._manager.registry
         volumes = {key: str(volume) for key, volume in session.volumes.items()}

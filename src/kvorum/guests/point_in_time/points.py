@@ -319,8 +319,8 @@ class PointsInTime:
     async def _release_disks(self, vmid: int, purpose: str) -> None:
         """Make a guest's disks available to another operation by ending the point in time that uses them.
 
-        The reader first gets ``READER_GRACE_S`` to finish, unless the guest is being started. The point is
-        left alone if the guest has the lock ``backup``.
+        If the guest has the lock ``backup``, the point is left alone. If the operation starts the guest, the
+        point ends at once. In all other cases, the reader first gets ``READER_GRACE_S`` to finish.
         """
         if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN) and vmid in self._open):
             return

@@ -201,7 +201,7 @@ def _disk_node(present: Collection[str], key: str) -> str:
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
-    """Have QEMU open a file descriptor as a block node, and then run the commands in ``then``."""
+    """Have QEMU open a file descriptor as a block node. ``then`` lists commands to run afterwards."""
     number = _FIRST_FD_SET + fd_set(key)
     await monitor.send_fd(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}

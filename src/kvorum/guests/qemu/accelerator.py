@@ -102,9 +102,11 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
 
 
 async def _wait_while_busy(binary: str, ending: asyncio.Task[tuple[bytes, bytes]]) -> None:
-    """Wait for a late KVM test for as long as the same guest needs without KVM, at most ``BUSY_S``.
+    """Give a KVM test that has missed its deadline more time, in case the node is just busy.
 
-    A busy node delays both guests, so KVM gets more time. If only KVM hangs, the wait is short.
+    Runs the same test without KVM, and waits until either test ends, for at most ``BUSY_S``. On a busy node,
+    the second test is slow too, so KVM gets a lot of extra time. If the node is idle and KVM hangs, the
+    second test ends quickly, and so does the wait.
     """
     emulated = asyncio.create_task(probe(binary, "tcg", BUSY_S))
     try:

@@ -174,9 +174,10 @@ def _has_sata(config: GuestConfig) -> bool:
 def _scsi_address(config: GuestConfig, number: int) -> str:
     """Returns the address of a SCSI controller on pci.0.
 
-    The controllers count up from 0x5. The SATA controller uses 0x7, and the agents' virtio-serial controller
-    uses 0x8. A SCSI controller moves to a spare address only if the guest has that other device, so that all
-    other guests keep their hardware.
+    SCSI controllers get consecutive addresses from 0x5, but two of these addresses may be taken. If the guest
+    has a SATA controller (0x7), the third SCSI controller moves to 0x1c. If the guest has a virtio-serial
+    controller (0x8), the fourth moves to 0x1d. The controllers move only when there is a conflict, so that
+    the hardware of all other guests stays the same.
     """
     if number == 2 and _has_sata(config):
         return "0x1c"

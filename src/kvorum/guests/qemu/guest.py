@@ -34,8 +34,8 @@ _STATUS_EVENTS = {
 class RunningGuest:
     """The running QEMU of one guest.
 
-    ``status`` is QEMU's run state, such as ``running``, ``record_pause``, ``io-error`` or ``inmigrate``.
-    QEMU's events keep it up to date.
+    ``status`` is QEMU's run state, such as ``running``, ``paused``, ``io-error`` or ``inmigrate``. QEMU's
+    events keep it up to date.
     """
 
     def __init__(

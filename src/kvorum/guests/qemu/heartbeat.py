@@ -1,7 +1,7 @@
 """Checks regularly whether a guest's QEMU answers, and reconnects after a lost connection.
 
-    guest.answers.is_set()       false: QEMU runs, but does not answer
-    await guest.answers.wait()   wait until it answers
+    guest.responsive.is_set()       false: QEMU runs, but does not answer
+    await guest.responsive.wait()   wait until it answers
 
 Only one status query is pending at a time, and it has no deadline. When a hung QEMU recovers, it answers the
 pending query, so the daemon notices the recovery at once.

@@ -135,11 +135,11 @@ class Hotplug:
         self._set_leaving(key, False)
 
     async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Complete a change that timed out while it waited for the guest to release a device.
+        """Complete a hotplug that timed out because the guest was slow to release a device.
 
         Call this once the guest has released the device. ``now`` is the old configuration, and ``then`` is
-        the new one. If the change fails, restores the old devices as far as possible and raises
-        ``KvorumError``. If the daemon dies during the change, it completes the change after its restart.
+        the new one. On failure, restores the old devices as far as possible and raises ``KvorumError``. If
+        the daemon dies during this call, the next daemon completes the hotplug.
         """
         self._catching_up = key
         try:
@@ -189,9 +189,8 @@ class Hotplug:
     async def _with_controllers(self, controllers: Iterable[str]) -> AsyncIterator[None]:
         """Plug the missing controllers before the ``with`` block, and unplug them again if the block fails.
 
-        This clean-up fails if the guest keeps a controller. In that case, a ``GuestError`` reports the
-        original error and names the controller. The controller stays in QEMU, and is reused for the next
-        device that needs it.
+        If the guest does not release one of these controllers, a ``GuestError`` reports the block's error and
+        names the controller. The controller stays in QEMU, and is reused for the next device that needs it.
         """
         brought: list[str] = []
         try:

@@ -32,11 +32,11 @@ log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
 GRACE_PERIOD_S = 30.0
-"""The grace period after a command has timed out, in seconds.
+"""How long QEMU gets to catch up after a command has timed out, in seconds.
 
-While that command is still unanswered, the deadlines of later commands are extended to the end of the grace
-period. They get the extra time because they often clean up after the command that timed out. Out-of-band
-commands and deadlines shorter than ``DEADLINE_S`` are not extended.
+Suppose that command A has timed out and is still unanswered. A later command B then gets at least until the
+end of this period, because B often has to clean up after A. B gets no extra time if it runs out-of-band, or
+if its own deadline is shorter than ``DEADLINE_S``.
 """
 MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.

@@ -60,9 +60,11 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     leaving: tuple[str, ...] = ()
     """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
     may_wait: bool = False
-    """Whether the status ``prelaunch`` is no sign of an interrupted start.
+    """Whether QEMU may legitimately have the status ``prelaunch``.
 
-    QEMU also enters this status when a paused guest is reset, and a migration carries it to the target node.
+    Normally, a restarted daemon takes this status as the sign of an interrupted start. But QEMU also enters
+    ``prelaunch`` when a paused guest is reset, and such a guest keeps the status when it migrates. So this
+    flag is set by a reset and by an incoming migration.
     """
 
 

@@ -113,11 +113,13 @@ async def resume_and_thaw(
 
 
 async def _retry_resume(manager: GuestManager, guest: RunningGuest, resumed: bool) -> None:
-    """Try to resume and thaw a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has
-    ended.
+    """Keep trying to resume and thaw a guest, until this succeeds or QEMU has ended.
 
-    Each attempt takes the guest's mutex, so it can't disturb another operation. ``resumed`` says that only
-    the thaw is left. If such a guest is paused, somebody else has paused it, so the thaw waits until it runs.
+    There is one attempt every ``RETRY_INTERVAL_S`` seconds. Each attempt takes the guest's mutex, so it can't
+    disturb another operation.
+
+    Set ``resumed`` if the guest has already been resumed and only needs the thaw. If somebody else pauses the
+    guest after that, it is left paused, and is thawed once it runs again.
     """
     while manager.running(guest.vmid) is guest and guest.record.standing:
         await asyncio.sleep(RETRY_INTERVAL_S)

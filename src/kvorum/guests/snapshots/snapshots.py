@@ -1,9 +1,13 @@
 """Takes snapshots of guests, rolls back to them and deletes them, and completes interrupted operations.
 
 Each operation writes the guest's configuration twice. The first write records that the operation has begun
-(see ``tree``), and the second write commits it. If taking a snapshot is interrupted between the two writes,
-the partial snapshot is removed. A rollback or a deletion can't be undone, so an interrupted one is completed
-instead. This happens at once if possible, and otherwise when the daemon restarts or the storage is available
+(see ``tree``), and the second write commits the operation. An interruption between the two writes is handled
+as follows:
+
+- If a snapshot was being taken, the partial snapshot is removed.
+- A rollback or a deletion is completed, because it can't be undone.
+
+The clean-up runs at once if possible, and otherwise when the daemon restarts or the storage is available
 again.
 """
 

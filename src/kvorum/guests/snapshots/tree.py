@@ -288,9 +288,10 @@ def _with(config: GuestConfig, name: str, settings: Mapping[str, str], descripti
 
 
 def _locked(config: GuestConfig, *steps: Step) -> frozenset[str]:
-    """Returns ``{"lock"}`` if the guest has the lock of one of these operations, and otherwise an empty set.
+    """Returns the keys to delete in order to unlock the guest after one of the operations in ``steps``.
 
-    An operation that is completed late must leave the lock of a newer operation in place.
+    The result is ``{"lock"}`` if the guest's lock belongs to one of these operations, and is empty otherwise.
+    So an operation that is completed late never removes the lock of a newer operation.
     """
     return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
 

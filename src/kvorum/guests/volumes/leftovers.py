@@ -204,10 +204,10 @@ def strays(
 ) -> list[Leftover]:
     """Returns the volumes that no guest uses. Considers only volumes with Kvorum's naming scheme. Pure.
 
-    ``guests`` has an entry for every guest in the cluster, which is true if the guest is on this node.
-    ``known`` contains the volumes that appear in this node's configurations or in the records of operations.
-    ``local`` contains the storages that are not shared. The guests in ``busy`` are skipped, because they may
-    be using volumes that are not in their configurations yet.
+    - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
+    - ``known`` contains the volumes that appear in this node's configurations or in records of operations.
+    - ``local`` contains the storages that are not shared.
+    - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
     """
     found = []
     for volume in sorted(volumes, key=lambda each: each.volid):

@@ -1,12 +1,12 @@
 """Cleans up after operations that create or remove guests' volumes, even if they were interrupted.
 
 Before such an operation touches a volume, it lists the volume in a record on disk. The operation ends with
-one write to the store, which commits it. The clean-up then looks at each recorded volume: if a guest's
-configuration names the volume, it is kept, and otherwise it is removed.
+one write to the store, which is its commit. The clean-up then applies one rule to each recorded volume: keep
+the volume if a guest's configuration names it, and otherwise remove it.
 
-This one rule covers every outcome. If the operation fails, is cancelled or is killed before its commit, the
-new volumes are removed. After the commit, the volumes that are no longer needed are removed, such as those of
-a destroyed guest. If the clean-up is impossible for now (no quorum, or a storage does not answer), the record
+This rule covers every outcome. If the operation fails, is cancelled or is killed before its commit, the new
+volumes are removed. After the commit, the volumes that are no longer needed are removed, such as those of a
+destroyed guest. If the clean-up is impossible for now (no quorum, or a storage does not answer), the record
 stays and the clean-up is retried.
 """
 
@@ -58,10 +58,11 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     A volume is renamed only after a configuration names its new id.
     """
     commit: tuple[str, str] = ("", "")
-    """For a migration, the path and the SHA-1 of the guest's configuration on the target node.
+    """For a migration, the path and the SHA-1 of the configuration that the commit writes on the target.
 
-    Writing this file commits the migration. The volumes on this node are removed only if the store has this
-    version of the file, now or in its history. Both strings are empty for other operations.
+    The clean-up removes the guest's volumes from this node only if the migration was committed. To find out,
+    it looks for the SHA-1 in the current and earlier versions of the file at this path. For other operations,
+    both strings are empty.
     """
     created: bool = False
     """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
