@@ -1,8 +1,8 @@
 """Writes small files atomically and durably: a power failure leaves the old content or the new one.
 
 This module syncs both the file and its directory, because syncing a file does not make its directory entry
-durable (fsync(2)). Otherwise, a new file could vanish in a power failure. An operation that had already begun
-could then lose the file that records it.
+durable (fsync(2)). Without the second sync, a new file could vanish in a power failure. For example, an
+interrupted operation could lose the record that is needed to undo it.
 """
 
 from __future__ import annotations

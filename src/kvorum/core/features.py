@@ -145,10 +145,10 @@ def parse_version_file(text: str) -> Advertised:
 
 
 def version_file_writer(told: Mapping[str, Advertised]) -> str | None:
-    """Returns the node that is responsible for writing all version.json files, or ``None``.
+    """Returns the node that writes the version.json files for the whole cluster.
 
-    ``told`` maps each online node to what it has published. Of the nodes that publish features, the first in
-    alphabetical order is chosen.
+    ``told`` maps each online node to its published version and features. The writer is the first node in
+    alphabetical order that publishes features. Returns ``None`` if no node publishes features.
     """
     return min((node for node, one in told.items() if one.features is not None), default=None)
 

@@ -176,7 +176,10 @@ class IntentLog(Generic[T]):
     async def finish_one(
         self, intent: Intent[T], record: T, finish: Finish[T], tell: ReportError | None = None
     ) -> None:
-        """Like the method ``finish``, but for a single operation that may still be registered as running."""
+        """Complete or undo a single operation, in the same way as the method ``finish``.
+
+        The operation may still be registered as running.
+        """
         try:
             await finish(record)
             await durable.in_thread(intent.remove)

@@ -21,9 +21,10 @@ class ScriptFailed(Exception):
 class _Script(asyncio.SubprocessProtocol):
     """The subprocess protocol that collects a script's output and notices when the script exits.
 
-    ``asyncio.subprocess.Process`` is not used, because it also waits for background children that keep the
-    output pipe open. This class discards what such children print after the script's end. It keeps reading,
-    so that they neither block nor get a SIGPIPE.
+    A script may leave background processes behind that keep its output pipe open.
+    ``asyncio.subprocess.Process`` would wait for those processes too, so it is not used. After the script has
+    ended, this class keeps reading the pipe and discards the data. That way, the background processes neither
+    block nor get a SIGPIPE.
     """
 
     def __init__(self) -> None:

@@ -67,7 +67,7 @@ class Section:
     above: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The comment lines directly above the section.
 
-    As in ``body`` and ``below``, they keep their newlines.
+    Each line in ``above``, ``body`` and ``below`` includes its newline.
     """
     body: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The lines from the section's header to its last option."""

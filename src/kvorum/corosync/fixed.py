@@ -47,8 +47,9 @@ LINK_AT_START_UDP: Mapping[str, str] = {
     "mcastaddr": "",
     "ttl": "1",
 }
-"""Further link settings that Corosync only reads when it starts. They apply to the transports ``udp`` and
-``udpu``, not to ``knet``."""
+"""Further link settings that Corosync only reads when it starts. These settings apply to the transports
+``udp`` and ``udpu``, not to ``knet``.
+"""
 FIRST_PORT = 5405
 
 

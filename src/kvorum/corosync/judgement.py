@@ -47,17 +47,18 @@ def judge(
 ) -> Judgement:
     """Check whether ``new_text`` may replace the configuration ``old``, and return the errors.
 
-    The new text must be valid, have a higher version, and keep the cluster's name. It must list every online
-    node under its old id, and the online nodes must still have a majority.
+    The new text must be valid, have a higher ``config_version``, and keep the cluster's name. It must list
+    every online node with an unchanged node id, and the online nodes must still have a majority.
 
     - ``present`` contains the ids of the online nodes. If it is empty, the checks of online nodes and of
       majorities are skipped.
-    - ``behind`` names the online nodes that still run a version older than ``old``. The change is refused
-      if there are any.
-    - ``kept`` requires that the offline nodes stay in the file, too.
-    - ``force`` allows the change even if the online nodes lose their majority or some nodes are ``behind``.
-    - ``spread`` means that the cluster already uses the new text. This node must not fall behind the others,
-      so the text may change even the settings that Corosync only reads when it starts.
+    - ``behind`` names the online nodes that still run an older ``config_version`` than that of ``old``.
+      The new text is refused if there are any.
+    - ``kept`` forbids the removal of offline nodes, too.
+    - ``force`` accepts the new text even if the online nodes lose their majority or some nodes are
+      ``behind``.
+    - ``spread`` means that the other nodes already use the new text, so this node has to follow. The text
+      may then also change settings that Corosync only reads when it starts.
     """
     try:
         new = Configuration.read(new_text)
@@ -168,8 +169,9 @@ def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] |
     The groups have no voter in common. The first has a majority under the old votes, and the second has a
     majority under the new votes. Each group is returned as text, such as ``n1 and n2``.
 
-    A QDevice is ignored if the change adds it, removes it or alters its votes. This is because the store only
-    counts a QDevice's vote after a settling time (see ``store.protocol.views``).
+    A QDevice counts as a voter only if it has the same votes in ``old`` and ``new``. A QDevice that is added,
+    removed or given different votes can be ignored, because the store counts its vote only after a settling
+    time (see ``store.protocol.views``).
     """
     was = old.device.votes if old.device else 0
     device = was if new.device and was == new.device.votes else 0

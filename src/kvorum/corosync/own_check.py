@@ -15,10 +15,10 @@ LIMIT_S = 3.0
 _PARSE_ERROR = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
 _PLACE = re.compile(r"^/\S+?:(\d+): ")
 _IGNORED_PHRASES = ("local host", "local node")
-"""Phrases that mark an error of ``corosync -t`` as one to ignore.
+"""An error of ``corosync -t`` is ignored if it contains one of these phrases.
 
-These errors are about the machine that runs the check, not about the file. ``judge`` checks the list of nodes
-instead.
+Such errors are about the machine that runs the check, not about the file. The file's list of nodes is checked
+separately, by ``judgement.judge``.
 """
 
 

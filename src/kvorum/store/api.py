@@ -107,9 +107,9 @@ class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
     """A precondition of a transaction: the file must have this version. If ``version`` is ``None``, the path
     must not exist.
 
-    ``Expect.of`` also checks the content, because two different changes can have the same version. A client
-    may read a change before it is acknowledged. If the cluster then splits, that change can be lost, and a
-    later change gets its version number.
+    A precondition from ``Expect.of`` also checks the content, because a version number can be reused. For
+    example, a client reads version 7 of a file before all members have acknowledged that write. The cluster
+    splits, and the write is lost. A different write may then create another version 7.
     """
 
     path: str
@@ -169,8 +169,8 @@ class Membership(msgspec.Struct, frozen=True):
     settled: bool = False
     """Whether the online members have quorum and have finished comparing their copies of the store.
 
-    The members may depend on the QDevice's vote for their quorum. In that case, this flag also means that no
-    other partition can still count the QDevice's vote.
+    If their quorum depends on the QDevice's vote, a third condition applies: no other partition can still be
+    counting that vote.
     """
 
     @property

@@ -66,9 +66,9 @@ class ClusterLog:
     def __init__(
         self, store: Store, tag: str, clock: Callable[[], float] = time.time, kept: Path | None = None
     ) -> None:
-        """Load this node's earlier entries from the store and from a file.
+        """Load this node's earlier entries from the store and from the file ``kept``.
 
-        ``kept`` is the path of that file. ``save`` writes it when the daemon stops.
+        The method ``save`` writes that file when the daemon stops.
         """
         self._store = store
         self._tag = tag

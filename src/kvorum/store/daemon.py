@@ -119,10 +119,11 @@ async def _create_node_directories(driver: ReplicaDriver) -> None:
 
 @contextlib.contextmanager
 def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
-    """Cancel the current task if ``task`` ends while the context is open.
+    """Cancel the caller's task if ``task`` ends while the context is open.
 
-    ``task`` runs the replica. If it dies, the whole store must stop, or it would keep reporting an outdated
-    status to its clients. ``_cancel_and_wait`` raises the error of ``task`` during the clean-up.
+    ``task`` runs the replica. Without a replica, the store would keep reporting an outdated status to its
+    clients, so the whole store must stop. During the clean-up, ``_cancel_and_wait`` raises the error that
+    ended ``task``.
     """
     owner = asyncio.current_task()
     assert owner is not None

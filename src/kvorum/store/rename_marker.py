@@ -22,8 +22,8 @@ def listed_name(node: str, listed: Collection[str], marker: Path) -> str:
     """Returns the name under which corosync.conf lists this node.
 
     ``node`` is the host name, and ``listed`` contains all node names in corosync.conf. The result is normally
-    ``node``. During a rename, the marker file contains ``node`` and a second name. If corosync.conf lists
-    only that second name, it is returned instead.
+    ``node``. It can differ during a rename, when the marker file holds the old and the new name. For example,
+    if the host is already called ``new`` but corosync.conf lists only ``old``, the result is ``old``.
     """
     if node in listed:
         return node

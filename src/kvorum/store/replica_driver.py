@@ -74,8 +74,8 @@ because a datagram may have been lost.
 """
 
 ListenerEvent = Changed | StatusChanged | Published | LeaseTaken | DiskSynced
-"""The events that listeners receive. ``DiskSynced`` means that the changes reported before it are on this
-node's disk.
+"""The events that listeners receive. ``DiskSynced`` means that all changes reported so far are on this node's
+disk.
 """
 
 
@@ -145,9 +145,8 @@ class ReplicaDriver:
     def set_sync_barrier(self, show: Callable[[Callable[[], None]], None] | None) -> None:
         """Set a callback that delays acknowledgements until the changes are visible in this node's /etc/pve.
 
-        After each disk sync, the driver calls ``show`` with a function as its argument. ``show`` must call
-        that function once the changes are visible, or after a short timeout. ``fuse.kernel_cache`` sets the
-        callback.
+        After each disk sync, the driver calls ``show(done)``. ``show`` must call ``done()`` once the changes
+        are visible, or after a short timeout. The module ``fuse.kernel_cache`` provides ``show``.
         """
         self._sync_barrier = show
 

@@ -88,8 +88,8 @@ class Archive:
     def log_lines(self, upid: Upid) -> list[str] | None:
         """Returns the complete lines of a task's log, or ``None`` if there is no such log.
 
-        An incomplete last line is left out. A client that got it would ask for the next line number, and so
-        would never see the rest of the line.
+        An incomplete last line is left out, because clients fetch each line number only once. They would
+        never see the rest of that line.
         """
         try:
             text = self.log_file(upid).read_text(encoding="utf-8", errors="replace")

@@ -34,7 +34,7 @@ class JobState(msgspec.Struct, frozen=True):
     schedule: str
     """The job's schedule when this state was recorded.
 
-    If the job gets a different schedule, only runs after that change become due.
+    If the schedule is edited, the new schedule applies only to times after the edit.
     """
     ran: float = 0.0
     """When the job was last started, in Unix seconds, or 0 if it has never run."""

@@ -62,11 +62,11 @@ class Checkpointer:
     ) -> None:
         """Open the database and start the thread.
 
-        The thread first commits any records that the store's previous run left in the journal. It reports
-        through three callbacks:
+        The thread first commits any records that the store's previous run left in the journal. The thread
+        reports through three callbacks:
 
-        - ``taken(sequence, serial)`` follows each commit, and identifies the last record that the database
-          has on disk. After the first commit, ``serial`` is 0.
+        - ``taken(sequence, serial)`` is called after each commit, and identifies the last record that the
+          database has on disk. For the commit of the previous run's records, ``serial`` is 0.
         - ``failed(message)`` reports that the thread has stopped with an error.
         - ``refused(message)`` reports that the disk temporarily refuses writes.
         """

@@ -155,8 +155,8 @@ def _unapplied_entries(scan: journal.Scan, meta: Mapping[str, object]) -> list[E
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
     """Returns the journal's records with the files' previous contents (``before``) filled in.
 
-    The journal does not store these contents. They come from an earlier record in ``entries`` if one changed
-    the same path, and otherwise from the database.
+    The journal does not store previous contents. If an earlier record in ``entries`` changed the same file,
+    the previous content is taken from that record. Otherwise, it is read from the database.
     """
     known: dict[str, File | None] = {}
 

@@ -62,12 +62,14 @@ class Disk:
         written to the journal. ``_flushed`` is the last record known to be safely on disk.
         """
         self._direct = self._sequence
-        """The sequence number of the last record that bypassed the journal and went straight to the database.
-        New records also bypass the journal until the database has stored that record. The value then becomes
-        0.
+        """The sequence number that the database must reach before the journal may be used again, or 0 if the
+        journal may be used now.
 
-        The initial value is the last sequence number of the store's previous run. This keeps the old records
-        in the journal from being overwritten before the database has them.
+        Once one record has bypassed the journal, all later records go straight to the database too, until the
+        database has caught up.
+
+        At startup, the value is the last sequence number of the store's previous run. This keeps that run's
+        records in the journal from being overwritten before the database has them.
         """
         self._synced_serial = 0
         self._refusing = False

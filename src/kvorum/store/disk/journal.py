@@ -22,8 +22,9 @@ A record's header has these fields:
 Each start of the store begins a new generation of the journal (the key ``life`` in the database). The
 database stores the current generation, and records of older generations are ignored.
 
-Sequence numbers have no gaps. If a record is missing although a later record's header lists it as synced, the
-journal is damaged. An incomplete record at the end is dropped if it was never synced.
+Sequence numbers have no gaps, so damage can be detected. For example, if a header says that all records up to
+7 were synced, but record 6 is missing, the journal is damaged. An incomplete record at the end is dropped if
+it was never synced.
 """
 
 from __future__ import annotations
@@ -164,8 +165,8 @@ class Scan:
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
     """Yields (generation, sequence, synced, data) for each intact record, from both halves.
 
-    This includes old records that are already in the database. Their sequence numbers are lower than those of
-    the remaining records.
+    This includes old records that are already in the database. They can be recognized by their lower sequence
+    numbers.
     """
     try:
         content = path.read_bytes()

@@ -99,10 +99,7 @@ class CorosyncConfValidator:
     def _errors(self, text: str) -> tuple[str, ...]:
         """Returns the reasons why ``text`` must not replace the current corosync.conf.
 
-        The current file exists twice: in the store, and as a local copy in /etc/corosync. ``text`` is
-        compared with the one that has the higher ``config_version``. The local copy is needed because an
-        editor may have renamed the store's file while saving. If the store's file exists and Corosync is
-        known to run a different version than the local copy, the local copy is ignored.
+        The method ``_newest`` decides which file counts as the current one.
         """
         old = self._newest()
         if old is None or text == old.text:
@@ -122,6 +119,15 @@ class CorosyncConfValidator:
         return judge(old, text, present, behind=behind, kept=True).errors
 
     def _newest(self) -> Configuration | None:
+        """Returns the current corosync.conf, or ``None`` if no usable copy exists.
+
+        There are two copies: one in the store, and a local one in /etc/corosync. The local copy matters
+        because an editor may rename the store's file while saving.
+
+        - If the store has no corosync.conf, the local copy is used.
+        - If Corosync is known to run a different version than the local copy, the store's copy is used.
+        - Otherwise, the copy with the higher ``config_version`` is used.
+        """
         texts = []
         file = self._driver.tree.read(PATH)
         if file is not None:

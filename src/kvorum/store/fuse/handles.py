@@ -45,9 +45,10 @@ class Handle:
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     alone: bool = False
-    """Whether the file's entire content is written through this handle, so that the kernel has seen all of
-    it. This requires that a write-only open(2) created or truncated the file, and that no other handle has
-    the file open.
+    """Whether this handle writes the file's entire content, so that the kernel has seen all of the data.
+
+    This is the case if a write-only open(2) created or truncated the file, and no other handle has the file
+    open.
     """
     shown: bool = True
     """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""

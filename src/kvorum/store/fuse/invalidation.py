@@ -57,11 +57,11 @@ class Invalidation:
         self._awaited = 0
         """The value that ``_taken`` must reach before ``when_processed`` calls back."""
         self._unawaited = 0
-        """The number of the last notification that a pending request may block in the kernel. Notifications
-        are numbered by ``_put``.
+        """The number of the last notification that may get stuck in the kernel because of a pending request.
+        Notifications are numbered by ``_put``.
 
-        ``when_processed`` does not wait for that notification. Nor does it wait for later ones that are stuck
-        behind it in the queue.
+        ``when_processed`` waits neither for that notification nor for those that are stuck behind it in the
+        queue.
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
@@ -113,8 +113,8 @@ class Invalidation:
     def stop_waiting(self) -> None:
         """Stop waiting for the notifications that are already queued, and call the waiting callbacks now.
 
-        This avoids a circular wait. A new request may block a queued notification in the kernel, while the
-        request itself can't finish until one of the callbacks has run.
+        This avoids a circular wait: a callback waits for a notification, the notification waits in the kernel
+        for a new request to finish, and the request waits for the callback.
         """
         self._awaited, self._unawaited = 0, self._put
         if self._waiting:

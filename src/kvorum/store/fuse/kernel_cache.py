@@ -51,8 +51,8 @@ class KernelCache:
         locked until the other nodes have confirmed the change and the request is answered.
         """
         self._removing: dict[str, bool] = {}
-        """The paths that pending requests are removing. The value is true if a notification for the path was
-        skipped.
+        """Maps each path that a pending request is removing to a flag: whether a notification for the path
+        was skipped.
         """
         self._invalidation = Invalidation(stalled)
         driver.set_sync_barrier(self._invalidation.when_processed)
@@ -73,7 +73,10 @@ class KernelCache:
             self.cached_files[inode] = file
 
     def forget(self, inode: int, count: int) -> None:
-        """Decrease the inode's lookup count by ``count``, and drop its saved contents when that reaches 0."""
+        """Decrease the inode's lookup count by ``count``.
+
+        At 0, drop the file contents saved for the inode.
+        """
         if self._inodes.forget(inode, count):
             self.removed.pop(inode, None)
             self.cached_files.pop(inode, None)

@@ -1,6 +1,7 @@
-"""Calculates the settling time: how long a partition must hold the QDevice's vote before it counts.
+"""Calculates the settling time: how long a partition must hold the QDevice's vote before the vote counts.
 
-In general, the settling time is the sum of three delays:
+Once the settling time has passed, no other partition can still be counting the vote. In general, the settling
+time is the sum of three delays:
 
 - The QDevice's ``timeout`` plus its ``sync_timeout``. After this time, a node that has lost the vote reports
   the loss.
@@ -8,25 +9,25 @@ In general, the settling time is the sum of three delays:
   missing members.
 - ``PAUSE_SECONDS``. A store that was frozen for longer than this leaves its group.
 
-Once the settling time has passed, no other partition can still be counting the vote. For timeouts that are
-not configured, this module uses the defaults from corosync.conf(5) and corosync-qdevice(8).
+For timeouts that are not configured, this module uses the defaults from corosync.conf(5) and
+corosync-qdevice(8).
 
 A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync has confirmed the vote for the
 current ring. The settling time is then only the timeout after which QNetd drops a silent node. This is safe
-for these reasons:
+because every other partition has lost quorum at least briefly, and so can't continue alone
+(``protocol.views``). For a node B in another partition, there are three cases:
 
-- With ffsplit, QNetd first denies the vote to every connected node in the other partitions. It grants the
-  vote only after each of these nodes has acknowledged the denial for its ring.
-- A node that is disconnected from QNetd drops the vote by itself before it can get the vote again.
-- So every other partition has lost quorum at least briefly, and can't continue alone (``protocol.views``).
-- One case remains: a node's ring may change while the denial is in transit. The wait covers this case,
-  because QNetd either hears from that node or drops it within the timeout.
+- B is connected to QNetd. QNetd grants the vote to this partition only after B has acknowledged that its
+  own ring is denied the vote.
+- B is disconnected from QNetd. B drops the vote by itself before it can get the vote again.
+- B's ring changes while QNetd's denial is in transit. Within the timeout, QNetd either hears from B or
+  drops B. The settling time exists for this case.
 
 docs/design/cluster.md has an example.
 
 A restarted store need not wait again if Corosync's ring and the store's group are the same as before the
-restart. All other partitions have been without quorum since the vote first counted in this ring. To continue,
-they would need a member of this partition.
+restart. This is safe because all other partitions have been without quorum since the vote first counted in
+this ring. To continue, they would need a member of this partition.
 """
 
 from __future__ import annotations

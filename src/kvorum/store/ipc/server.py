@@ -89,8 +89,8 @@ class Server:
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
         self._send_timer: asyncio.TimerHandle | None = None
-        """The timer that delays sending the queued changes. It first runs while more changes are gathered,
-        and then limits the wait for the disk.
+        """The timer that delays sending the queued changes. It is used for two waits in turn: first for more
+        changes (``_GATHER_SECONDS``), then for the disk (at most ``_HELD_SECONDS``).
         """
         self._gathered = False
         self._sent_at = float("-inf")
@@ -170,8 +170,8 @@ class Server:
     def _queue_change(self, message: stream.Changes) -> None:
         """Queue a change, to be sent to the clients once it is on this node's disk.
 
-        Changes that follow each other quickly are sent in one batch. Each delivery wakes the clients, which
-        then take CPU time away from the next writes. The client that requested a change gets it no later than
+        Changes that follow each other quickly are sent in one batch, because each delivery wakes the clients,
+        which takes CPU time away from the next writes. A client always receives its own change no later than
         the reply to its request.
         """
         for client, data in self._framed(message):

@@ -1,11 +1,11 @@
-"""Tracks which members wait for an acknowledgement from this member, and how to send it to each.
+"""Tracks which other members are waiting for this node's acknowledgement, and how to send it to each.
 
-An acknowledgement says that this member has all messages up to a given sequence number on disk. It is sent as
-a datagram to a waiting member, or by multicast to the whole group.
+An acknowledgement says that this node has all messages up to a given sequence number on disk. It is sent as a
+datagram to a waiting member, or by multicast to the whole group.
 
-A member that has waited too long asks for the acknowledgement (``AckRequest``). If the messages are already
-on disk, the datagram must have been lost, so the acknowledgement is repeated by multicast. If they are not on
-disk yet, the member has to keep waiting.
+A member that has waited too long sends an ``AckRequest``. If this node already has the messages on disk, it
+assumes that its datagram was lost, and repeats the acknowledgement by multicast. If this node is still
+writing the messages, the member has to keep waiting.
 
 An acknowledgement never becomes invalid, so it does no harm if it arrives late or twice. This module does no
 I/O.
@@ -52,10 +52,11 @@ class PendingAcks:
             self._by_multicast = place
 
     def asked(self, member: int, place: int, on_disk: int) -> None:
-        """Handle an ``AckRequest``, in which ``member`` asks for an acknowledgement of ``place``.
+        """Handle an ``AckRequest``: ``member`` asks this node to acknowledge the sequence number ``place``.
 
-        ``on_disk`` is the highest sequence number on this member's disk. If it has reached ``place``, the
-        first acknowledgement counts as lost, and the next one is sent by multicast.
+        ``on_disk`` is the highest sequence number that this node has on disk. If ``on_disk >= place``, this
+        node assumes that its acknowledgement was lost, and schedules a repeat by multicast. Otherwise, the
+        request is ignored.
         """
         if place <= on_disk:
             self._fallback.lost(member, place)

@@ -5,8 +5,8 @@ with the tree. The checksums detect bugs and lost writes. They do not protect ag
 who can send to the group can write anyway. Each checksum is a truncated SHA-256, because processors
 accelerate SHA-256.
 
-Members exchange the tree's checksum in their ``State`` messages. The existing fields of that message must
-never change (``wire.HANDSHAKE_VERSION``), so a new checksum algorithm needs an additional field.
+Members exchange the tree's checksum in their ``State`` messages. A new checksum algorithm would need an
+additional field in ``State``, because the existing fields must never change (``wire.HANDSHAKE_VERSION``).
 """
 
 from __future__ import annotations

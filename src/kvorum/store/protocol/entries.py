@@ -90,7 +90,7 @@ class Entries:
         """Replace this member's history by the leader's. ``lead`` is the leader's ``State``.
 
         ``fetched`` is the difference between this member's tree and the leader's, or ``None`` if the trees
-        are equal. Raises ``AssertionError`` if they still differ afterwards.
+        are equal. Raises ``AssertionError`` if the trees still differ afterwards.
         """
         changes, before = fetched.patch(self.tree, lead.version) if fetched else ((), ())
         self.checksums.update(changes)

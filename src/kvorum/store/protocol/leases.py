@@ -75,11 +75,13 @@ class Leases:
         self._now = now
 
     def follows(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
-        """Returns the number of the grant that a claim by ``owner`` for the lease ``name`` would replace.
+        """Returns the grant number that ``owner`` must name in a claim for the lease ``name``.
 
-        The claim must contain this number, which is 0 if the lease has no owner. Returns a ``Refusal``
-        instead if ``owner`` may not claim the lease now. With ``releasing``, the claim gives the lease up,
-        which its owner may also do while granting is paused.
+        This is the number of the lease's last grant, or 0 if the lease has no owner. Returns a ``Refusal``
+        instead if ``owner`` may not claim the lease now.
+
+        Pass ``releasing=True`` if the claim releases the lease. An owner may release its lease even while
+        granting is paused.
         """
         held = self._leases.get(name)
         if held is not None and held.owner == owner and (releasing or not self.forgotten_for):
@@ -123,8 +125,8 @@ class Leases:
 
     @property
     def forgotten_for(self) -> float:
-        """The seconds until new leases are granted again, or 0 if granting is not paused (see
-        ``pause_grants``).
+        """The remaining seconds of a pause in granting leases (see ``pause_grants``), or 0 if there is no
+        pause.
         """
         return max(0.0, self._paused_until - self._now)
 
@@ -138,7 +140,8 @@ class Leases:
     def pause_grants(self) -> None:
         """Pause the granting of leases, because this replica may not know all earlier leases.
 
-        Granting resumes when the longest possible lease has expired. Renewals are paused too, because the
-        lost nodes may have granted a known lease to another owner.
+        This is needed after ``pvecm adopt`` has declared some nodes lost. Renewals are paused too, because
+        those nodes may have given one of the known leases to a new owner. Granting resumes when the longest
+        possible lease has expired.
         """
         self._paused_until = self._now + self._seconds_max + MARGIN_SECONDS

@@ -54,8 +54,8 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
     seq: int
     version: int
-    """The store's version after the process's last applied request. When there are too many origins, the one
-    with the lowest version is dropped.
+    """The store's version after the process's last applied request. When there are too many ``Origin``
+    records, the record with the lowest version is dropped.
     """
     failed: tuple[int, ...] = ()
 
@@ -116,8 +116,8 @@ class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The checksum of each path in the sender's tree. A member sends it if its tree differs from the
-    leader's.
+    """Lists the checksum of each path in the sender's tree. A member sends this message if its tree differs
+    from the leader's.
     """
 
     tag: Tag

@@ -197,7 +197,8 @@ class Requests:
         return [self._give_up(pending, reason) for pending in list(self._pending.values())]
 
     def resume(self, origin: Origin | None, version: int) -> None:
-        """Continue the pending requests in a new view, which began at the store's version ``version``.
+        """Continue the pending requests in a new view. ``version`` is the store's version when the view
+        began.
 
         ``origin`` says which of this node's requests the new history already contains. These requests are
         answered once all members have the view's first entry on disk. All other requests are sent again.

@@ -48,12 +48,14 @@ class Sequencer:
         self._apply = apply
         self._stored = stored
         self._on_disk = dict.fromkeys(members, -1)
-        """Maps each member to the highest sequence number that it has acknowledged to this node. The value is
-        -1 until the member's first acknowledgement in this view. Members only acknowledge to nodes that are
-        waiting, so the value may be out of date while this node has no pending request.
+        """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1 if
+        it has acknowledged nothing in this view.
+
+        The numbers may be out of date while this node has no pending request, because members send
+        acknowledgements only to nodes that wait for them.
         """
         self._awaited: int | None = 0
-        """The sequence number that this member still has to acknowledge, or ``None`` if no other member is
+        """The sequence number that this node still has to acknowledge, or ``None`` if no other node is
         waiting for an acknowledgement.
         """
 

@@ -1,11 +1,12 @@
 """Uses ``Clock`` events to detect that this process was frozen, or that its disk is slow.
 
-A member that was frozen may still believe that it has quorum, although the others have continued without it.
-It may also notice too late that it has lost the QDevice's vote, and the vote's settling time allows only for
-a short delay (``group.qdevice_settling``). So a pause of more than ``PAUSE_SECONDS`` counts as a loss of
-quorum.
+A freeze of more than ``PAUSE_SECONDS`` counts as a loss of quorum, for two reasons:
 
-A slow disk on one member delays the whole cluster, because each write waits for all members.
+- The node may still believe that it has quorum, although the other nodes have continued without it.
+- The node may notice too late that it has lost the QDevice's vote. Another partition waits only a limited
+  time before it counts that vote (``group.qdevice_settling``).
+
+A slow disk on one node delays the whole cluster, because each write waits for all members.
 """
 
 from __future__ import annotations

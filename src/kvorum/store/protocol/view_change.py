@@ -86,8 +86,8 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._direct = False
-        """Whether this node was a member of its newest known view, and has had quorum without interruption
-        since that view began.
+        """Whether this node has had quorum without interruption since the start of the newest view that it
+        knows. False if this node was not a member of that view.
         """
         self._reach = b""
         """This node's datagram address and encryption key, valid until the next membership change."""

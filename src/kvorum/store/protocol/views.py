@@ -3,16 +3,18 @@
 Quorum alone is not enough to write. For example, in a cluster of two nodes and a QDevice, node A can continue
 alone and then die. If node B now starts alone, it gets the QDevice's vote but knows nothing of A's writes.
 
-So a partition needs a majority of all votes, and must also meet one of these conditions:
+So a partition needs a majority of all votes, and must also meet one of three conditions. In these conditions,
+V is the newest view that any of the partition's members knows.
 
-1. It has had quorum without interruption since its newest known view.
-2. Its members have a majority of all votes even without the QDevice.
-3. It knows at least one view, and contains every member of its newest known view.
+1. The partition has had quorum without interruption since V.
+2. The partition's members have a majority of all votes even without the QDevice.
+3. V exists, and all members of V are in the partition.
 
-These conditions prevent two histories from diverging. In case 1, no other partition has had a majority since
-that view. In cases 2 and 3, any other partition that has written since that view shares a member with this
-partition. The shared member knows of the newer view, because every member has a view on disk before the
-view's first write is acknowledged.
+Each condition ensures that the partition has missed no writes, so two histories can't diverge. In case 1, no
+other partition has had a majority since V. In cases 2 and 3, suppose that another partition had written in a
+view newer than V. The two partitions would have a member in common. That member would know the newer view,
+because all members store a view on disk before its first write is acknowledged. But V is the newest view that
+any member knows, so there was no such write.
 
 The leader is the member with the newest history. Histories are compared by the view in which their last entry
 was made, and on a tie by their length (as in Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry.
@@ -93,11 +95,11 @@ def leader(states: Mapping[int, State]) -> int:
 def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
     """Returns an error message for each member that has another cluster's configuration, by node id.
 
-    Members with the same history name form one side. The side with the most votes stays, and all other
-    members are foreign. On a tie, the side with the lowest node id stays.
+    The members are grouped by the name of their history. The group with the most votes counts as this
+    cluster, and all other members are foreign. On a tie, the group with the lowest node id wins.
 
-    A member with an empty history is never foreign. It may have stored a history name for a first view that
-    never began. Its cluster may then have started again under another history name.
+    A member with an empty history is never foreign, because its history name may be obsolete. This happens if
+    the member stored the name for a first view that never began, and the cluster then chose a new name.
     """
     sides: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
