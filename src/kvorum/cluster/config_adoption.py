@@ -47,9 +47,9 @@ def config_to_adopt(
 def replacement_for_refused(runs: Configuration, refused: Configuration) -> Configuration | None:
     """Returns the configuration to use instead of ``refused``, which Corosync would not load.
 
-    The replacement is the running configuration ``runs`` with a higher version number. If ``refused`` drops
-    any nodes, the replacement drops them too, so that the cluster does not wait for their votes. Returns
-    ``None`` if ``refused`` drops nodes but leaves the remaining nodes unchanged.
+    Returns ``None`` if ``refused`` removes nodes and changes nothing else in the node list. In all other
+    cases, the replacement is the running configuration ``runs`` with a higher version number. Nodes that
+    ``refused`` removes stay removed, so that the cluster does not wait for their votes.
     """
     gone = [node.name for node in runs.nodes if refused.node(node.name) is None]
     kept = without(runs, gone).with_version(refused.config_version + 1)
@@ -79,11 +79,11 @@ class AutoVersionRecord:
 
     @classmethod
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
-        """Returns the entry to publish when version ``new`` automatically replaces version ``stored``.
+        """Returns the record to publish when version ``new`` automatically replaces version ``stored``.
 
         Returns ``None`` if ``MAX_IN_A_ROW`` automatic versions have already been written in a row.
-        ``published`` maps each node to its last entry. If none of these entries is for version ``stored``,
-        that version came from an admin, and the count starts again.
+        ``published`` maps each node to its last record. If no node has a record for version ``stored``, an
+        admin wrote that version, and the count starts again.
         """
         counts = [0]
         for value in published.values():

@@ -3,13 +3,13 @@
 A new version is "on trial" until this decision is made. Each node decides on its own, but all nodes of a
 partition see the same members and so decide alike.
 
-A node rolls back only if its partition has no majority under the new version, but has a majority under the
-old one. In that situation, no other partition can have quorum under the new version, so the rollback is safe.
-This follows from a check in ``kvorum.corosync.judgement``: a new version is only accepted if every old
-majority shares a node with every new majority.
+A node rolls back only if its partition had a majority under the old version, but has none under the new
+version. The rollback is safe, because no other partition can have quorum under the new version. Such a
+partition would have to share a node with this partition: ``kvorum.corosync.judgement`` only accepts a version
+if every new majority overlaps every old majority.
 
-The restored text gets a higher version number than the failed version. Nodes that still run the failed
-version would otherwise not accept it.
+The old text is restored with a higher version number than the failed version has. Without the higher number,
+nodes that still run the failed version would not accept the old text.
 """
 
 from __future__ import annotations

@@ -138,9 +138,10 @@ class CorosyncConfiguration:
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
 
-        A change is visible in the store before all nodes have saved it, and before the client that made it
-        has an answer. If the change adds a node, reloading Corosync that early could cost the cluster its
-        quorum. Without quorum, the store could no longer answer the client.
+        Corosync must not reload earlier, because the client that wrote the file may still be waiting for the
+        store's answer. If the new file adds a node, the reload can cost the cluster its quorum, and the store
+        could then no longer answer that client. The wait is needed because the store shows a write before all
+        nodes have saved it.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")
@@ -188,7 +189,7 @@ class CorosyncConfiguration:
             return None
         old, new = self.effective_config(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
-            return None  # ``take_in`` handles a store whose version is not newer
+            return None  # ``adopt_running`` handles a store whose version is not newer
         if old is not None and any(changed_addresses(old, new)):
             raise AddressMoved(new)
         judgement = judge(old, file.text, spread=True)
@@ -254,10 +255,10 @@ class CorosyncConfiguration:
         return True
 
     async def _refused_by_corosync(self) -> None:
-        """Restore the running configuration on disk and in the store, after Corosync has refused a reload.
+        """Handle a version of corosync.conf that Corosync has refused to load.
 
-        There is one exception. If the refused version only drops nodes, it stays on disk, and the reload is
-        tried again later.
+        If the refused version only removes nodes, it stays on disk, and the reload is tried again later. Any
+        other refused version is replaced by the running configuration, on disk and in the store.
         """
         trial, refused = self._trial, self.local()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
@@ -312,8 +313,8 @@ class CorosyncConfiguration:
     async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
         """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
 
-        The two texts have the same version number but differ in content. This happens if an admin edits the
-        file on this node while the cluster changes it too.
+        This node's file then has the same version number as the store's file, but different content. This
+        happens if an admin edits the local file while the cluster also writes a new version.
         """
         theirs = Running.of(stored)
         if runs == theirs or not all(self._runs_too(node, theirs) for node in others):

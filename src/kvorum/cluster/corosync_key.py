@@ -5,8 +5,8 @@
    Like any new version, this one is rolled back if the cluster loses quorum with it.
 3. Each node copies the key to ``authkey``, and a further version of corosync.conf drops ``keyfile``.
 
-Each step needs all nodes. If a node is missing, the renewal fails, but the cluster keeps running. If step 2
-was already done, the next attempt completes step 3 before it starts again.
+Each step needs all nodes. If a node is missing, the renewal fails, but the cluster keeps running. If a
+renewal fails after step 2, the next renewal first completes step 3 and then begins with step 1.
 """
 
 from __future__ import annotations

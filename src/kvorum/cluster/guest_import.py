@@ -73,9 +73,9 @@ def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[s
 def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, list[str]]:
     """Returns the cluster's storage.cfg with the joining node's storages added, and a list of refusals.
 
-    The added storages are restricted to the joining node. If the cluster already has a storage of the same
-    name, the cluster's definition is kept. If the node's guests have disks on such a storage, the two
-    definitions must have the same type and location.
+    The added storages are restricted to the joining node. If the node and the cluster both have a storage of
+    the same name, the cluster's definition is kept. If the node's guests have disks on that storage, both
+    definitions must have the same type and location, or the join is refused.
     """
     ours, theirs = StorageConfig.parse(cluster), StorageConfig.parse(brought.storages)
     known = {entry.id: entry for entry in ours.entries}

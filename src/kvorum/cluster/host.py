@@ -133,9 +133,9 @@ class Host:
     def set_database_aside(self, backup: str) -> None:
         """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
 
-        An interrupted call can be repeated. The main database file is moved after its companion files, so the
-        move is complete once the backup contains the main file. In that case, any database files at the
-        original location were created after the move, and are deleted.
+        An interrupted call can be repeated, because SQLite's main file is moved last. If ``backup`` already
+        contains the main file, an earlier call has completed the move. Any database files in the store's
+        directory are then newer than the backup, and are deleted.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)
@@ -153,8 +153,8 @@ class Host:
     def bring_database_back(self, backup: str) -> None:
         """Undo ``set_database_aside``, and delete what the store has written since then.
 
-        Does nothing if nothing was moved. The database file itself is deleted last and moved back last, so an
-        interrupted call can be repeated.
+        Does nothing if nothing was moved. An interrupted call can be repeated, because SQLite's main file
+        comes last, both when the new files are deleted and when the old files are moved back.
         """
         database = self._paths.database
         kept = {file.name: file for file in Path(backup).glob(database.name + "*")}

@@ -65,8 +65,8 @@ class OwnVersions:
     async def note_refusals(self) -> None:
         """Write to the cluster's log why this node refused or rolled back a version of corosync.conf.
 
-        The reason comes from the value that this node has published under ``REFUSED``, and is logged only
-        once. That value is cleared when the store's corosync.conf changes again.
+        This node has published the reason under ``REFUSED``. Each reason is logged only once. The published
+        reason is cleared when the store's corosync.conf changes again.
         """
         why, file = self._store.published(REFUSED).get(self._store.node, b""), self._store.read(CONFIGURATION)
         data = file.data if file is not None else b""

@@ -1,8 +1,9 @@
 """Keeps the web interface's certificate when a node joins, so that browsers still trust it.
 
-If an admin has installed a certificate (``pveproxy-ssl``), the node keeps it under the same name. If not, the
-node's previous certificate is saved as ``former-ssl`` in its folder, and is used until ``delete_former``
-removes it. Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
+A certificate that an admin has installed (``pveproxy-ssl``) keeps its file name. A node without such a
+certificate saves its own old certificate as ``former-ssl``, and the web interface uses that file until
+``delete_former`` removes it. Connections between nodes always use ``pve-ssl``, which the cluster's CA has
+signed.
 """
 
 from __future__ import annotations

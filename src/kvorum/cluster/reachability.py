@@ -1,8 +1,8 @@
 """Checks whether a joining node can reach the cluster's nodes on every link.
 
 Corosync can't test the links before the node is a member. Without this check, a broken link might go
-unnoticed until the other link fails. The check connects from the joining node's address on each link to the
-port of the web interface. A refused connection also counts as an answer.
+unnoticed until the last working link fails too. For each link, the joining node connects from its own address
+to the web interface's port on every other node. A refused connection also counts as an answer.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ async def silent_links(
 def reach_refusals(own: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
     """Returns a refusal for each link on which a node of the cluster did not answer. Pure.
 
-    A node that is silent on all links is assumed to be powered off, and is ignored. But if all nodes are
-    silent, all of them are reported.
+    As long as at least one node answers, a node that is silent on all links is assumed to be powered off, and
+    is ignored.
     """
     off = [name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(own)]
     asked = [name for name in nodes if name not in off] or list(nodes)

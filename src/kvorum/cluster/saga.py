@@ -45,7 +45,8 @@ class Step(Generic[C]):
 class Plan(Generic[C]):
     """A sequence of steps whose actions take an object of type ``C``.
 
-    Once the plan has reached the step named ``commit``, nothing is undone any more.
+    The field ``commit`` names one of the steps. Once all steps before that one have finished, nothing is
+    undone any more.
     """
 
     kind: str

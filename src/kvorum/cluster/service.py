@@ -119,7 +119,8 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
     """Send the pending withdrawals of failed joins. Returns whether any are still pending.
 
-    Sending stops as soon as a new change begins, because an old withdrawal must not cancel a new join.
+    Sending stops as soon as this node begins a create, join, leave or rename, because an old withdrawal must
+    not cancel a new join.
     """
     cluster.begun.clear()
     said = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))

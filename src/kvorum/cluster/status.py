@@ -282,9 +282,9 @@ def nodes_block(view: ClusterView) -> str:
 def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
     """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    ``more`` contains sentences to append. If this node itself has caused the loss of quorum, for example by
-    losing its address, ``first`` contains a message that says so. That message replaces the usual advice to
-    start other nodes, which would not help.
+    ``more`` contains sentences to append. ``first`` is a message about a fault of this node that has cost it
+    the quorum, such as a lost address. If given, ``first`` replaces the usual advice to start other nodes,
+    because starting them would not help.
     """
     said = [*explanation.sentences, *more]
     if first:

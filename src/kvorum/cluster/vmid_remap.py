@@ -3,9 +3,11 @@
 Renumbering is the first step of such a join, and is undone if the join fails. It changes a guest's
 configuration, including its snapshots, and renames the guest's volumes.
 
-A volume may have the old id in its name without appearing in any configuration. On a local storage, such a
-volume is renamed too, because it would otherwise seem to belong to the cluster's guest with that id. On a
-shared storage, the volume may really belong to the cluster's guest, so it keeps its name.
+Volumes that no configuration mentions are a special case. Suppose that guest 100 gets a new id, and a storage
+has an unused volume ``vm-100-disk-1``:
+
+- On a local storage, the volume is renamed, so that it does not seem to belong to the cluster's guest 100.
+- On a shared storage, the volume keeps its name, because it may really belong to the cluster's guest 100.
 
 The join's journal records all old and new names, so both the renumbering and its undo can be repeated.
 """
@@ -88,11 +90,11 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[str]) -> Renumbering:
     """Returns new ids and volume names for the node's guests whose ids are in ``taken``. Changes nothing.
 
-    ``own`` maps the guests' ids to their configurations. When new ids are chosen, any id that already has a
-    volume on a storage is skipped.
+    ``own`` maps the guests' ids to their configurations. An id is not chosen if a storage already has a
+    volume for it.
 
-    Raises ``Conflict`` if one of the guests is a template, or if a storage with their disks does not answer
-    or can't rename volumes. The error lists all such reasons.
+    Raises ``Conflict`` with all reasons why the guests can't be renumbered. A guest may be a template, or its
+    disks may be on a storage that does not answer or can't rename volumes.
     """
     clashing = [vmid for vmid in own if vmid in taken]
     if not clashing:

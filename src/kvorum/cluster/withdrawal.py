@@ -72,8 +72,8 @@ class Withdrawals:
     def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
         """Remove the withdrawals for ``cluster``, because this node has now joined it.
 
-        ``hosts`` and ``fingerprints`` (in upper case) identify the nodes of that cluster. A withdrawal
-        without a cluster name is only removed if its peer is one of these nodes.
+        A withdrawal has no cluster name if its peer never answered. Such a withdrawal is removed if its peer
+        is in ``hosts`` or ``fingerprints`` (in upper case), which identify the nodes of ``cluster``.
         """
 
         def obsolete(one: Withdrawal) -> bool:

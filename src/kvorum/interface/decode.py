@@ -107,12 +107,11 @@ class Decoder:
 
         An empty value for an optional parameter is handled by the first rule that applies:
 
-        - If the method has a ``delete`` parameter, the value is validated like any other. If it is invalid,
-          the error message tells the caller to use ``delete``.
+        - For ``vmid`` and ``vms`` (``_SELECTIONS``), the empty value is validated like any other.
+        - If the method has a ``delete`` parameter, the empty value is validated too. If it is invalid, the
+          error message tells the caller to use ``delete``.
         - If the parameter can't be empty, such as a number, it counts as omitted.
         - If the parameter defaults to ``None`` and ``clears`` is false, it also counts as omitted.
-
-        These rules do not apply to ``vmid`` and ``vms``, which never count as omitted (``_SELECTIONS``).
 
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.

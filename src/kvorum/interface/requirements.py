@@ -96,8 +96,8 @@ class RightsOn(Requirement):
     """Requires the right to change the permissions on an ACL path.
 
     ``parameter`` names the method's parameter that holds the path. The caller needs Permissions.Modify on
-    that path, or the privilege for creating such objects (for example VM.Allocate). In the second case,
-    callers may only grant privileges that they have themselves. The method must check this limit.
+    that path, or the privilege for creating such objects (for example VM.Allocate). Callers without
+    Permissions.Modify may only grant privileges that they have themselves. The method must check this limit.
     """
 
     parameter: str = "path"

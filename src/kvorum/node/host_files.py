@@ -1,8 +1,8 @@
 """Reads and writes the small system files that the API manages.
 
 These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is always replaced as a whole.
-If the file is a symbolic link, for example into /run, another program manages it. Writing it then fails with
-an error that names the link's target.
+Kvorum refuses to write a file that is a symbolic link, for example into /run, because another program manages
+such a file. The error names the link's target.
 """
 
 from __future__ import annotations

@@ -115,10 +115,10 @@ def _span(
 
 
 def _seek_last(reader: Reader, until: float | None, before: str | None, count: int) -> Mapping[str, object]:
-    """Move the reader to the first of the last ``count`` entries, and return that entry.
+    """Move the reader back by ``count`` entries, and return the entry that it reaches.
 
-    The entries are counted back from the cursor ``before``, from the time ``until``, or else from the end of
-    the journal. The result is empty if the journal is empty.
+    The reader starts at the cursor ``before``, at the time ``until``, or else at the end of the journal. The
+    result is empty if the journal is empty.
     """
     if before is not None:
         reader.seek_cursor(before)

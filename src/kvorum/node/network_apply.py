@@ -146,7 +146,7 @@ class NetworkChange:
         """Restore the old interfaces file, and log the reason.
 
         ``failure`` is the error that caused the rollback, or ``None`` if the change was interrupted. Raises
-        ``KvorumError`` if there was a failure, or if the restore itself fails.
+        ``KvorumError`` if ``failure`` is set, or if the old file can't be restored.
         """
         why = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{why}; restoring the old configuration")
@@ -160,8 +160,9 @@ class NetworkChange:
     async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
         """Restore the old file and load it. Raises ``KvorumError``.
 
-        The backup is removed last, so that the daemon can repeat an interrupted restore at its next start. It
-        is also removed if ifreload fails, because the next start would overwrite the administrator's repairs.
+        The backup is removed last, so that the daemon can repeat an interrupted restore when it starts again.
+        The backup is removed even if ifreload fails. An administrator then has to repair the network by hand,
+        and a repeated restore would overwrite those repairs.
         """
         try:
             if await asyncio.to_thread(self._files.read, CURRENT) != old:

@@ -18,7 +18,7 @@ CONFIRM_S = 60
 SETTLE_S = 5.0
 """For how many seconds all checks must keep passing before the new configuration is kept.
 
-This is enough to notice a broken link, because Corosync detects a dead node after three seconds. The wait is
+Five seconds are enough to notice a broken link, because Corosync detects a dead node after three. The wait is
 skipped if no other node answered before the change.
 """
 

@@ -36,16 +36,16 @@ CONNECT_TIMEOUT_S = 1.5
 UNACKNOWLEDGED_MS = 1300
 """How long sent data may stay unacknowledged before a connection counts as dead, in milliseconds.
 
-This detects a node that lost power while the connection was open. aiohttp may then retry the request once,
-which fails after ``CONNECT_TIMEOUT_S``. So the client gets an error within 3 s. Without this limit, it would
-wait two minutes for the response to time out.
+With this limit, a client gets an error within 3 s if the other node has lost power. The open connection fails
+after 1.3 s. aiohttp may then retry once, which fails after another 1.5 s (``CONNECT_TIMEOUT_S``). Without the
+limit, the client would wait two minutes for the response to time out.
 """
 IDLE_TIMEOUT_S = 2.0
 """Seconds for which an idle connection to another node is kept. This must be shorter than a reboot.
 
-A node that loses power does not close its connections. If such a connection were reused after the node's
-reboot, the node would reset it. The sender could not tell whether its request had arrived, and some requests
-must not be repeated.
+Suppose that node A has an idle connection to node B, and B loses power, so the connection is never closed. If
+A sent a request on that connection after B's reboot, B would reset the connection. A could not tell whether
+the request had arrived, and some requests must not be repeated.
 """
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006

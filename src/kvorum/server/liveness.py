@@ -19,7 +19,7 @@ PROBE_INTERVAL_S = 1.0
 PROBE_TIMEOUT_S = 1.4
 """The timeout of a test connection, in seconds.
 
-``UNRESPONSIVE_TIMEOUT_S + PROBE_S`` must stay below 3 s, the time within which a dead node is to be detected.
+``PROBE_INTERVAL_S + PROBE_TIMEOUT_S`` must stay below 3 s, so that a dead node is detected within 3 s.
 """
 
 Probe = Callable[[str], Awaitable[None]]
@@ -31,7 +31,7 @@ It returns if the node is alive. For a dead node, it raises ``OSError`` or hangs
 
 @dataclass(slots=True)
 class _Watched:
-    """The requests that are waiting for one node's answer, and the task that probes this node."""
+    """The requests that are waiting for a node's answer, and the task that probes that node."""
 
     waiting: set[asyncio.Timeout] = field(default_factory=set)
     probing: asyncio.Task[None] | None = None

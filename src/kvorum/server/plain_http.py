@@ -1,8 +1,8 @@
 """Redirects plain HTTP requests to HTTPS, on the same port.
 
-OpenSSL recognises an HTTP request by its first five bytes (``SSL_R_HTTP_REQUEST``) and leaves the rest
-unread. This module takes the path and the host for the redirect from that rest. Nothing else is ever sent
-without TLS.
+OpenSSL reads only the first five bytes to recognise an HTTP request (``SSL_R_HTTP_REQUEST``). This module
+reads the rest of the request, and takes the path and the host for the redirect from it. The answer to such a
+request is the only data that is ever sent without TLS.
 """
 
 from __future__ import annotations

@@ -181,8 +181,9 @@ def _record_removal(store: Store, node: str, who: str, now: float, expect: list[
 def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the tokens with which the node joined.
 
-    If another node later joined under the same name, an old token could be used to withdraw that join. A node
-    whose join never finished keeps its token, so that it can try again.
+    The tokens must go, because another node may later join under the same name, and an old token could
+    withdraw that node's join. No token is deleted if the node's join never finished, so that the node can try
+    again.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):

@@ -97,9 +97,10 @@ def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
 
 
 def recovery_change(now: Configuration, change: Change) -> Change:
-    """Returns the change that cleans up after an interrupted ``change``.
+    """Returns the link change to carry out after ``change`` was interrupted.
 
-    If all of its versions were written, this is ``change`` itself. If not, it is the reverse change.
+    If corosync.conf (``now``) already has the wanted addresses and options, the result is ``change`` itself,
+    which only has to be finished. If not, the result is ``change.back``, which restores the link's old state.
     """
     return change if change.reached(now) else change.back
 

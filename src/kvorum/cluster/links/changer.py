@@ -101,9 +101,9 @@ class Relinker:
     async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
         """Test all connections from and to the new addresses, and return the errors.
 
-        Each online node is asked over the API to run its part of the test. The nodes in ``there`` already
-        answer at their new address. A failed API request to one of them is ignored, because the request goes
-        to the old address, which the node may have lost.
+        Each online node is asked over the API to test its own connections. ``there`` names the nodes that
+        already answer at their new address. If the API request to such a node fails, that is no error: the
+        request goes to the node's old address, which may be gone.
         """
 
         async def ask(node: str) -> list[str]:
@@ -185,9 +185,10 @@ class Relinker:
                 self._wake_recovery.set()
 
     async def _finish(self, log: Log) -> None:
-        """Finish or undo an interrupted change. Does nothing while this node is making a link change.
+        """Finish or undo an interrupted link change.
 
-        When the running change ends, it sets ``_wake_recovery``, so this method is called again.
+        Does nothing while this node is busy with another link change. The end of that work sets
+        ``_wake_recovery``, so this method is called again.
         """
         if self._store.membership.cluster is None or self._lock.locked():
             return
@@ -347,8 +348,8 @@ class Relinker:
         """Regain quorum in a two-node cluster if the other node has not returned after its address change.
 
         This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
-        This is safe, because ``judge`` has ensured that the missing node alone has no majority under any
-        version of corosync.conf.
+        The missing node can't have quorum at the same time, because ``judge`` has checked that its votes
+        alone are no majority in any version of corosync.conf.
         """
         if self._store.membership.quorate or not change.aside or change.aside in self._online():
             return

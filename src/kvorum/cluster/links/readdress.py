@@ -1,16 +1,18 @@
 """Plans the change of a node's address on link 0, the address by which Corosync identifies the node. Pure.
 
-The change takes two versions of corosync.conf:
+To change the address of node A, Kvorum writes two versions of corosync.conf:
 
-1. The first version removes the node. The node stops its Corosync as soon as its store has that version.
-2. The second version adds the node again with the new address. Its id, its votes and its addresses on other
-   links stay the same. The node fetches that version and starts Corosync with it.
+1. The first version removes A. As soon as A's store has this version, A stops its Corosync.
+2. The second version adds A again with the new address, and with the same id, votes and addresses on other
+   links. A fetches this version and starts Corosync with it.
 
-For the few seconds in between, the node's /etc/pve is read-only, but its guests keep running.
+For the few seconds in between, /etc/pve on A is read-only, but the guests on A keep running.
 
-Invariant: whenever the node is connected to other nodes, they all agree on its address on link 0. While the
-node is separated from the others, the two sides can't both have quorum. Each version changes the votes of
-only one node (checked by ``judge``), and the node alone has no majority under the old version.
+Two invariants hold:
+
+- All nodes that are connected to A agree with A about its address on link 0.
+- While A is separated from the other nodes, at most one side has quorum. The reason is that each version
+  changes only A's votes (checked by ``judge``), and A alone has no majority under the old version.
 """
 
 from __future__ import annotations

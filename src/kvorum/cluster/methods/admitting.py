@@ -51,9 +51,9 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 async def admit_node(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
     """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
-    ``secret`` is the secret of the node's join token, or ``None`` if the node joins with a password. In the
-    second case, a token is created now, because the node needs one to withdraw a failed join. Either token is
-    marked as used by this node.
+    ``secret`` is the secret of the node's join token, which is marked as used by that node. If the node joins
+    with a password, ``secret`` is ``None``. A token is then created and marked as used, because the node
+    needs a token to withdraw a failed join.
 
     Raises ``Conflict`` with all reasons for a refusal. Also raises ``NoQuorum`` and the errors of
     ``Store.transact``.
@@ -144,7 +144,7 @@ def guest_paths(store: Store) -> dict[str, str]:
 
 
 def _bind_token(text: str, request: Admission, who: str, secret: str | None) -> tuple[Tokens, str]:
-    """Returns all tokens, with the joining node's token marked as used, and the secret of that token.
+    """Mark the joining node's token as used. Returns the updated list of tokens, and that token's secret.
 
     ``text`` is the content of the token file. If ``secret`` is ``None``, a new token is created for the node.
     """

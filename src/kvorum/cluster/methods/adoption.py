@@ -1,7 +1,7 @@
 """Implements ``pvecm adopt``, which makes the store writable again after nodes are lost for good.
 
-Even with a majority, the store stays read-only if a missing node may have newer changes. The command gives up
-those changes.
+Even with a majority, the store stays read-only as long as a missing node may have changes that the online
+nodes lack. The command accepts the loss of those changes, and continues with this node's configuration.
 """
 
 from __future__ import annotations

@@ -233,7 +233,7 @@ class QuorumRow(TypedDict):
     reason: NotRequired[str]
     """Why the store is read-only on this node."""
     refused: NotRequired[dict[str, str]]
-    """Why an edit of corosync.conf was refused, by the name of the node that refused it."""
+    """Maps each node that has refused an edit of corosync.conf to its reason."""
 
 
 def configuration_of(store: Store) -> Configuration | None:

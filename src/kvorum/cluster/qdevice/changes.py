@@ -173,7 +173,7 @@ async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:
 async def recover(changer: Changer, log: Log) -> None:
     """Finish or undo an interrupted setup or removal, if there is one.
 
-    A change is interrupted if a step fails or pvedaemon stops.
+    The cause of the interruption may be a failed step or a stop of pvedaemon.
     """
     async with changer.changing:
         found = changer.journal.load()

@@ -20,8 +20,8 @@ QNETD_PORT = 5403
 TIMEOUT_MS = 2500
 """Milliseconds for which a node's Corosync keeps the QDevice's vote without a renewal.
 
-This value also sets how soon QNetd detects a dead node. Each node sends a heartbeat every 2 s, which is 80 %
-of this value. QNetd drops a node after 3 s of silence, which is 1.5 heartbeat intervals.
+This value also sets how soon QNetd detects a dead node. With 2,500 ms, each node sends a heartbeat every 2 s
+(80 % of the timeout), and QNetd drops a node after 3 s of silence (1.5 heartbeat intervals).
 """
 SYNC_TIMEOUT_MS = 5000
 """Milliseconds for which Corosync delays a membership change until the QDevice has voted again.
@@ -52,8 +52,9 @@ def choose_algorithm_and_votes(
     """Returns the QDevice's algorithm and its number of votes.
 
     If ``algorithm`` is ``None``, an even number of nodes gets ffsplit, and an odd number gets lms. With
-    ffsplit, the QDevice has one vote. With lms, it has one vote less than all nodes together, for example 2
-    votes for 3 nodes. So the last remaining node still has quorum (corosync-qdevice(8)).
+    ffsplit, the QDevice has one vote. With lms, the QDevice has one vote less than all nodes together, so
+    that the last remaining node still has quorum (corosync-qdevice(8)). For example, with 3 nodes the QDevice
+    has 2 votes, so one node and the QDevice have 3 of the 5 votes.
     """
     chosen: Algorithm = algorithm or ("lms" if len(configuration.nodes) % 2 else "ffsplit")
     votes = sum(node.votes for node in configuration.nodes)
@@ -117,8 +118,8 @@ def check_setup(
 ) -> list[str]:
     """Check that a QDevice can be set up, and return warnings.
 
-    Raises ``Conflict`` with all reasons for a refusal. An existing QDevice and offline nodes are such
-    reasons, but with ``force`` they only cause warnings.
+    Raises ``Conflict`` with all reasons for a refusal. With ``force``, an existing QDevice or an offline node
+    causes a warning instead of a refusal.
     """
     refusals, doubts = [], []
     for node in configuration.nodes:

@@ -1,12 +1,12 @@
 """Applies the store's QDevice settings on this node after every change, and retries after errors.
 
-So a node imports the certificates and starts corosync-qdevice by itself, even if it was off during the setup
-or joins later. A failed setup needs no undo step on the nodes, because each node removes whatever the store
-no longer contains.
+Each node imports the certificates and starts corosync-qdevice by itself, even if the node was off during the
+setup or joins later. A failed setup needs no undo step on the nodes, because each node removes whatever the
+store no longer contains.
 
-If an admin has set up a QDevice with other tools, the store has no certificates for it. This module leaves
-such a QDevice alone. If a forced setup replaces it and is then undone, the node restores the former
-certificate database and restarts corosync-qdevice.
+If an admin has set up a QDevice with other tools, the store has no certificates for it, and this module
+leaves it alone. The admin can replace that QDevice with ``pvecm qdevice setup --force``. If that setup fails,
+each node restores its former certificate database and restarts corosync-qdevice.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ The first step is a transaction that renames the node in the store. The node sen
 while it is a member. Once the transaction has taken effect, the renaming can't be undone, and all later steps
 are retried until they succeed.
 
-If the store's answer is lost, the node reads the store to learn whether the transaction took effect. That
-requires quorum, which the node lacks if, for example, its Corosync has exited because of an outdated
-corosync.conf. Without quorum, the node asks the other nodes instead.
+If the store's answer is lost, the node has to find out whether the transaction took effect. With quorum, the
+node reads its own store. Without quorum, it asks the other nodes. The node can lack quorum because Corosync
+exits when its corosync.conf is outdated, for example.
 
 If the node loses power between two steps, its host name may differ from its name in corosync.conf. A marker
 file records both names, so that the store can start under either one (``kvorum.store.rename_marker``).

@@ -18,7 +18,7 @@ LOSS_PERCENT, LOSS_CLEAR_PERCENT = 5.0, 2.0
 SLOW_US, SLOW_CLEAR_US = 10_000, 6_000
 """The thresholds for the warning about latency, in microseconds: it starts at 10 ms, and ends below 6 ms.
 
-Latency matters because every change of the store passes through all nodes. So does Corosync's token, which
+Latency matters because both Corosync's token and every change of the store pass through all nodes. The token
 times out after 1 s.
 """
 _MIN_PINGS = 30

@@ -6,8 +6,8 @@ Every minute, the watcher asks each peer for its time over TLS. The error of suc
 its round trip. The peers could publish their time in the store instead, but the delay of a published value is
 unknown.
 
-The request for the time carries no login ticket. A peer whose clock is minutes off would refuse the ticket,
-so the worst clocks would go undetected.
+The request for the time carries no login ticket, because a peer whose clock is minutes off would refuse the
+ticket. The watcher would then miss the worst clocks.
 """
 
 from __future__ import annotations
@@ -134,9 +134,9 @@ class Watcher:
     def _log_changes(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
 
-        Every node that sees a fault writes it to its own log, but only one node writes it to the cluster's
-        log. A wrong clock is reported by its own node. If a fault concerns two nodes, as a link does, the
-        node whose name sorts first reports it.
+        Every node that sees a fault writes it to the node's local log. Only one node also writes it to the
+        cluster's log. For a wrong clock, that is the node with the wrong clock. For a fault between two
+        nodes, such as a broken link, it is the node whose name sorts first.
         """
         now = {(one.kind, one.nodes, one.link): one.sentence for one in report.warnings}
         for key in sorted(now.keys() - self._logged_faults, key=str):

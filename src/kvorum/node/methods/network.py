@@ -308,7 +308,7 @@ async def _rows(files: HostFiles) -> list[Row]:
 async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None:
     """Raise ``ParameterError`` if the interface ``p`` does not fit the rest of the node's network.
 
-    It is checked against the new interfaces file, the included files and the existing devices.
+    The interface is checked against the new interfaces file, the included files and the existing devices.
     """
     refuse_sourced(included, p.iface)
     present = {str(row["iface"]) for row in await _kernel()}
