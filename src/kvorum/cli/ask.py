@@ -20,9 +20,9 @@ class NotConfirmed(CommandFailure):
 def missing_answers(method: MethodEntry, given: Given, read: Read | None = None) -> dict[str, str]:
     """Prompt the user for missing parameters, such as a password, and return the answers by name.
 
-    Only parameters that declare a question (``Parameter.ask``) are asked for. If a parameter lists
-    alternatives (``Parameter.unless``), it is asked for when all of them are missing too. If it lists none,
-    it is asked for when it is required.
+    Only parameters that declare a question (``Parameter.ask``) are prompted for. A parameter with
+    alternatives (``Parameter.unless``) is prompted for if the user gave none of the alternatives. A parameter
+    without alternatives is prompted for if it is required.
 
     Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
     """

@@ -45,8 +45,8 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the man page of each program, by the program's name.
 
-    The commands of the program ``kvorum`` are not in the table, so the caller passes them in the argument
-    ``kvorum``. They come from ``lab.manual``.
+    The table lacks the commands of the ``kvorum`` program. The caller gets these commands from
+    ``lab.manual``, and passes them as the last argument.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)

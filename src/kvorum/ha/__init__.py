@@ -5,8 +5,8 @@ nothing and write nothing. Two daemons do the I/O and call these functions: the 
 and each node's local resource manager (LRM).
 
     facts = Facts(nodes, resources, constraints, scheduler, orders)
-    decisions = decide(status, facts)                   # the CRM, for the whole cluster
-    agent, jobs = plan(agent, status, resources, running)   # the LRM, for its node
+    decisions = decide(status, facts)                      # the CRM, for the whole cluster
+    agent, jobs = plan(agent, status, resources, running)  # the LRM, for its node
 
 ``kvorum ha simulate`` runs the same code with simulated nodes. ``methods`` has the API, ``changes`` writes
 the HA files, and ``reports`` defines what the daemons publish about themselves.

@@ -27,7 +27,7 @@ class Policy(StrEnum):
     """What happens to the guests of a node that shuts down (``ha: shutdown_policy`` in datacenter.cfg)."""
 
     CONDITIONAL = "conditional"
-    """If the node powers off, HA restarts the guests on other nodes. If it reboots, they wait for it."""
+    """If the node powers off, HA restarts its guests elsewhere. During a reboot, they wait for the node."""
     FREEZE = "freeze"
     """The guests stay off until their node is back."""
     FAILOVER = "failover"
@@ -193,13 +193,13 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 
 
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
-    """Returns whether a node may disarm its watchdog, given that it needs no lease any more.
+    """Returns whether a node that no longer needs a lease may disarm its watchdog.
 
-    The node learns from the manager's record that it needs no lease. But an unconfirmed record can still be
-    rolled back. ``final`` is whether the store has confirmed the record.
+    A node without running guests may disarm at once. A node with running guests must wait until the store has
+    confirmed the manager's record (``final``), because that record is what says that no lease is needed.
 
-    A node with running guests must wait for the confirmation. After a rollback, the manager would still rely
-    on the watchdog, and could start these guests a second time on other nodes.
+    An unconfirmed record can still be rolled back. The manager would then rely on the watchdog again, and
+    could start the running guests a second time on other nodes.
     """
     return final or not running
 
@@ -246,9 +246,9 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
 def _has_no_target(status: Status) -> bool:
     """Returns whether a resource is stuck on a node in maintenance, because no other node can take it.
 
-    The manager does not record this directly. It sets ``maintenance_node`` when it notices the maintenance,
-    and begins the move in the same round if it finds a target. So a resource has no target if that field is
-    set, its state is still ``started``, and no move has failed.
+    A resource is stuck if its ``maintenance_node`` is set, its state is still ``started``, and no move has
+    failed. If there were a target, the manager would have begun the move in the same round in which it set
+    ``maintenance_node``.
     """
     unmoved = status.state is State.STARTED and status.maintenance_node == status.node
     return unmoved and not status.failed_moves

@@ -1,9 +1,10 @@
 """Counts majorities safely while nodes are added or removed, or their votes change.
 
-A *ballot* is the distribution of votes in one version of corosync.conf. The nodes don't all apply a new
-ballot at the same moment. In between, one group of nodes could have a majority under the old ballot, and a
-separate group under the new one. So every decision needs a majority under both ballots, until all nodes have
-confirmed the new one.
+A *ballot* is the distribution of votes in one version of corosync.conf. Until all nodes have confirmed a new
+ballot, every decision needs a majority under both the old and the new ballot.
+
+The reason is that the nodes don't all apply the new ballot at the same moment. For a while, one group of
+nodes could have a majority under the old ballot, and a separate group under the new one.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ class Ballots:
         return self.kept[-1]
 
     def add(self, ballot: Ballot) -> None:
-        """Add the ballot of a new corosync.conf. Older ballots stay in force until all nodes know it."""
+        """Add the ballot of a new corosync.conf.
+
+        Older ballots stay in force until all nodes have applied the new one.
+        """
         if ballot.version > self.newest.version:
             self.kept = (*self.kept, ballot)
 

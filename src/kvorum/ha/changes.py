@@ -42,7 +42,8 @@ class Draft:
     def of_groups(self) -> list[NodeAffinity]:
         """Returns the groups, converted to node rules.
 
-        A group is skipped if rules.cfg already has a rule with the name that the group's rule would get.
+        For example, the group ``fast`` becomes the rule ``ha-group-fast``. The group is skipped if rules.cfg
+        already has a rule with that name.
         """
         resources: list[Resource] = list(config.resources(self.resources).entries.values())
         named = {section.id for section in self.rules.file.sections}

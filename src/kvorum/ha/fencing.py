@@ -1,8 +1,8 @@
 """Decides when a lost node's guests may start on other nodes.
 
-    judge.receive_beat(beat, clock())                       # for each heartbeat, including this node's own
-    judge.silent("n3", members, clock())            # if true, write a fencing record for n3
-    judge.fenced("n3", version, members, clock())   # if true, start n3's guests on other nodes
+    judge.receive_beat(beat, clock())              # for each heartbeat, including this node's own
+    judge.silent("n3", members, clock())           # if true, write a fencing record for n3
+    judge.fenced("n3", version, members, clock())  # if true, start n3's guests on other nodes
 
 A node may run HA guests only while it holds a lease. The lease is renewed whenever a majority of the nodes
 confirms ("echoes") one of the node's heartbeats. Without a lease, the node is reset by its watchdog.
@@ -61,14 +61,15 @@ class Judge:
     def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
         """Returns whether ``node`` has rebooted since it last had a lease, and so runs no HA guest.
 
-        Each echo includes the boot number of the echoed heartbeat. This method collects the echoes that a
-        majority has sent to ``node``. If the node's current boot number is higher than the numbers in all
-        these echoes, no majority has echoed a heartbeat since the node booted. So the node has had no lease
-        since then.
+        Each echo includes the boot number of the echoed heartbeat. Suppose that ``node`` now sends the boot
+        number 8, while the latest echoes of a majority all say 7. Then no majority has echoed ``node`` since
+        its reboot, so it can't have a lease.
 
-        ``record`` is the version of the node's fencing record. A member counts only if it has seen this
-        record, because only then has it stopped echoing new heartbeats. The member must also still have an
-        echo for the node. A member without one may have sent an echo earlier and forgotten it.
+        Another node counts towards this majority only if it meets both conditions:
+
+        - It has seen the fencing record with the version ``record``. Only then has it stopped echoing new
+          heartbeats of ``node``.
+        - It still has an echo for ``node``. Otherwise, it may have sent an echo and forgotten it.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
@@ -84,11 +85,13 @@ class Judge:
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
         """Returns whether ``node`` counts as lost, according to the reports of a majority.
 
-        Each reporting member must say one of two things about the last ``timing.silence`` seconds:
+        Each report must say one of two things about the last ``timing.silence`` seconds:
 
-        - No heartbeat has arrived from the node.
-        - The node's heartbeats have all said that it runs no HA guest. A node outside the quorate partition
-          can't start guests either, so it is safe to assign its guests to other nodes.
+        - No heartbeat has arrived from ``node``.
+        - All heartbeats from ``node`` have said that it runs no HA guest.
+
+        In the second case, it is safe to assign the guests to other nodes, because ``node`` is outside the
+        quorate partition and can't start them.
         """
         reports = self._reports(node, members, now)
         enough = self._ballots.majority(reports, device=True)

@@ -42,7 +42,7 @@ class Report(NamedTuple):
     idle: float = 0.0
     """For how many seconds the peer's heartbeats have been saying that it runs no HA guest."""
     certain: float | None = None
-    """Seconds until the peer's watchdog has certainly reset it, assuming that it gets no further echoes.
+    """Seconds until the peer is certain to be reset by its watchdog, if the peer gets no further echoes.
 
     ``None`` if the reporter runs an earlier version of Kvorum.
     """
@@ -61,9 +61,9 @@ class Beat(NamedTuple):
     idle: bool = False
     """Whether no resource runs on the node."""
     fenced: float = 0.0
-    """The sender's ``Timing.fenced``: its lease time, watchdog timeout and safety margin, added up.
+    """The sum of the sender's lease time, watchdog timeout and safety margin (``Timing.fenced``).
 
-    If this heartbeat is the last to renew the lease, the sender is reset within this many seconds. The value
+    If no later heartbeat renews the sender's lease, the sender is reset within this many seconds. The value
     is 0 if the sender runs an earlier version of Kvorum, which always uses the default timeouts.
     """
 

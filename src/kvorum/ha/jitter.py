@@ -16,7 +16,8 @@ MINUTES = 10
 MAX_S = 0.7
 """The longest acceptable delay of an echo, in seconds.
 
-With this delay, a two-second lease still holds even if the next heartbeat is lost.
+The short lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the next echo
+arrives in time, after at most 1.7 s.
 """
 OUTAGE_S = 5.0
 """Delays above this many seconds are ignored. They are outages, which would end a default lease too."""

@@ -1,19 +1,20 @@
 """Implements the lease that a node needs to run resources. The watchdog resets the node if the lease ends.
 
     lease = Lease("n1", life, ballots, timing)
-    number = lease.send(clock())             # once a second, before the heartbeat is sent
-    lease.receive_beat(beat)                         # for each heartbeat received
-    if lease.needs_device:                   # too few nodes echo the heartbeats
+    number = lease.send(clock())      # once a second, before the heartbeat is sent
+    lease.receive_beat(beat)          # for each heartbeat received
+    if lease.needs_device:            # too few nodes echo the heartbeats
         await store.transact([], [no_record])
         lease.confirm_by_device(number)
-    if lease.holds(clock()):                 # once a second, while the node needs the lease
+    if lease.holds(clock()):          # once a second, while the node needs the lease
         watchdog.feed()
-        if not lease.holds(clock()):         # the process was paused in between
+        if not lease.holds(clock()):  # the process was paused in between
             reset_the_node()
 
-The lease is renewed when nodes with a majority of the votes have confirmed ("echoed") a heartbeat. It then
-lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. An echo always comes after its
-heartbeat. So the other nodes know that the lease ends at most ``timing.lease`` seconds after their last echo.
+The lease is renewed when nodes with a majority of the votes have confirmed ("echoed") a heartbeat. The lease
+then lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. The other nodes can
+be sure that the lease ends at most ``timing.lease`` seconds after their last echo, because an echo is always
+later than its heartbeat.
 
 A quorum device has a vote, but sends no echoes. If a node needs that vote, it sends an empty transaction to
 the store after the heartbeat. The acknowledgement proves that the node still had quorum, and counts as the

@@ -1,9 +1,9 @@
 """Combines one node's heartbeats, lease and fencing decisions for its HA daemons.
 
     liveness = Liveness("n1", life, ballots, timing, records, clock())
-    liveness.apply_records(records)                          # whenever a fencing record changes in the store
-    liveness.receive_beat(beat, clock())                    # for each heartbeat that arrives
-    send(liveness.beat(clock(), idle=not running))                    # once a second
+    liveness.apply_records(records)                 # whenever a fencing record changes in the store
+    liveness.receive_beat(beat, clock())            # for each heartbeat that arrives
+    send(liveness.beat(clock(), idle=not running))  # once a second
     if question := liveness.question:               # an empty transaction is needed
         liveness.answer(question, await store.transact([]))
 
@@ -47,8 +47,8 @@ class Question(NamedTuple):
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
-    The acknowledgement counts as the device's echo of this heartbeat and all earlier ones. In this case, the
-    transaction must require that this node has no fencing record.
+    If the number is not 0, the transaction must require that this node has no fencing record. The store's
+    acknowledgement then counts as the device's echo of this heartbeat and all earlier ones.
     """
 
 

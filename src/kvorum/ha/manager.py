@@ -193,9 +193,10 @@ def _handle_off_order(round: Round, node: str) -> None:
 
 
 def _handle_stop_order(round: Round, sid: str, stop: Stop) -> None:
-    """Accept an order to stop a resource, and set its requested state to ``stopped`` at once.
+    """Accept an order to stop a resource, and set the resource's requested state to ``stopped`` at once.
 
-    The order alone would not be enough, because any change of the resource's state discards a pending order.
+    The order alone could get lost, because a pending order is discarded whenever the resource enters another
+    state.
     """
     round.amend(sid, order=stop)
     if round.disarm is None and round.resources[sid].request is Request.STARTED:
@@ -244,9 +245,10 @@ def _refuse(round: Round, reason: str) -> None:
 
 
 def _disarmed(round: Round) -> list[str]:
-    """Handle a round while HA is disarmed. Return the resources that are being fenced, recovered or moved.
+    """Handle a round while HA is disarmed, and return the resources that HA must still work on.
 
-    HA finishes its work on these resources first. After that, it leaves all resources alone.
+    HA first finishes any fencing, recovery or move that is in progress. After that, it leaves all resources
+    alone, and the result is empty.
     """
     assert round.disarm is not None
     busy = [sid for sid in sorted(round.statuses) if round.statuses[sid].state in IN_TRANSITION]

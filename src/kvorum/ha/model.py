@@ -224,8 +224,8 @@ class Node:
     silent: bool = False
     """Whether the node counts as lost.
 
-    A node is lost if it is outside the quorate partition and has sent no heartbeat for ``Timing.silence``
-    seconds. Heartbeats that say "no HA guest runs here" count as no heartbeat.
+    A node is lost if it is outside the quorate partition and has shown no sign of running HA guests for
+    ``Timing.silence`` seconds. Either its heartbeats are missing, or they say that it runs no HA guest.
     """
     fenced: bool = False
     """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""

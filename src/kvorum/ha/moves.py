@@ -32,7 +32,8 @@ class Affected:
 def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
     """Returns which resources block a move of ``sid`` to ``target``, and which must move along.
 
-    A stopped resource blocks no move. The manager separates the two resources when it starts.
+    A stopped resource on ``target`` does not block the move. If that resource is started later, the manager
+    separates it from ``sid``.
     """
     statuses = record.resources
     there = [

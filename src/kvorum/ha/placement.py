@@ -180,7 +180,7 @@ class Board:
         return frozenset({*resource.copies, resource.node, *self._places.get(sid, ())})
 
     def fits(self, sid: str, node: str) -> bool:
-        """Returns whether ``node`` has enough memory for the resource and those that must share its node."""
+        """Returns whether ``node`` has enough memory for the resource and its keep-together partners."""
         needed = self._memory[node]
         for each in self._rules.together.get(sid) or (sid,):
             if each in self._resources and node not in self._places.get(each, ()):
@@ -224,9 +224,9 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Returns whether a resource that must share a node with ``sid`` is on ``node`` and stays there.
+        """Returns whether ``node`` has a keep-together partner of ``sid`` whose failback is disabled.
 
-        A resource stays where it is if its failback is disabled.
+        Without failback, the partner stays on ``node``.
         """
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
@@ -251,7 +251,7 @@ class Board:
     def recover(self, sid: str, status: Status) -> str | None:
         """Returns the new node for a resource whose node is lost, or ``None`` if no node may run it.
 
-        If the disks are local, the resource's own node is the first choice, in case it has come back. The
+        If the resource's disks are local and the lost node has come back, that node is the first choice. The
         next choice is the node with the newest restore point.
         """
         resource = self._resources.get(sid)
@@ -312,8 +312,8 @@ class Board:
     ) -> set[str]:
         """Returns the highest-priority nodes that have enough free memory for the resource.
 
-        The node ``present``, where the resource is now, always counts as having enough. So does any node that
-        runs one of its partners (``together``).
+        The memory check is skipped for the resource's current node (``present``), and for the nodes that run
+        its keep-together partners (``together``).
         """
         alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))
         size = self._resources[sid].size.memory if alone and sid in self._resources else 0.0

@@ -16,7 +16,7 @@ class Timing:
     interval: float = 1.0
     """The time between two heartbeats."""
     lease: float = 5.0
-    """How long a lease lasts, counted from when the node sent its last heartbeat that a majority echoed."""
+    """How long a lease lasts after the node has sent a heartbeat, provided that a majority echoes it."""
     watchdog: float = 5.0
     """The watchdog's timeout as its driver reports it: the time from the last feeding to the reset."""
     margin: float = 2.0

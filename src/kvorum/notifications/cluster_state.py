@@ -11,7 +11,7 @@ from kvorum.store import Membership
 LOST_AFTER_S = 300.0
 """Seconds after which a lost node or a lost quorum is reported. This is longer than a reboot takes."""
 FULL, ROOM_AGAIN = 0.9, 0.85
-"""A storage counts as nearly full once its usage reaches ``FULL``, until it drops below ``ROOM_AGAIN``."""
+"""A storage becomes nearly full at the usage ``FULL``. It stays so until it drops below ``ROOM_AGAIN``."""
 
 
 def is_lowest(membership: Membership, node: str) -> bool:

@@ -5,8 +5,8 @@
 ``look`` returns the objects that the condition applies to now, such as the ids of VMs. ``make`` builds one
 event from the objects that have not been reported yet.
 
-A file in the store lists the reported objects. A node reports an object only after it has added the object to
-this file itself. So no object is reported twice when another node takes over the checks. An object is removed
+No object is reported twice, even if another node takes over the checks. A file in the store lists the
+reported objects, and only the node that adds an object to this file reports the object. An object is removed
 from the file when the condition no longer applies to it.
 """
 

@@ -34,8 +34,8 @@ def targets_of(
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
     """Returns whether a matcher applies to a notification.
 
-    An invalid rule must not suppress a notification. So it counts as true, or as false if the matcher has
-    ``invert-match``.
+    An invalid rule counts as true, so that it can't suppress a notification. In a matcher with
+    ``invert-match``, it counts as false for the same reason.
     """
     results, inverted = [], matcher.flag("invert-match")
     for key, make in RULES.items():

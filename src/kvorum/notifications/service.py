@@ -63,7 +63,11 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
 
 
 async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
-    """Tell ``lost`` when a node returns. The checks can't do so, because that node may take them over."""
+    """Reset a node's offline timer in ``lost`` whenever that node comes back online.
+
+    This runs on every node. The periodic checks are not enough, because only one node runs them, and the
+    returning node may take over that role.
+    """
     async for membership in store.watch_membership():
         lost.forget_online(membership)
 

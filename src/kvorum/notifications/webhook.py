@@ -138,7 +138,7 @@ def encoded(text: str) -> str:
 
 
 def name_of(text: str) -> str:
-    """Returns the name of a stored header or secret, which may have been written by hand."""
+    """Returns the name of a header or secret, given as ``name=NAME,value=VALUE`` or as ``NAME: VALUE``."""
     return _parse_lenient(text)[0]
 
 

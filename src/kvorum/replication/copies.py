@@ -26,10 +26,9 @@ from kvorum.storage import Storages
 
 RUNS = 3
 FEW_BYTES = 16 * MIB
-"""The amount of unsent changes that is small enough to start a migration.
+"""A migration can start once the guest has at most this many bytes of unreplicated changes.
 
-While the guest has written more than this since the last run, the job runs again, up to ``RUNS`` times in
-total.
+If more than this is left after a replication run, the job runs again, up to ``RUNS`` times in total.
 """
 MAX_BYTES = 64 * MIB
 """The maximum amount of changed data that may be left to send while the guest is paused."""

@@ -103,9 +103,9 @@ def uuid_of(config: GuestConfig) -> str:
 def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
     """Returns a new ``vmgenid`` setting, which tells the guest that its disks were rolled back.
 
-    The result is empty for a guest without ``vmgenid``. It is also empty while any node lacks the feature
-    ``GENERATIONS``. A node without this feature would mistake the guest for a different one, and remove its
-    replica.
+    The result is empty for a guest without ``vmgenid``. It is also empty as long as any node lacks the
+    feature ``GENERATIONS``. After a change of ``vmgenid``, such a node would mistake the guest for a
+    different one, and remove the guest's replica.
     """
     if len(config.text("vmgenid")) <= 1 or not node_versions(store).all_have(GENERATIONS):
         return {}
@@ -147,8 +147,9 @@ def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
 def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
     """Returns the newest restore point in ``copies`` that contains all of the guest's current local disks.
 
-    A disk counts only if it was copied from the volume that the guest uses now. A failover gives the guest
-    different volumes, so its other replicas don't count until they have been updated from the new node.
+    A disk counts only if it was copied from the volume that the guest uses now. For example, a failover to
+    node B gives the guest new volumes. A replica on node C then doesn't count until node B has replicated to
+    it.
     """
     complete = [
         copy

@@ -233,8 +233,8 @@ class LastStates(Keeper):
 def _snapshot(record: Failover) -> str:
     """Returns the name of the last-state snapshot, such as ``last-state-20300131-235959``.
 
-    The time in the name is the failed node's last heartbeat, in UTC. After a manual takeover, it is the time
-    of the restore point.
+    The name contains a time in UTC. An automatic failover uses the time of the failed node's last heartbeat,
+    and a manual takeover uses the time of the restore point.
     """
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 

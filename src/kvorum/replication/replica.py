@@ -150,9 +150,9 @@ def find_point(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Estimate how many bytes the removal of each restore point would free. Returns the sizes by point id.
 
-    A restore point takes up space for the data that the following run has overwritten. So its estimate is the
-    number of bytes sent in that run. The estimate for the newest point is 0, because it shares all data with
-    the volumes.
+    The estimate for a restore point is the number of bytes sent by the next run, because the point's snapshot
+    preserves the data that this run overwrote. The estimate for the newest point is 0, because it shares all
+    data with the volumes.
     """
     later = [each.sent for each in replica.points[1:]]
     return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}

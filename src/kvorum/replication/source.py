@@ -73,9 +73,9 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
-        A rollback passes the id of a restore point as ``beside``, to keep that point from expiring in this
-        run. While the guest is locked for a rollback, only runs with ``beside`` are allowed, and all others
-        raise ``GuestLocked``.
+        ``beside`` is set only by a rollback. It names the restore point that the rollback needs, which must
+        not expire in this run. If the guest is locked for a rollback, a run without ``beside`` raises
+        ``GuestLocked``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """

@@ -78,9 +78,9 @@ class StorageVolumes(Volumes):
         await self._of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
-        """Remove the snapshots of restore points from a replica's volume that has become a guest's disk.
+        """Remove the restore points' snapshots from a volume that a guest has taken over from its replica.
 
-        Snapshots that the guest's configuration lists are kept. If the disk is in use, nothing is removed.
+        Snapshots listed in the guest's configuration are kept. If the volume is in use, nothing is removed.
         """
         with contextlib.suppress(StorageError):
             for name in await self.snapshots(volume):

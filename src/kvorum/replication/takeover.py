@@ -107,9 +107,9 @@ async def take_over(
 async def raw_tpm_state(
     storages: Storages, vmid: int, volume: VolumeId, under_way: VolumeOperation
 ) -> VolumeId:
-    """Copy a TPM's state to a new raw volume and return that volume, because swtpm supports only raw.
+    """Returns a raw volume with the TPM state in ``volume``, because swtpm supports no other format.
 
-    If the volume is raw already, it is returned unchanged.
+    If ``volume`` is not raw already, it is copied to a new volume.
     """
     kind = storages.of(volume)
     if kind.format(volume) == "raw":

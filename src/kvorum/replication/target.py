@@ -162,8 +162,8 @@ class Receiver:
         """Serve a restore point for reading, until ``end`` is called or the next run begins.
 
         The guest must be off, because this method may roll the replica's volumes back to the restore point. A
-        stopped guest has no dirty bitmap, so the next run compares the volumes with the guest's disks and
-        corrects every difference. Raises ``KvorumError``.
+        running guest's dirty bitmap would miss that rollback. A stopped guest has no bitmap, so the next run
+        compares all blocks and brings the volumes up to date again. Raises ``KvorumError``.
         """
         async with self.exclusive(job):
             await self._check_replica(job)

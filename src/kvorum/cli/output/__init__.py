@@ -64,9 +64,11 @@ _PRINTERS = {
 def printer(entry: Entry) -> Printer:
     """Returns the function that formats a command's result.
 
-    The function is looked up by the ``output`` that the command declares. Dashes and underscores in
-    ``output`` count as spaces. If nothing is found, it is looked up by the command's name. The fallback is a
-    table for ``pvesh``, and the generic format for all other programs.
+    The first match wins:
+
+    1. The function named by the command's ``output``. Dashes and underscores in the name count as spaces.
+    2. The function registered for the command's name, such as ``qm list``.
+    3. A table for ``pvesh``, or the generic format for all other programs.
     """
     own = f"{entry.program} {entry.name}"
     source = _PRINTERS.get(entry.output.replace("_", " ").replace("-", " ")) or _PRINTERS.get(own)
@@ -89,9 +91,8 @@ def known(output: str) -> bool:
 def result_warnings(entry: Entry, answer: object) -> list[str]:
     """Returns the warnings to print after a command's result.
 
-    They report problems with guests and HA rules. After ``ha-manager add``, they say what HA can't do for the
-    new guest. The warnings go to stderr, because scripts compare all of stdout with a text such as ``status:
-    running``.
+    The warnings report problems with guests and HA rules, or what HA can't do for a newly added guest. They
+    belong on stderr, because scripts expect stdout to contain only the result, such as ``status: running``.
     """
     if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
         return [f"WARN: {sentence}" for sentence in answer.get("warnings", ())]

@@ -111,7 +111,7 @@ def snapshots(value: object, shown: Presentation) -> str:
 
 
 def leftovers(value: object, shown: Presentation) -> str:
-    """``qm disk leftovers``: one line for each item that an interrupted operation or a former guest left."""
+    """``qm disk leftovers``: one line per item left behind by an interrupted operation or a former guest."""
     rows = value if isinstance(value, list) else []
     return (
         "".join(f"{row['why']}\n" for row in rows if isinstance(row, dict)) or "no leftovers on this node\n"

@@ -82,8 +82,7 @@ def _cell(value: object) -> str:
 def move(value: object, shown: Presentation) -> str:
     """``ha-manager migrate`` and ``relocate``: lists the other guests that move along with the given one.
 
-    Raises ``CommandFailure`` if an HA rule forbids the move, because the guest must stay apart from another
-    guest on the target node.
+    Raises ``CommandFailure`` if the target node has a guest that must stay apart from the given one.
     """
     row = value if isinstance(value, dict) else {}
     sid, node = row.get("sid"), row.get("requested-node")

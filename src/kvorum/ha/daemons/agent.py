@@ -201,15 +201,16 @@ class GuestAgent:
     def _granted(self) -> bool:
         """Returns whether the LRM's grant allows actions on guests now.
 
-        The grant must not have expired. It must also cover the file versions that ``_step`` has read, so that
-        the store can't roll these files back.
+        The grant must not have expired. Its store version must also be at least as high as the version that
+        ``_step`` has read. This proves that the store can no longer roll back what ``_step`` acts on.
         """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        """Start a task for a job, unless the guest already has a running job or the job has to wait.
+        """Start a task for a job, unless the guest already has a running job or the new job has to wait.
 
-        An order to stop a guest at once cuts the guest's running shutdown short.
+        If the guest is shutting down and the new job is an order to stop it at once, the shutdown is cut
+        short.
         """
         if job.uid and job.timeout == 0 and job.sid in self._shutdowns:
             self._shutdowns[job.sid].set()
@@ -333,8 +334,8 @@ class GuestAgent:
 def _extended(before: Grant, now: Grant) -> Grant:
     """Returns the previous grant ``before`` with the expiry time of the new grant ``now``.
 
-    The result equals ``now`` if the LRM has only extended the lease. If either grant is a denial, ``before``
-    is returned unchanged.
+    The caller compares the result with ``now`` to find out whether anything besides the expiry time has
+    changed. If either grant is a denial, ``before`` is returned unchanged.
     """
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 

@@ -162,8 +162,8 @@ class Crm:
     def _leads(self) -> bool:
         """Returns whether this CRM is the leader, which makes the decisions for the cluster.
 
-        The leader runs on the online node with the lowest id among the nodes that run a CRM. Without quorum,
-        there is no leader.
+        Among the online nodes that run a CRM, the node with the lowest id leads. Without quorum, there is no
+        leader.
         """
         membership = self._store.membership
         if not membership.quorate:

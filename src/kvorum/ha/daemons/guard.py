@@ -80,7 +80,7 @@ class Guard:
             self.watchdog = None
 
     def leave_armed(self) -> None:
-        """Close the watchdog without disarming it. It resets the node unless a process feeds it in time."""
+        """Close the watchdog without disarming it. The node is reset unless a process resumes the feeding."""
         if self.watchdog is not None:
             self.watchdog.leave_armed()
             self.watchdog = None

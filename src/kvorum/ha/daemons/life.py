@@ -55,9 +55,10 @@ class Run(msgspec.Struct, frozen=True):
 def begin(state: Path, run: Path) -> Run:
     """Save and return the record for a new run of the daemon. Blocks on disk I/O.
 
-    The new run inherits the lease of the previous run. The first run after a boot gets a new boot number,
-    which is at least the time of the boot in Unix seconds. So boot numbers keep growing even if the disk is
-    read-only or was replaced.
+    If only the daemon has restarted, the new run inherits the previous run's lease and boot number.
+
+    After a reboot, the run gets a new boot number, which is at least the time of the boot in Unix seconds.
+    This keeps the boot numbers growing even if the disk is read-only or was replaced.
     """
     before = _read(run / RUN, Run)
     if before is None:
@@ -79,7 +80,7 @@ def save_run(run: Path, what: Run) -> None:
 
 
 def ballots(state: Path, present: Ballot) -> list[Ballot]:
-    """Returns the ballots that the daemon saved before its restart, if they are older than ``present``."""
+    """Returns the saved ballots that are older than ``present``, which is the current ballot."""
     kept = _read(state / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in kept if ballot.version < present.version]
 

@@ -51,8 +51,8 @@ class NodeGuests:
     async def start(self, vmid: int, log: TaskLog) -> None:
         """Start a guest.
 
-        If the guest has failed over to a replica, it is first switched to the replica's disks. If its former
-        node left an operation unfinished, that operation is completed or undone before the start.
+        A guest that has failed over to a replica is first switched to the replica's disks. An operation that
+        was interrupted on the guest's former node, such as a snapshot, is first completed or undone.
         """
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
@@ -83,9 +83,7 @@ class NodeGuests:
                 log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
-        """Move a running or stopped guest to another node, and wait until its QEMU on this node
-        has exited.
-        """
+        """Move a running or stopped guest to another node, and wait until its QEMU here has exited."""
         from kvorum.guests.migration.departure import until_gone
         from kvorum.guests.migration.source import Migration, Services  # only needed for a migration
 

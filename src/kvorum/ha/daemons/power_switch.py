@@ -70,8 +70,9 @@ class PowerSwitch:
     async def _confirm_record(self, node: str, version: int) -> bool:
         """Returns whether the store confirms that the node's fencing record exists with this version.
 
-        The confirmation is an empty transaction that expects the record. The store's answer may be delayed
-        until after a membership change, so the record is read again afterwards. Raises ``KvorumError``.
+        This method sends an empty transaction that fails if the record has changed. It then reads the record
+        again, because the cluster's membership may have changed before the store answered. Raises
+        ``KvorumError``.
         """
         path = records.path(node)
         expected = Expect.as_read(path, self._store.read(path))

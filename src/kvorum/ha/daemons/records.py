@@ -21,7 +21,7 @@ class Content(msgspec.Struct, frozen=True):
     """The content of a record."""
 
     boot: int
-    """The last boot number that the manager knew for the node when the node was lost."""
+    """The lost node's boot number, as last known to the manager."""
 
 
 def path(node: str) -> str:

@@ -82,10 +82,10 @@ class ReplicaFacts:
     def takeover(
         self, file: File, what: Takeover, last_sign: float
     ) -> tuple[list[Operation], Failover | None]:
-        """Returns the store operations that move a guest with local disks, and the failover record.
+        """Returns the store operations that move a guest with local disks, paired with a failover record.
 
-        The record is ``None`` if the guest goes back to the node with its original disks instead of using a
-        replica. ``last_sign`` is the time of the lost node's last heartbeat, in Unix seconds.
+        If the guest goes back to the node that has its original disks, no replica is used, and the record is
+        ``None``. ``last_sign`` is the time of the lost node's last heartbeat, in Unix seconds.
         """
         vmid = vmid_of(what.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)

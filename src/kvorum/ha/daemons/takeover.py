@@ -12,9 +12,9 @@ from kvorum.store import File, Operation, Rename, Write
 def operations(file: File, what: Takeover) -> list[Operation]:
     """Returns the store operations that move a guest's configuration ``file`` to the takeover's target.
 
-    The configuration's lock is removed if the interrupted operation, such as a backup, left nothing to
-    repair. Any other lock stays. For example, after an interrupted snapshot, the new node completes or undoes
-    the snapshot before it starts the guest.
+    The guest may still be locked by an operation that the node's failure has interrupted. If the operation
+    leaves nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, the
+    lock of a snapshot makes the new node complete or undo the snapshot before it starts the guest.
     """
     target = config_path(what.target, vmid_of(what.sid))
     found: list[Operation] = [Rename(file.path, target)]

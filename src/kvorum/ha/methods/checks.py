@@ -106,8 +106,8 @@ def _quorum_warnings(store: Store) -> list[str]:
 def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[str]:
     """Returns a warning if the quorum device's vote would come too late after a node fails.
 
-    If a surviving node needs that vote for a majority, its watchdog could reset it before the vote counts.
-    The list is empty if there is no such risk.
+    For example, if node A of a two-node cluster fails, node B needs the device's vote to renew its lease. If
+    the vote comes too late, node B is reset by its watchdog. The list is empty if there is no such risk.
     """
     ballot = ballot_of(configuration)
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)

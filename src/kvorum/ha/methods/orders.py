@@ -153,9 +153,8 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 async def _move(ctx: Context, p: Target, how: State) -> Moving:
     """Order the manager to move a resource to the node ``p.node``.
 
-    The answer lists the resources that move too, because a rule keeps them together. If a rule keeps the
-    resource apart from resources on the target, no order is given, and the answer lists these blocking
-    resources instead.
+    The answer lists the other resources that a keep-together rule moves along. If a keep-apart rule forbids
+    the move, no order is given, and the answer lists the blocking resources instead.
     """
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)

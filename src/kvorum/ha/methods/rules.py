@@ -187,9 +187,7 @@ def _refuse_group(files: Draft, rule: str, instead: str) -> None:
 
 
 def _check(ctx: Context, type: str, given: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` if a setting doesn't fit the rule's type, or names an unknown node
-    or guest.
-    """
+    """Raise ``ParameterError`` for an unknown node or guest, or a setting that this rule type lacks."""
     for other, names in _OF_TYPE.items():
         if other != type and (foreign := sorted(given.keys() & set(names))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))

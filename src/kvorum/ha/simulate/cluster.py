@@ -185,9 +185,7 @@ class Cluster:
             self._leave(machine, agent.leaving)
 
     def _gives_up(self, machine: Machine, jobs: list[Job]) -> bool:
-        """Returns whether a node should continue its shutdown although one of its guests has
-        failed to stop.
-        """
+        """Returns whether a node should continue its shutdown although a guest has failed to stop."""
         failed = any(job.action is Action.STOP and not job.uid and job.sid in machine.running for job in jobs)
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 

@@ -130,8 +130,6 @@ class Disks:
         return copy is not None and copy.disks == {"scsi0": self.volumes[sid]}
 
     def _reverse_job(self, sid: str, source: str, target: str) -> None:
-        """Reverse a replication job if the guest moves to the job's target. The job then copies to
-        ``source``.
-        """
+        """If the guest moves to the target of its replication job, make the job copy to ``source``."""
         if target in self._targets[sid]:
             self._targets[sid] = (self._targets[sid] - {target}) | {source}

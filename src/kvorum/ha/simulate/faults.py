@@ -15,8 +15,8 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-Only the longest pause exceeds ``RECOVERY_DEADLINE_SECONDS``, after which ``World.check`` expects the guests
-to run.
+``World.check`` expects the guests to run ``RECOVERY_DEADLINE_SECONDS`` after a failure. Only the longest
+pause is long enough for that check.
 """
 
 
@@ -89,7 +89,7 @@ def pause_daemons(world: World, host: Host) -> None:
 
 
 def _about_to_feed(world: World, host: Host) -> bool:
-    """Returns whether a pause hits the LRM after it has checked its lease, but before it feeds the watchdog.
+    """Returns whether the LRM freezes just between checking its lease and feeding the watchdog.
 
     The answer is random if the watchdog is armed and the lease is valid, and ``False`` in all other cases.
     """

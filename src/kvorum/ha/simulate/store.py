@@ -1,11 +1,11 @@
-"""Simulates the configuration store: the order of its changes, its memberships, and each node's copy.
+"""Simulates the configuration store: the order of its transactions, its memberships, and each node's copy.
 
-A *view* is a membership as its nodes see it. A change is committed at once if the sender's view has quorum
-and still has all its members. Any other change stays pending until one of its recipients joins a view with
-quorum, which may be much later.
+A *view* is a membership as its nodes see it. A transaction is committed at once if the sender's view has
+quorum and has lost no member. Otherwise, the transaction stays pending until a node that has received it
+joins a view with quorum. This may happen much later.
 
-The recipients may already show a pending change in their copies. So a node without quorum may show a change
-that is never committed.
+A node may already show a pending transaction in its copy. So a node without quorum may show data that is
+never committed.
 """
 
 from __future__ import annotations

@@ -406,11 +406,10 @@ class World:
     # Guarantees
 
     def check(self) -> None:
-        """Raise ``Violation`` if HA has not recovered ``RECOVERY_DEADLINE_SECONDS`` after the last failure or
-        repair.
+        """Raise ``Violation`` if HA has not recovered in time.
 
-        By then, every guest that can run must be running. Every guest that can move must also have left the
-        nodes that are in maintenance.
+        The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
+        that can run must be running. A node in maintenance may only keep guests that can't move.
         """
         if self.now - self.changed < RECOVERY_DEADLINE_SECONDS:
             return
