@@ -47,7 +47,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 _MAX_CACHED_LOGINS = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""How long root can still renew an old ticket when the node joins or leaves a cluster, in seconds."""
+"""How many seconds root has to renew an old ticket after the node has joined or left a cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +77,9 @@ class Authentication:
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
         self._former_logout = 0
-        """The Unix time of root's last logout when the former keys were saved.
+        """The Unix time of root's last logout, as ``keep_root_tickets`` found it.
 
-        It is kept here because a join replaces the file that records logouts.
+        The time is copied here because joining a cluster replaces the file that records logouts.
         """
         self._seen_nonces: dict[str, float] = {}
         """The nonces of recently accepted calls from other nodes, each with its time.
@@ -148,10 +148,11 @@ class Authentication:
         """Remember the current public keys, so that root stays logged in after the keys are replaced.
 
         Call this before the node joins or leaves a cluster, because the node then gets new keys. For the next
-        ``FORMER_KEYS_S`` seconds, root can exchange an old ticket for a new one, but only in this process.
-        That is safe because root on a joining node becomes root of the whole cluster anyway. Other users have
-        to log in again, because their names may belong to different people in the new cluster's ``pve``
-        realm.
+        ``FORMER_KEYS_S`` seconds, this process lets root exchange an old ticket for a new one. The exchange
+        is safe because root on a joining node becomes root of the whole cluster anyway.
+
+        Other users have to log in again, because their names may belong to different people in the new
+        cluster's ``pve`` realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
         self._former_logout = self._keys.logout_times.get(_ROOT, 0)
@@ -159,8 +160,8 @@ class Authentication:
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
         """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.
 
-        Only the keys saved by ``keep_root_tickets`` count, and only for ``FORMER_KEYS_S`` seconds. A ticket
-        does not count if root was logged out after it was issued.
+        The former keys are those that ``keep_root_tickets`` has saved. They are accepted for
+        ``FORMER_KEYS_S`` seconds. The result is false for a ticket that is older than root's last logout.
         """
         keys, until = self._former_keys
         now = self._clock()

@@ -1,8 +1,8 @@
 """Creates and checks CSRF tokens, which prove that a request comes from our web page and not another site.
 
-A token has the form ``HEXTIME:HASH``. The hash is an HMAC of the time and the user id, and its key is the
-cluster's ``pve-www.key``. The token is sent in an HTTP header. A browser adds the cookie with the login
-ticket to requests automatically, but it never adds this header by itself.
+A token has the form ``HEXTIME:HASH``. The hash is an HMAC of the time and the user id, keyed with the
+cluster's ``pve-www.key``. Our web page sends the token in an HTTP header. Another site can make the browser
+send the cookie with the login ticket, but not this header.
 """
 
 from __future__ import annotations

@@ -177,8 +177,8 @@ def add_members(
 ) -> UserConfig:
     """Add guests and storages to a pool.
 
-    A guest can be in only one pool. If a guest is already in another pool, this raises ``Conflict``. With
-    ``move``, the guest is moved instead.
+    A guest can be in only one pool. If ``move`` is true, a guest from another pool is moved to this pool. If
+    ``move`` is false, such a guest causes a ``Conflict``.
     """
     pool, added = require_pool(config, name), frozenset(vms)
     pools = dict(config.pools)
@@ -207,7 +207,10 @@ def remove_members(config: UserConfig, name: str, vms: Iterable[int], storages: 
 
 
 def remove_guest(config: UserConfig, vmid: int) -> UserConfig:
-    """Remove a guest's permissions and pool membership, because its id may be used for another guest."""
+    """Remove a guest's permissions and pool membership.
+
+    Otherwise, a new guest with the same id would inherit them.
+    """
     pools = {n: replace(p, vms=p.vms - {vmid}) if vmid in p.vms else p for n, p in config.pools.items()}
     grants = frozenset(grant for grant in config.grants if not _is_on_guest(grant, vmid))
     return replace(config, pools=pools, grants=grants) if rights_on_guest(config, vmid) else config

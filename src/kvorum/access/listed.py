@@ -10,7 +10,8 @@ _CONFIGURATION = "corosync.conf"
 _ASKED_BY_OLD_NAME = ("GET", "/kvorum/cluster/configuration")
 """The call with which a renamed node learns its new name.
 
-The node still signs this call with its old name, so the call is accepted even from an unlisted node.
+The renamed node signs this call with its old name, which the cluster no longer lists. So this one call is
+accepted from unlisted nodes too.
 """
 
 

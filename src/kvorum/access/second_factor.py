@@ -58,14 +58,16 @@ class SecondFactor:
         return json.dumps(asked, separators=(",", ":"))
 
     async def check(self, user: str, kind: str, answer: str, asked: str = "") -> None:
-        """Verify the answer for a second factor, and record that it was used.
+        """Verify the answer for a second factor, and record that the answer was used.
 
         ``kind`` is ``totp``, ``webauthn`` or ``recovery``. ``asked`` is the challenge that was issued for
-        this login.
+        this login. A wrong answer raises ``AuthenticationError``.
 
-        Each answer is accepted only once in the whole cluster. Without quorum, its use can't be written to
-        tfa.cfg. A TOTP code or a security key's answer is then accepted once on each node, but a recovery key
-        is refused with ``NoQuorum``. A wrong answer raises ``AuthenticationError``.
+        Used answers are recorded in tfa.cfg, so that no node accepts them again. Without quorum, tfa.cfg
+        can't be written, and the result depends on ``kind``:
+
+        - A recovery key is refused with ``NoQuorum``.
+        - A TOTP code or a security key's answer is accepted. Only this node remembers that it was used.
         """
         factors = read_factors(self._store).of(user)
         after = self._with_answer_used(user, factors, kind, answer, asked)

@@ -1,11 +1,12 @@
 """Slows down password guessing by delaying logins after failed attempts.
 
-Failures are counted for each pair of client address and user, and each failure doubles the pair's delay, up
-to 10 seconds. All IPv6 addresses of a /64 network count as one address. Each user also has a counter for the
-failures from all addresses. It slows down an attacker with many addresses, but never locks the user out.
+Failures are counted for each pair of client address and user. Each failure doubles the pair's delay, up to 10
+seconds. All IPv6 addresses of a /64 network count as one address. A second counter adds up each user's
+failures from all addresses. This counter slows down an attacker with many addresses, but never locks the user
+out.
 
-The attempts of one pair are handled one after another. A new attempt is refused at once if 8 attempts of the
-same pair are already waiting, or 256 attempts in total. The number of counters is limited too, and the least
+The attempts of one pair are handled one after another. At most 8 attempts can wait for each pair, and at most
+256 in total. Further attempts are refused at once. The number of counters is limited too, and the least
 recently used counter is dropped first.
 """
 
@@ -28,7 +29,7 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""How many of a user's failures from any address weigh as much as one from the client's own address.
+"""The divisor that is applied to a user's failures from all addresses when the delay is calculated.
 
 For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
 """

@@ -93,7 +93,7 @@ def challenge_ticket(key: rsa.RSAPrivateKey, user: str, challenge: str, now: flo
 
 
 def challenge_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, now: float) -> str | None:
-    """Returns the challenge in this user's second-factor ticket, or ``None`` if it is invalid or expired."""
+    """Returns the challenge in a user's challenge ticket, or ``None`` if the ticket is invalid or expired."""
     statement = verified(keys, ticket, user) or ""
     prefix, _, issued = statement.rpartition(":")
     if not prefix.startswith(_CHALLENGE) or not _is_fresh(issued, now, CHALLENGE_LIFETIME_S):

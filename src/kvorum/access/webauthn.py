@@ -1,12 +1,12 @@
 """Registers and checks security keys and passkeys (WebAuthn), using Yubico's fido2 library.
 
-The browser binds each key to a domain, which WebAuthn calls the relying party id. It is set with ``webauthn:
-id=…`` in datacenter.cfg. To answer a challenge, a key signs it together with the address of the web page. So
-an answer that was given to another site is useless here.
+The browser binds each key to a domain, which WebAuthn calls the relying party id. The option ``webauthn`` in
+datacenter.cfg sets this domain (``id=…``). To answer a challenge, a key signs the challenge together with the
+address of the web page. So an answer that was given to another site is useless here.
 
-Pending challenges are not stored, because the client sends them back and any node can verify them. The
-challenge for registering a key is signed with the cluster's secret for CSRF tokens. The challenge for a login
-is part of the signed challenge ticket.
+Pending challenges are not stored. Instead, each challenge is signed and the client sends it back, so any node
+can verify it. The challenge for registering a key is signed with the same secret as CSRF tokens. The
+challenge for a login is part of the signed challenge ticket.
 """
 
 from __future__ import annotations

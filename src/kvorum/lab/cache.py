@@ -1,8 +1,11 @@
 """Caches things that are slow to build, such as root file systems and disk images.
 
-All processes share the cache. While a process uses one of its folders, it holds a shared flock(2) that
-protects the folder from removal. The kernel releases the lock when the process ends, even after a crash. To
-build or remove folders, a process must first take the exclusive lock of the whole cache (``exclusive_lock``).
+All processes share the cache, which has a folder for each item. There are two kinds of locks:
+
+- A process that uses a folder holds a shared flock(2), which protects the folder from removal. The kernel
+  releases this lock when the process ends, even after a crash.
+- A process that builds or removes folders must hold the exclusive lock of the whole cache
+  (``exclusive_lock``).
 """
 
 from __future__ import annotations

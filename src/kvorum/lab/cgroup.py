@@ -1,7 +1,7 @@
-"""Kills or freezes all processes of a lab machine at once, through its control group.
+"""Kills or freezes all processes of a lab machine at once, through the machine's control group.
 
-Only cgroup v2 is used, because even hybrid hosts mount it next to cgroup v1. Freezing (since Linux 5.2) and
-killing (since Linux 5.14) work without any controller (Documentation/admin-guide/cgroup-v2.rst).
+This module uses only cgroup v2. It works on hybrid hosts too, which mount v2 next to v1, because freezing
+(since Linux 5.2) and killing (since Linux 5.14) need no controller (Documentation/admin-guide/cgroup-v2.rst).
 """
 
 from __future__ import annotations
@@ -63,9 +63,9 @@ class Cgroup:
     def set_frozen(self, frozen: bool, deadline_s: float = 10.0) -> bool:
         """Freeze or thaw every process in the group. Returns whether that succeeded within the deadline.
 
-        A process may be blocked in the kernel because it waits for a frozen process, such as a FUSE daemon
-        (fuse(4)). The kernel then reports that the group is not frozen yet, although nothing in it runs. This
-        method treats that state as frozen.
+        The group also counts as frozen if none of its threads is running, even if the kernel does not report
+        it as frozen. This case arises when a process is blocked in the kernel, waiting for a FUSE daemon that
+        is already frozen (fuse(4)).
         """
         (self.path / "cgroup.freeze").write_text("1" if frozen else "0")
         if self._wait("frozen", int(frozen), min(_FAST_FREEZE_S, deadline_s)):
@@ -100,9 +100,9 @@ class Cgroup:
                 continue
 
     def clear(self, deadline_s: float) -> bool:
-        """Kill the group's processes and remove it. Returns whether it was removed within the deadline.
+        """Kill the group's processes and remove the group. Returns whether that succeeded in time.
 
-        A process that joins the group in the meantime is killed too, which takes longer.
+        If a process joins the group in the meantime, both steps are repeated.
         """
         end = time.monotonic() + deadline_s
         while self.path.exists():

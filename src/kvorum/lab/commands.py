@@ -279,7 +279,7 @@ def clock(it: Lab, machine: str, seconds: float) -> None:
     """Shift the clock of MACHINE's Kvorum daemons by SECONDS (0 resets it).
 
     This restarts pve-cluster, pvedaemon, pveproxy, pve-ha-crm and pve-ha-lrm with libfaketime. All other
-    programs use the host's clock, because the kernel has only one.
+    programs keep the host's time, because the machines share the host's kernel.
     """
     it.clock(machine, seconds)
 

@@ -1,13 +1,13 @@
 """Runs a command from the host inside a lab machine. A pidfd of the machine's init identifies the machine.
 
-The command ends when the machine does, and it must never block the machine's shutdown. The kernel destroys a
-PID namespace only after all its processes have been reaped. The command therefore gets a parent outside the
-machine's PID namespace, which reaps it and passes on its exit status. That parent is timeout(1), without a
-time limit.
+The command ends when the machine does, and must never block the machine's shutdown. But the kernel destroys a
+PID namespace only after all its processes have been reaped. So the command gets a parent process outside the
+machine's PID namespace. This parent reaps the command and passes on the exit status. The program timeout(1)
+serves as the parent, with its time limit turned off.
 
-nsenter(1) can't be the parent, because it stops itself when its child is stopped. At a shutdown,
-systemd-shutdown stops and then continues every process in the machine. Its SIGCONT would not reach nsenter,
-so nsenter would stay stopped.
+nsenter(1) can't be the parent, because it would hang at a shutdown. systemd-shutdown sends SIGSTOP and then
+SIGCONT to every process in the machine. When the command stops, nsenter stops itself too. But nsenter is
+outside the machine, so it never gets the SIGCONT.
 
 The machine is entered by a chain of small programs (sh, nsenter, timeout and setpriv). Entering it in Python
 would need a fork of the caller for each command, which is slow for a large process such as a test run.
@@ -94,9 +94,12 @@ def start(
 def can_enter(init: int) -> bool:
     """Returns whether a machine can still be entered. ``init`` is a pidfd of the machine's init.
 
-    This checks init's namespaces in /proc, because the pidfd reports an exit too late. An exiting init first
-    leaves its namespaces, and from then on nothing can enter its PID namespace. The kernel then kills and
-    reaps the processes inside, and only after that does the pidfd become readable.
+    This checks init's namespaces in /proc, because the pidfd reports an exit too late. An init exits in three
+    steps:
+
+    1. The init leaves its namespaces. From now on, the machine can't be entered.
+    2. The kernel kills and reaps the machine's other processes.
+    3. The pidfd becomes readable.
     """
     try:
         Path(f"/proc/{_pid_of_pidfd(init)}/ns/mnt").readlink()

@@ -1,8 +1,9 @@
 """Parses faults of the lab's networks and generates the packet filter rules for them. Pure.
 
 The lab's switch consists of three Linux bridges. Each fault is a rule in the ``forward`` hook of nftables'
-bridge family (nft(8)), so it also affects ARP, broadcasts and guests. Traffic between the lab itself and a
-machine does not pass that hook. The relayed web page and ``exec`` therefore work during any network fault.
+bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. The relayed web page and ``kvorum
+lab exec`` keep working during any fault, because only traffic from one bridge port to another passes that
+hook.
 """
 
 from __future__ import annotations
@@ -44,9 +45,9 @@ class Faults:
         return Faults(self.partitions + fresh, self.loss)
 
     def with_loss(self, loss: Loss) -> Faults:
-        """Returns a copy in which ``loss`` replaces the packet loss.
+        """Returns a copy with the new packet loss setting ``loss``.
 
-        A value of 0 percent removes the loss.
+        A value of 0 percent ends the packet loss.
         """
         return Faults(self.partitions, loss if loss.percent else None)
 

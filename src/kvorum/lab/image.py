@@ -29,8 +29,8 @@ LAYOUT = 1
 SUITE = "bookworm"
 """The guest's Debian release, which is Debian 12.
 
-Under emulation, its cloud kernel boots in half the time of Debian 13's. The main reason is that it is
-compressed with LZ4 instead of Zstandard.
+Under emulation, Debian 12's cloud kernel boots twice as fast as Debian 13's. The main reason is the kernel's
+compression: LZ4 in Debian 12, and Zstandard in Debian 13.
 """
 GUEST_FILES = Path(__file__).with_name("guest")
 SOURCE_FILES = ("init", "shutdown", "syslinux.cfg", "pulse.c")

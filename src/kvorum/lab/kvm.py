@@ -1,8 +1,9 @@
-"""Decides whether the lab's machines get /dev/kvm. They do, until a node finds that KVM fails on this host.
+"""Decides whether the lab's machines get /dev/kvm. They get it unless KVM is known to fail on this host.
 
 Each node tests KVM when it boots (``guests/qemu/accelerator.py``). On some hosts, /dev/kvm can be opened but
-guests hang, and the test then takes three seconds. All nodes run the host's kernel, so the first node's
-result holds for all others. The result is cached until the host boots again.
+guests hang, and the test then takes three seconds. To spare the other nodes this delay, the first node's
+result is cached until the host reboots. The result holds for all nodes, because they all run on the host's
+kernel.
 """
 
 from __future__ import annotations

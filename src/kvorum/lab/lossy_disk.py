@@ -72,8 +72,8 @@ class Content:
 class Change:
     """The data that one sync must make durable.
 
-    ``ranges`` are the changed parts of the synced file. ``names`` has all inodes of the file system, or is
-    ``None`` if no metadata has changed.
+    ``ranges`` are the changed parts of the file that is being synced. If any metadata has changed, ``names``
+    has all inodes of the file system. Otherwise, ``names`` is ``None``.
     """
 
     ino: int

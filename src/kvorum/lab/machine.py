@@ -43,8 +43,8 @@ class MachineRuntime:
     ) -> None:
         """Set up a machine that is off.
 
-        The machine's watchdog calls ``reset`` when it expires. That function must cut the power and boot the
-        machine again.
+        ``reset`` is called when the machine's watchdog expires. It must cut the power and boot the machine
+        again.
         """
         self.machine = machine
         self.leader: int | None = None

@@ -59,7 +59,10 @@ PACKAGES = (
 """The Debian packages of a node besides Kvorum. A plain machine has PLAIN_PACKAGES."""
 PLAIN_PACKAGES = ("systemd", "systemd-sysv", "dbus", "openssh-server", "iproute2", "iputils-ping", "procps")
 OFFERED = ("corosync-qdevice", "ifupdown2")
-"""Packages that a node's apt can install without a network. A plain machine can install PLAIN_OFFERED."""
+"""The packages that apt can install on a node without network access.
+
+``PLAIN_OFFERED`` is the corresponding list for machines without Kvorum.
+"""
 PLAIN_OFFERED = ("corosync-qnetd",)
 
 
@@ -174,7 +177,7 @@ class Places:
 class MachinePlaces:
     """The directories and files of a machine.
 
-    They survive a power cut. Only ``lossy_mount`` is unmounted, and loses its unsynced writes.
+    All of them survive a power cut, except for the unsynced writes in ``lossy_mount``.
     """
 
     base: Path
@@ -255,8 +258,8 @@ def hosts(machines: tuple[Machine, ...]) -> str:
 def switch_setup() -> list[str]:
     """Returns lines of ``ip -batch`` that create the switch's three bridges in the lab's network namespace.
 
-    The bridges get fixed MAC addresses, because a bridge may otherwise change its address when a port is
-    removed. The machines would keep sending to the old address for a while, and their answers to the host
+    The bridges get fixed MAC addresses. By default, a bridge may change its MAC address when a port is
+    removed. The machines would then keep using the old address for a while, so their packets to the host
     would be lost.
     """
     lines = ["link set lo up"]

@@ -1,4 +1,7 @@
-"""Sets up a QDevice for a lab's cluster, as a user would. Its server is a machine without Kvorum."""
+"""Sets up a QDevice for a lab's cluster, as a user would.
+
+The qnetd server runs on a machine without Kvorum.
+"""
 
 from __future__ import annotations
 

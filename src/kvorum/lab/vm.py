@@ -1,4 +1,4 @@
-"""Runs a virtual machine for tests that need their own kernel, which the lab's nodes don't have.
+"""Runs a virtual machine for tests that need their own kernel. (The lab's nodes share the host's kernel.)
 
     with Vm(build(root), folder) as vm:
         vm.run("modprobe", "softdog")

@@ -61,9 +61,9 @@ class VmImage:
 def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmImage:
     """Returns the image for a node's root file system, from the cache or newly built.
 
-    The very first build downloads packages and takes a minute. After that, each new root takes ten seconds.
-    The directory name of ``root`` is the cache key, so it must change whenever the content does. The lab's
-    cached roots have such names.
+    The very first build downloads packages and takes a minute. Later builds for other root file systems take
+    ten seconds each. The directory name of ``root`` is the cache key, so roots with different content must
+    have different names. The roots from ``cached_root`` meet this condition.
 
     With ``zfs``, the machine also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
     processor time.
@@ -150,7 +150,8 @@ def _add_zfs(apt: Apt, root: Path, tree: Path, say: Say) -> None:
 def _index_modules(root: Path, version: str) -> None:
     """Index the kernel modules with depmod.
 
-    The host may lack depmod, so the unpacked copy is run with its own loader and libraries.
+    The host may lack depmod. So this runs the depmod in ``root``, with the loader and libraries from
+    ``root``.
     """
     loader, libraries = root / "usr/lib64/ld-linux-x86-64.so.2", root / "usr/lib/x86_64-linux-gnu"
     by_loader = [str(loader), "--argv0", "depmod", "--library-path", str(libraries)]

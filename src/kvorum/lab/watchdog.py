@@ -1,8 +1,9 @@
-"""Simulates a machine's hardware watchdog. It runs in the supervisor, so it can reset even a frozen machine.
+"""Simulates a machine's hardware watchdog.
 
-The machine uses a unix socket instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). It regularly sends
-the line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms the watchdog. If the
-connection ends without ``close``, the watchdog stays armed.
+The simulation runs in the supervisor, so it can reset even a frozen machine. The machine uses a unix socket
+instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). Over this socket, the machine regularly sends the
+line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms the watchdog. If the connection
+ends without ``close``, the watchdog stays armed.
 """
 
 from __future__ import annotations

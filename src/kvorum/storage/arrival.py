@@ -1,9 +1,11 @@
 """Writes uploaded and downloaded files to a storage.
 
 A file is written under a hidden name in its destination folder, and its checksum is calculated along the way.
-The file gets its final name when it is complete. Until then, ``IncompleteVolumes`` keeps a record of it, so
-that the partial file is removed after a crash. In addition, each new transfer removes partial files older
-than a day from its folder, even if they have no record.
+The file gets its final name when it is complete.
+
+Partial files are cleaned up in two ways. ``IncompleteVolumes`` keeps a record of each partial file, and
+removes the file after a crash. In addition, each new transfer searches its destination folder for partial
+files older than a day, and removes them even if they have no record.
 """
 
 from __future__ import annotations

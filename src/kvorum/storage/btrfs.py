@@ -205,8 +205,8 @@ def _snapshots(top: Path) -> list[Path]:
 def _rollback_path(top: Path) -> Path:
     """Returns the path of the temporary subvolume that a rollback uses.
 
-    A rollback restores the snapshot into this subvolume, and then swaps it with the disk's subvolume. After
-    the swap, this path holds the disk's old content.
+    A rollback first makes a writable copy of the snapshot at this path. It then swaps the copy with the
+    disk's subvolume, which leaves the disk's old content at this path.
     """
     return top.with_name(f".{top.name}.rollback")
 

@@ -42,9 +42,10 @@ class Datasets:
     """Whether the datasets are file systems rather than zvols."""
 
     def mount_all(self, is_disk: Callable[[str], bool]) -> None:
-        """Mount the dataset of every disk that is not mounted.
+        """Mount all disks' datasets that are not mounted yet.
 
-        A dataset stays unmounted if the daemon is killed during a rename or a rollback.
+        This is needed because a dataset stays unmounted if the daemon is killed during a rename or a
+        rollback.
         """
         found = zfs.properties(("mounted",), self.pool, below=True)
         for name, told in found.items():

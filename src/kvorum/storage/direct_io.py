@@ -32,8 +32,8 @@ def supports_direct_io(path: Path, format: str) -> bool:
 def supports_guest_direct_io(path: Path, format: str) -> bool:
     """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
 
-    The result is ``False`` for a file that btrfs keeps checksums for. With O_DIRECT, a guest can change a
-    buffer while the host is writing it to disk. The stored checksum then does not match the data, and btrfs
-    refuses to read that data.
+    The result is ``False`` for a file on btrfs with checksums, because its data could become unreadable. With
+    O_DIRECT, a guest can change a buffer while the host is writing the buffer to disk. The stored checksum
+    then does not match the data, and btrfs refuses to read that data.
     """
     return supports_direct_io(path, format) and not subvolumes.keeps_checksums(path)

@@ -3,9 +3,9 @@
 With ``shared 1``, the administrator declares that all nodes see the same directory, such as a manually
 mounted NFS export or a cluster file system.
 
-Each guest's QEMU runs with its own uid, which owns the guest's disk files (see docs/design/guests.md). So
-that QEMU can reach these files, ``images`` and the guests' folders have the mode 0711. Every uid can traverse
-the folders, but only root can list them.
+Each guest's QEMU runs with its own uid, which owns the guest's disk files (see docs/design/guests.md). The
+folders ``images`` and ``images/VMID`` have the mode 0711. This mode lets each QEMU reach its files, while
+only root can list the folders.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Creates folders for disk image files, and measures, renames and removes the files. All functions block.
 
-A rename or a removal is flushed to disk (fsync) before the function returns. This is necessary because the
-caller then deletes its crash-recovery record. Without that record, an operation lost in a power failure would
-never be repeated.
+A rename or a removal is flushed to disk (fsync) before the function returns, because the caller then deletes
+its crash-recovery record. If a power failure undid the operation after that, nothing would repeat the
+operation.
 """
 
 from __future__ import annotations

@@ -65,9 +65,12 @@ class DiskName:
     def reassigned_name(self, vmid: int, rest: str = "") -> DiskName:
         """Returns the name that the disk has after it is reassigned to guest ``vmid``.
 
-        For guest 101, ``100/vm-100-disk-0.raw`` becomes ``101/vm-101-disk-0.raw``. A file name whose guest id
-        differs from its folder was chosen by a user and is kept: ``100/vm-999-data.raw`` becomes
-        ``101/vm-999-data.raw``. With ``rest="disk-3"``, either one becomes ``101/vm-101-disk-3.raw``.
+        These examples are for guest 101:
+
+        - ``100/vm-100-disk-0.raw`` becomes ``101/vm-101-disk-0.raw``.
+        - ``100/vm-999-data.raw`` becomes ``101/vm-999-data.raw``. The id 999 differs from the folder's id,
+          which shows that a user chose this file name. So the file name is kept.
+        - With ``rest="disk-3"``, both disks become ``101/vm-101-disk-3.raw``.
         """
         named = vmid if rest or self.vmid == self.folder else self.vmid
         return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)

@@ -1,12 +1,11 @@
 """Tracks volumes and files while they are being created, and removes those that were left incomplete.
 
-This covers allocations, copies, uploads and downloads that belong to no guest's configuration. Before such an
-operation begins, a record is written to this node's disk. The record is deleted when the operation succeeds.
-If a record still exists after a failure or a restart of the daemon, its volume or file is incomplete and is
-removed.
+Before an allocation, a copy, an upload or a download begins, a record is written to this node's disk. The
+record is deleted when the operation succeeds. So a record that remains after a failure or a restart of the
+daemon marks an incomplete volume or file, which is then removed.
 
-Volumes that are created for a guest are tracked by ``guests.volumes`` instead. For those, the guest's
-configuration decides whether they are kept.
+This module does not track volumes that are created for a guest's configuration. ``guests.volumes`` tracks
+those, and uses the configuration to decide whether to keep them.
 """
 
 from __future__ import annotations

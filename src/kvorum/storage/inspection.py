@@ -236,8 +236,8 @@ def _head(source: Path | Part, length: int) -> bytes:
 def _looks_like_a_disk(path: Path | Part) -> bool:
     """Returns whether raw data looks like a disk.
 
-    The size must be a multiple of 512 bytes. The first MiB must contain a known signature, such as that of a
-    partition table or a file system, or else only zeros (an empty disk).
+    The size must be a multiple of 512 bytes. The first MiB must either be all zeros (an empty disk) or
+    contain a known signature, such as that of a partition table or a file system.
     """
     head = _head(path, 1 << 20)
     if isinstance(path, Part):

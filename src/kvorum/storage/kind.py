@@ -272,7 +272,7 @@ class StorageKind(ABC):
     async def reclaim(self, say: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only ``free``
         """Free the space of removed backups. Raises ``StorageError``.
 
-        This may take a long time, so remove several backups first and then call it once.
+        This method may take a long time. When removing several backups, call it only once, at the end.
         """
 
     def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:

@@ -17,10 +17,13 @@ SECRETS = tuple(_FILES)
 
 
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
-    """Returns one of a storage's passwords, or "" if it is not set. ``setting`` says which one.
+    """Returns the storage's password named ``setting``, or "" if that password is not set.
 
-    If priv/storage has no file for the ``password``, the older file priv/NAME.cred is read. That file may
-    also contain a line ``username=…``. If a file has no line ``password=…``, its first line is the password.
+    The password is read from its file in priv/storage. For the setting ``password``, the older file
+    priv/NAME.cred serves as a fallback.
+
+    In either file, the line ``password=…`` counts, and other lines such as ``username=…`` are ignored. If
+    there is no line ``password=…``, the first line is taken as the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:

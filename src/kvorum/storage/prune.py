@@ -4,8 +4,11 @@
 day, for the last seven days that have a backup. The rules for hours, weeks, months and years work the same
 way.
 
-The rules apply in the order of ``RULES``. If an earlier rule has already kept a backup from some period,
-later rules skip that period. Protected and renamed backups are always kept, and don't count towards any rule.
+The rules apply in the order of ``RULES``, and each rule skips the periods that earlier rules have covered.
+For example, if ``keep-last`` has kept a backup from today, ``keep-daily=7`` keeps backups from seven earlier
+days.
+
+Protected and renamed backups are always kept, and don't count towards any rule.
 """
 
 from __future__ import annotations

@@ -36,9 +36,8 @@ qemu-img allocates the first block of every new raw image, so that QEMU can dete
 def try_clone(source: Path, target: Path) -> bool:
     """Make ``target`` a reflink copy of ``source``. Returns whether that was possible.
 
-    ``target`` must be missing or contain no data. If it is a sparse file larger than ``source``, it keeps its
-    size. If its space is preallocated, it is left unchanged and the result is ``False``. Blocks. Raises
-    ``OSError``.
+    ``target`` must be missing or contain no data. A sparse target keeps its size even if ``source`` is
+    smaller. A preallocated target is left unchanged, and the result is ``False``. Blocks. Raises ``OSError``.
     """
     with _opened(source, os.O_RDONLY) as read, _opened(target, os.O_RDWR | os.O_CREAT) as written:
         found = os.fstat(written)

@@ -23,11 +23,10 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the state of the
-    storages.
+    """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
 
-    A restart of the daemon may leave incomplete volumes and files behind. They are not removed here. The
-    package ``guests`` removes them, after it has ended the previous daemon's leftover processes.
+    This function does not remove the incomplete volumes and files that a restart of the daemon has left
+    behind. The package ``guests`` does that, after ending the previous daemon's leftover processes.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

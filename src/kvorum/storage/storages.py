@@ -177,10 +177,10 @@ class Storages:
     async def content(
         self, storage: str, vmid: int | None = None, content: Sequence[str] = ()
     ) -> list[Volume]:
-        """Returns the volumes of a storage. Raises ``StorageError`` if it does not answer.
+        """Returns the volumes of a storage. Raises ``StorageError`` if the storage does not answer.
 
-        While an earlier listing hangs, this waits for it instead of starting another thread. The result of
-        that listing is discarded, because it may be outdated.
+        If an earlier listing still hangs, this method first waits for it to end, so that hanging threads
+        don't pile up. The method then lists the volumes anew, because the earlier result may be outdated.
         """
         kind = self.get(storage)
         key = (_key(kind.entry), frozenset(content))

@@ -29,10 +29,11 @@ class SyncOptions:
     groups: bool = True
     enable_new: bool = True
     vanished: frozenset[str] = frozenset()
-    """What to remove when it has disappeared from the directory (the option ``remove-vanished``).
+    """The option ``remove-vanished``: what a sync removes if the directory no longer has it.
 
-    ``entry`` removes users and groups, ``acl`` removes their permissions, and ``properties`` clears user
-    properties such as the email address.
+    - ``entry``: the users and groups that have vanished.
+    - ``acl``: the permissions of these users and groups.
+    - ``properties``: the user properties that have vanished, such as an email address.
     """
 
     @classmethod

@@ -228,7 +228,10 @@ class _Broken(ValueError):
 
 
 class _Again(_Broken):
-    """Raised for a line that repeats an earlier record. An edit changes or removes both lines together."""
+    """Raised for a line that repeats a record from an earlier line.
+
+    If that record is edited or removed later, the change applies to both lines.
+    """
 
     def __init__(self, cause: str, keys: Iterable[_Key]) -> None:
         super().__init__(cause)

@@ -128,9 +128,12 @@ def _require_no_more_than_own(
 ) -> None:
     """Raise ``PermissionDenied`` if the caller may not grant or revoke ``roles`` on ``path``.
 
-    A caller with Permissions.Modify on the path may grant and revoke any role. Other callers must have all of
-    the roles' privileges on the path themselves. To grant a role with propagation, their own privileges must
-    propagate too. They can't grant or revoke a role without privileges, such as ``NoAccess``.
+    A caller with Permissions.Modify on the path may grant and revoke any role. For all other callers, three
+    rules apply:
+
+    - The caller must have each of the roles' privileges on the path.
+    - To grant a role with propagation, the caller's own privileges must propagate too.
+    - A role that contains no privileges, such as ``NoAccess``, can't be granted or revoked.
     """
     if ctx.allowed(path, "Permissions.Modify"):
         return

@@ -42,7 +42,10 @@ from kvorum.interface import (
 from kvorum.store import ClusterLog, Severity
 
 _TICKET = "PVE:"
-"""The prefix of a ticket. A client renews its ticket by sending it as the password."""
+"""The prefix that tells a ticket from a password.
+
+To renew a ticket, a client logs in with the ticket in place of the password.
+"""
 
 
 class Login(Parameters):

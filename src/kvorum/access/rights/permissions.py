@@ -80,7 +80,10 @@ class Permissions:
 
 @dataclass(slots=True)
 class _Level:
-    """The ACL entries that apply to a user on one path. The user's own are kept apart from group entries."""
+    """The ACL entries for a user on one path.
+
+    ``own`` has the user's own entries, and ``groups`` has the entries of the user's groups.
+    """
 
     own: list[Grant] = field(default_factory=list)
     groups: list[Grant] = field(default_factory=list)

@@ -45,7 +45,7 @@ class _Window(NamedTuple):
     data: bytes | bytearray
     """Empty if all bytes are zero."""
     runs: tuple[tuple[int, int], ...]
-    """The start and end offsets of the window's ranges with data. The rest of the window is zero."""
+    """A (start, end) pair for each range of the window that contains data. All other bytes are zero."""
 
 
 def has_random_access(path: Path) -> bool:

@@ -25,9 +25,9 @@ _LEVEL = 1
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
 _MAX_BLOCKS = 32
-"""The number of blocks in each piece of a long frame. A long frame is decompressed piece by piece.
+"""The number of blocks that are decompressed at a time when a frame is too long for one step.
 
-A frame is not split if its header declares a decompressed size of at most ``_MAX_BYTES``.
+A frame counts as short enough if its header declares a decompressed size of at most ``_MAX_BYTES``.
 """
 _MAX_BYTES = _MAX_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"

@@ -38,9 +38,9 @@ def covered(
 def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
     """Returns the ids of the guests that the enabled jobs actually back up.
 
-    Unlike ``covered``, this takes into account where a job runs. Suppose that a job runs only on node A and
-    lists a guest that has moved to node B. That guest is not in the result. It still counts as covered, so
-    its backup becomes overdue.
+    Unlike ``covered``, this takes into account where a job runs. Suppose that a job runs only on node A, and
+    lists a guest that has moved to node B. This function leaves the guest out. ``covered`` still includes the
+    guest, so that its backup is reported as overdue.
     """
     return {
         vmid

@@ -1,18 +1,18 @@
 """Finds the guests whose last good backup is older than their job's schedule allows. Pure.
 
+For example, a job runs daily at 21:00, and a guest's last good backup started on Monday at 21:05. The next
+run is due on Tuesday at 21:00. After a grace period of 12 hours, on Wednesday at 09:00, the backup is
+overdue.
+
 The cluster-wide file ``backup-state.json`` stores two times for each guest: the start of its last good
 backup, and the time at which a job began to cover the guest. The later of the two is the *reference time*. A
-guest's backup is overdue if both of these conditions hold:
+backup is overdue if both of these conditions hold:
 
-- The job's first run after the reference time was due more than a grace period ago. The grace period allows
-  for a run that backs up other guests first. It is half of the interval between that run and the next one,
-  but at most 12 hours.
+- The job's first run after the reference time was due more than a grace period ago.
+- Since the reference time, more time has passed than the shortest interval between the job's runs.
 
-- The time that has passed since the reference time is longer than the shortest interval between the job's
-  runs.
-
-For example, a job runs daily at 21:00, and a guest's last good backup started on Monday at 21:05. The backup
-is overdue from Wednesday at 09:00.
+The grace period is needed because a run may back up other guests first. Its length is half of the interval
+between the missed run and the next one, but at most 12 hours.
 """
 
 from __future__ import annotations

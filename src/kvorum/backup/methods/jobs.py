@@ -186,7 +186,8 @@ def _disks(config: GuestConfig) -> list[Row]:
 async def _defaults(ctx: Context) -> dict[str, object]:
     """Returns the default options of backups on this node.
 
-    An invalid vzdump.conf is ignored, so that the jobs can still be listed. A job reports it when it runs.
+    An invalid vzdump.conf is ignored here, so that the jobs can still be listed. The error is reported when a
+    job runs.
     """
     file = ctx.services.find(DefaultsFile) or DefaultsFile()  # only pvedaemon has this service
     try:

@@ -61,7 +61,7 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
 
 
 async def start_next_test(ctx: Context, storage: str, vmids: Collection[int]) -> None:
-    """Start a restore test for the guest in ``vmids`` that has gone longest without one.
+    """Start a restore test for the guest in ``vmids`` that was tested least recently.
 
     The test uses that guest's newest backup on ``storage``. If the test can't start, the error is only
     logged.

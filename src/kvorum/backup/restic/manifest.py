@@ -20,7 +20,10 @@ PIECES_PER_FOLDER = 1000
 EMPTY = 0
 """The generation number that marks a piece as all zeros. Such a piece is not stored as a file."""
 SCRUB_CYCLE = 32
-"""The number of backups that it takes to verify all unchanged pieces. Each backup reads back 1/32 of them."""
+"""The number of backups after which every unchanged piece has been verified once.
+
+Each backup reads back 1/32 of the unchanged pieces.
+"""
 _Name = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]*\Z")]
 
 
@@ -50,7 +53,8 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     generations: list[int]
     """The generation of each piece, or ``EMPTY`` for a piece without data.
 
-    A piece has the ``Manifest.generation`` of the last backup that read it from the disk.
+    For example, generation 3 means that the piece was last read from the disk by the backup whose
+    ``Manifest.generation`` is 3.
     """
 
 
@@ -120,8 +124,8 @@ def next_manifest(
 ) -> Manifest:
     """Returns the manifest of a new backup. ``base`` is the manifest of the previous backup, if it is usable.
 
-    A piece keeps its old generation only if the disk's dirty bitmap shows that the piece is unchanged. Every
-    other piece gets the new generation, or ``EMPTY`` if it has no data.
+    A piece keeps its old generation only if the disk's dirty bitmap shows that the piece is unchanged. All
+    other pieces get the new generation, or ``EMPTY`` if they have no data.
     """
     generation = base.generation + 1 if base is not None else 1
     found = {}

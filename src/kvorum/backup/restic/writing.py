@@ -41,8 +41,8 @@ _UNREAD = -1
 _WARNED = 3
 """restic's exit status for a backup that ended with warnings.
 
-A warning can mean that restic skipped a file. It can also be harmless: restic warns when it uploads data
-again because the repository has lost it.
+A warning can mean that restic skipped a file. But restic also warns in a harmless case: the repository had
+lost some data, and restic has uploaded that data again.
 """
 
 
@@ -88,12 +88,13 @@ def save(job: Save, say: SendReport) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    During a backup, QEMU copies old data to a scratch file before the guest overwrites it. To avoid needless
-    copies, this class tells QEMU which pieces the backup no longer needs (``NbdClient.forget``). It reports
-    the empty pieces at the start, and any other piece after reading it.
+    During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
+    avoid needless copies, this class calls ``NbdClient.forget`` for each piece that the backup no longer
+    needs:
 
-    Unchanged pieces are not reported at the start, because restic reads them too if the repository has lost
-    their data.
+    - For an empty piece, the call comes before the first read.
+    - For a piece with data, the call comes only after the piece has been read. This holds even for an
+      unchanged piece, because restic must read it again if the repository has lost its data.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
@@ -129,7 +130,7 @@ class _Source:
 def _base(job: Save, say: SendReport) -> Manifest | None:
     """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
 
-    The base backup is the guest's previous backup. The dirty bitmaps show what has changed since then.
+    The base backup is the guest's previous backup. The dirty bitmaps show what has changed since that backup.
     """
     if not job.base or not any(disk.bitmap for disk in job.disks):
         return None

@@ -1,8 +1,8 @@
 """Restores a guest: fills new volumes from the archive, then writes the configuration in one step.
 
-If the restore overwrites an existing guest, that guest stays unchanged until the configuration is written. A
-new guest has only an empty, locked configuration until then. The new volumes are recorded in ``Unfinished``,
-so that they are removed if the restore is interrupted.
+Until that last step, a guest that is being overwritten stays unchanged, and a new guest has only an empty,
+locked configuration. The new volumes are recorded in ``Unfinished``, so that they are removed if the restore
+is interrupted.
 """
 
 from __future__ import annotations

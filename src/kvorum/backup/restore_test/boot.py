@@ -120,9 +120,10 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
 
 
 def _check_reads(manager: GuestManager, vmid: int, began: float) -> None:
-    """Raise ``BackupError`` if the VM has stopped, or was started more than ``READ_DEADLINE_S`` ago.
+    """Raise ``BackupError`` if the VM has stopped, or has taken too long to read an operating system.
 
-    Call this only while the VM has read less than ``LEAST_READ_BYTES`` from its disks.
+    The time limit is ``READ_DEADLINE_S`` from the VM's start. Call this only as long as the VM has read less
+    than ``LEAST_READ_BYTES`` from its disks.
     """
     if _check(manager, vmid, began) > READ_DEADLINE_S:
         raise BackupError(

@@ -1,6 +1,7 @@
-"""Isolates test VMs, checks that there is memory and space for one, and selects the next backup to test.
+"""Defines the rules for restore tests. Pure.
 
-The rules for test VMs also apply to the VMs that test a replica. Pure.
+The functions isolate a test VM, check that the node has enough memory and disk space for it, and select the
+next backup to test. The rules for test VMs also apply to the VMs that test a replica.
 """
 
 from __future__ import annotations

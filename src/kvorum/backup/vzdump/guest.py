@@ -30,7 +30,10 @@ log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 _LOW_PRIORITY = 7
-"""The lowest ``ionice`` value at which a backup is throttled, that is, paused if it slows down its guest."""
+"""The threshold for throttling.
+
+If a backup's ``ionice`` is 7 or more, the backup is paused whenever it slows down its guest.
+"""
 
 
 class GuestBackups:

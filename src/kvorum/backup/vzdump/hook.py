@@ -1,8 +1,10 @@
 """Runs an administrator's script during backups, as root: ``SCRIPT PHASE [MODE VMID]``.
 
-The phases of a job are ``job-init``, ``job-start``, and ``job-end`` or ``job-abort``. The phases of each
-guest are ``backup-start``, ``pre-stop``, ``pre-restart``, ``post-restart``, ``backup-end`` or
-``backup-abort``, and ``log-end``. The script's output is written to the log.
+- A job has the phases ``job-init`` and ``job-start``, and ends with ``job-end`` or ``job-abort``.
+- Each guest's backup has the phases ``backup-start``, ``pre-stop``, ``pre-restart`` and ``post-restart``.
+  Then comes either ``backup-end`` or ``backup-abort``, and finally ``log-end``.
+
+The script's output is written to the log.
 """
 
 from __future__ import annotations

@@ -10,9 +10,9 @@ from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
 MAX_LINES = 4000
-"""The limit for the log lines in a notification.
+"""The number of log lines in a notification, which is divided equally among the job's guests.
 
-The guests of a job share this limit equally, but each guest may have at least 20 lines.
+A guest's share is never less than 20 lines, so a very large job can exceed this number.
 """
 DeliveryMethod = Literal["mail", "matchers", "nowhere"]
 

@@ -37,9 +37,9 @@ class Target(ABC):
     Empty if the target takes full backups.
     """
     base: str = ""
-    """The id of the point in time that the guest's previous backup copied.
+    """The id of the ``PointInTime`` from which the guest's previous backup was made.
 
-    Only incremental backups use it.
+    Only incremental backups use this id.
     """
 
     @abstractmethod
@@ -97,9 +97,9 @@ class _Repository(Target):
         await self.kind.complete(self.volume, record)
 
     async def failed(self, error: KvorumError, log: TaskLog) -> None:
-        """Reclaim space if the repository is full.
+        """Reclaim space if the backup failed because the repository is full.
 
-        After other errors, the uploaded data stays, so that the next backup need not send it again.
+        After any other error, the uploaded data is kept, so that the next backup need not send it again.
         """
         if "no space left" in str(error):
             with contextlib.suppress(KvorumError):

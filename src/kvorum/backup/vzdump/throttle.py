@@ -1,9 +1,10 @@
-"""Pauses a backup while it slows down a guest that is busy with writing.
+"""Throttles a backup that slows down its guest's disk writes.
 
-I/O priorities are not enough, because the guest's own QEMU reads the disks for the backup, and most I/O
-schedulers ignore priorities. So this module pauses the backup's worker process from time to time, and
-compares the guest's write rate during and between the pauses. The more the backup slows the guest down, the
-longer the pauses get.
+This module pauses the backup's worker process from time to time. It compares the guest's write rate during
+the pauses with the rate between them. The more the backup slows the guest down, the longer the pauses get.
+
+I/O priorities alone are not enough, for two reasons: the guest's own QEMU reads the disks for the backup, and
+most I/O schedulers ignore priorities.
 
 ``Throttle`` calculates the pauses without doing any I/O, and ``regulate`` carries them out.
 """
@@ -31,21 +32,20 @@ A less busy guest has idle time in which to catch up, so the backup is not pause
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""The number of work periods after which the worker gets a trial pause, if it has had no other pause.
+"""The number of work periods without a pause after which the worker is paused for a measurement.
 
-The trial pause measures how fast the guest writes without the backup. Only periods in which the guest is busy
-are counted.
+This pause shows how fast the guest writes without the backup. A work period counts only if the guest is busy.
 """
 MAX_PAUSED_S = 1800.0
 MAX_SCRATCH_BYTES = 1 << 30
-"""The size of the scratch files at which the backup stops pausing.
+"""The limit for the scratch files. Once they reach this size, the backup is no longer paused.
 
-The scratch files hold the old content of blocks that the guest has overwritten during the backup. The backup
-also stops pausing once its pauses add up to ``MAX_PAUSED_S``. Beyond either limit, finishing the backup
+The scratch files hold the old content of blocks that the guest has overwritten during the backup. A second
+limit, ``MAX_PAUSED_S``, applies to the total length of the pauses. Beyond either limit, finishing the backup
 matters more than the guest's speed.
 """
 _DECAY_FACTOR = 0.8
-"""The factor by which earlier measurements of the write rate are multiplied when a new one is added."""
+"""The weight that older measurements of the write rate keep each time a new measurement is added."""
 
 
 class Writes(NamedTuple):

@@ -133,8 +133,9 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
 def _isolation(job: Job) -> tuple[str, ...]:
     """Returns the command prefix that gives a worker its own mount namespace.
 
-    Only jobs that use restic need a namespace, so the prefix is empty for other jobs. The namespace hides the
-    mounted guest data from other processes. Its mounts vanish when the worker ends, even after a crash.
+    Only jobs that use restic need a namespace, so the prefix is empty for other jobs. A restic job mounts the
+    guest's data, and the namespace hides that mount from other processes. The mount also vanishes when the
+    worker ends, even after a crash.
     """
     if not isinstance(job, Save) and isinstance(job.archive, str):
         return ()

@@ -96,7 +96,7 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     base: str = ""
     """The restic snapshot id of the guest's previous backup.
 
-    The dirty bitmaps show the changes since then.
+    The dirty bitmaps show what has changed since that backup.
     """
 
 

@@ -104,9 +104,10 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     """Yield the data of each cluster of a disk in order, or ``None`` if QEMU reports the cluster as empty.
 
-    During a backup, QEMU copies old data to a scratch file before the guest overwrites it. To avoid needless
-    copies, this function tells QEMU which ranges the backup no longer needs (``NbdClient.forget``). It
-    reports the empty ranges at the start, and every other range after reading it.
+    During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
+    avoid needless copies, this function calls ``NbdClient.forget`` for each range that the backup no longer
+    needs. For empty ranges, the call comes before the first read. For a range with data, the call comes right
+    after the range has been read.
     """
     at = 0
     for first, end in _parts_with_data(client):

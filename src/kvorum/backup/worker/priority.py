@@ -41,9 +41,9 @@ def yield_to_guests(ionice: int) -> None:
 def _shorten_slices() -> None:
     """Shorten this thread's time slice, so that a guest need not wait milliseconds for a CPU.
 
-    A guest wakes up at the end of each disk access, and then needs a CPU. Since version 6.12, Linux lets the
-    running thread finish its time slice first, even if that thread has a low priority. Earlier versions of
-    Linux ignore the request for a shorter slice.
+    A guest needs a CPU each time one of its disk accesses completes. Since Linux 6.12, the guest must wait
+    until the running thread has used up its time slice, even if that thread has a low priority. On older
+    kernels, this function has no effect.
     """
     if number := _SCHED_SETATTR.get(platform.machine()):
         # The fields of struct sched_attr: size, policy (0 is the normal one), flags, nice, priority, runtime

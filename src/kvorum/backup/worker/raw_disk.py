@@ -8,7 +8,10 @@ from kvorum.guests.nbd import NbdError
 
 
 class RawWriter:
-    """Writes to a raw file or block device. Errors are raised as ``NbdError``, as for NBD disks."""
+    """Writes to a raw file or block device.
+
+    The methods raise ``NbdError``, so that callers can treat raw disks and NBD disks alike.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path

@@ -30,7 +30,8 @@ ANSWER_DEADLINE_S = 5.0
 ERROR_CACHE_TTL_S = 15.0
 """How long ``Mounts.check`` keeps raising a storage's last error without contacting the server again.
 
-The daemon's periodic probe runs at shorter intervals, so it notices sooner when the server is back.
+The error usually clears sooner once the server is back, because the daemon probes each storage more often
+than this.
 """
 _OCTAL = re.compile(r"\\([0-7]{3})")
 

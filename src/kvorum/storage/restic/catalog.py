@@ -2,10 +2,10 @@
 
 A backup consists of one *data snapshot* and one or more *records*. A record is a tiny snapshot that carries
 the backup's metadata in a tag. The first record says that the backup is complete, and that its data was read
-back as a check. Later records change the backup's notes, protect it, or mark it as removed.
+back as a check. Later records change the backup's notes, protect the backup, or mark it as removed.
 
-Each change is a new snapshot, because restic can add a snapshot while other nodes write their backups.
-Changing or forgetting an existing snapshot would need an exclusive lock.
+Records are added instead of edited, because restic needs an exclusive lock to edit or forget a snapshot.
+Adding a snapshot works even while other nodes write their backups.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -38,9 +38,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A change to a backup's metadata. A field that is ``None`` leaves the earlier value unchanged."""
 
     key: str
-    """The id that links this record to its data snapshot. It identifies the backup's point in time.
+    """The id of the backup's point in time. The data snapshot has the same id in a tag, which links the two.
 
-    The snapshot's own id is not used for this, because ``restic copy`` changes it.
+    restic's own snapshot id can't serve as the link, because ``restic copy`` changes that id.
     """
     number: int = 0
     """The record's sequence number within its backup.

@@ -1,7 +1,8 @@
 """Reads the catalog (the list of backups) of a restic repository, and remembers whether that succeeded.
 
-Every restic process spends half a second of processor time on deriving the encryption key. To start fewer of
-them, concurrent callers share one read, and a storage's status is taken from the last read.
+This module starts restic as rarely as possible, because each restic process spends half a second of processor
+time on deriving the encryption key. Concurrent callers share one read of the catalog, and a storage's status
+is taken from the last read.
 """
 
 from __future__ import annotations

@@ -147,10 +147,10 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def remove_stale_locks(self) -> None:
         """Remove the locks that killed restic processes have left. Blocks. Raises ``StorageError``.
 
-        Each lock contains the pid of its owner, and ``restic unlock`` sends SIGHUP to that pid to test
-        whether the owner is alive. After a reboot, the pid may belong to a guest's QEMU, which the signal
-        would terminate. So this method does nothing while an unexpired lock from this node contains the pid
-        of another program.
+        This method does nothing if ``restic unlock`` could kill another program. Each lock contains the pid
+        of its owner, and ``restic unlock`` sends SIGHUP to that pid to test whether the owner is alive. But
+        after a reboot, the pid may belong to a guest's QEMU, which SIGHUP would terminate. The danger lasts
+        as long as an unexpired lock from this node contains such a reused pid.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:

@@ -42,7 +42,8 @@ FORMAT = "restic"
 MAX_NOTES_BYTES = 8 << 10
 """The size limit for a backup's notes.
 
-Notes are passed on restic's command line, and listing the backups reads the notes of all of them.
+Notes must be small for two reasons: they are passed on restic's command line, and every listing of the
+backups reads all notes.
 """
 CONNECT_DEADLINE_S = 20.0
 CHECK_EVERY_S = 60.0
