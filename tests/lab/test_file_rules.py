@@ -118,7 +118,78 @@ async def test_data_written_before_quorum_is_lost_fails_at_fsync_and_close(face:
     assert (await face.sh("cat f", check=True)).stdout == "old\n"
 
 
+STEPS = """
+import os, sys
+for line in sys.stdin:
+    try:
+        exec(line)
+        print('done', flush=True)
+    except OSError as error:
+        print(error.strerror, flush=True)
+"""
+"""A program that runs each line of its input as Python, and prints the result."""
+
+
+async def step(process: store_face.Running, line: str) -> str:
+    process.tell(line)
+    return await process.line()
+
+
+@pytest.mark.parametrize("name", ["f", "new"])
+@pytest.mark.parametrize("accepted", [b"", b"ne"])
+@pytest.mark.parametrize("then", ["os.close(f)", "os.fsync(f)", "os.write(f, b'rest')"])
+async def test_a_write_refused_for_lack_of_quorum_never_leaves_an_empty_or_partial_file(
+    face: Face, name: str, accepted: bytes, then: str
+) -> None:
+    await face.sh("echo old > f", check=True)
+    async with face.watched() as seen:
+        async with face.running([sys.executable, "-c", STEPS]) as process:
+            opening = f"f = os.open({name!r}, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o640)"
+            assert await step(process, f"{opening}; os.write(f, {accepted!r})") == "done"
+            face.lose_quorum()
+            assert await step(process, "os.write(f, b'w')") == "Read-only file system"
+            await face.regain_quorum()
+            assert await step(process, then) == "Read-only file system"
+        await face.sh("echo x > later", check=True)  # the kernel releases a file after close(2) has returned
+    assert seen == [("later", "x\n")]
+    assert (await face.sh("cat f; test -e new || echo none", check=True)).stdout == "old\nnone\n"
+
+
+async def test_a_file_without_unsaved_changes_takes_writes_again_when_quorum_is_back(face: Face) -> None:
+    await face.sh("echo old > f", check=True)
+    async with face.running([sys.executable, "-c", STEPS]) as process:
+        assert await step(process, "f = os.open('f', os.O_WRONLY | os.O_APPEND)") == "done"
+        face.lose_quorum()
+        assert await step(process, "os.write(f, b'lost')") == "Read-only file system"
+        await face.regain_quorum()
+        assert await step(process, "os.write(f, b'more'); os.close(f)") == "done"
+    assert (await face.sh("cat f", check=True)).stdout == "old\nmore"
+
+
+@pytest.mark.parametrize("flags", ["os.O_RDWR", "os.O_WRONLY", "os.O_WRONLY | os.O_TRUNC"])
+async def test_changes_that_were_not_saved_are_not_read_from_the_kernels_cache(
+    face: Face, flags: str
+) -> None:
+    await face.sh("echo old > f; cat f", check=True)
+    await face.sh("cat f", check=True)
+    async with face.running([sys.executable, "-c", STEPS]) as process:
+        assert await step(process, f"f = os.open('f', {flags}); os.write(f, b'new\\n')") == "done"
+        face.lose_quorum()
+        assert await step(process, "os.close(f)") == "Read-only file system"
+    await face.regain_quorum()
+    await face.sh("echo x > later", check=True)  # a change waits for the kernel's earlier notifications
+    assert (await face.sh("cat f", check=True)).stdout == "old\n"
+
+
 # Limits
+
+
+async def test_a_file_keeps_its_content_if_its_replacement_is_too_large(face: Face) -> None:
+    await face.sh("echo old > f", check=True)
+    done = await face.sh(f"head -c {tree.MAX_FILE_BYTES + 1} /dev/zero > f")
+    assert "File too large" in done.stderr
+    await face.sh("echo x > later", check=True)  # the kernel releases a file after close(2) has returned
+    assert (await face.sh("head -c 9 f", check=True)).stdout == "old\n"
 
 
 async def test_a_file_holds_a_mebibyte_and_not_a_byte_more(face: Face) -> None:

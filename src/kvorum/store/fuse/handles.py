@@ -9,6 +9,9 @@ Two FUSE requests commit these changes when the file is closed:
 - ``release`` runs after the last close and commits any remaining changes. It does not retry a commit that
   failed in ``flush``, because the program has received that error, and others may have written the file
   since.
+
+If a write is refused while the handle has uncommitted changes, these changes are never committed. They would
+replace the file with an empty or incomplete version.
 """
 
 from __future__ import annotations
@@ -38,6 +41,10 @@ class Handle:
     """Whether the file was created, or opened with O_TRUNC, and nothing was committed since."""
     failed: bool = False
     """Whether the commit at the last close(2) failed, and nothing has been written since."""
+    refusal: int = 0
+    """The errno of a write that was refused while the handle had uncommitted changes, or 0. Every later
+    write, sync and close fails with this errno.
+    """
     mtime: float | None = None
     """A modification time that was set while the handle had uncommitted changes. It is committed together
     with them.

@@ -175,6 +175,10 @@ class KernelCache:
             entry = functools.partial(pyfuse3.invalidate_entry, InodeT(above), FileNameT(name.encode()))
             self._invalidation.put(entry, awaited=parent not in self._locked)
 
+    def notify_content(self, inode: int) -> None:
+        """Tell the kernel to drop the cached content and attributes of a file."""
+        self._notify_inode(inode, attributes_only=False)
+
     def notify_all_attributes(self) -> None:
         """Tell the kernel to drop the attributes of all inodes."""
         for inode in self._inodes.numbers():

@@ -119,10 +119,18 @@ class OpenFiles:
             if not self._virtual.write(self._inodes.existing(handle.inode), data):
                 raise FUSEError(errno.EINVAL)
             return len(data)
-        self._transactions.need_quorum(begun=True)
-        check_guest(self._tree, self._inodes.path(handle.inode) or "", "")
+        if handle.refusal:
+            raise FUSEError(handle.refusal)
         present, own = self._cache.content(handle.inode), handle.uncommitted_content
-        check_size(self._tree, len(present), max(len(present if own is None else own), offset + len(data)))
+        size = max(len(present if own is None else own), offset + len(data))
+        try:
+            self._transactions.need_quorum(begun=True)
+            check_guest(self._tree, self._inodes.path(handle.inode) or "", "")
+            check_size(self._tree, len(present), size)
+        except FUSEError as error:
+            if handle.dirty and not handle.committing:
+                handle.refusal = error.errno
+            raise
         handle.write(offset, data, present)
         self._handles.changing[handle.inode] = handle
         return len(data)
@@ -131,7 +139,7 @@ class OpenFiles:
         """Commit what was written, when a program closes one of its descriptors."""
         handle = self._handles.by_number[number]
         async with handle.commits:
-            if handle.written:
+            if handle.written or handle.refusal:
                 handle.failed = True
                 await self._commit(handle)
                 handle.failed = False
@@ -168,6 +176,8 @@ class OpenFiles:
             del self._handles.by_number[number]
             if self._handles.changing.get(handle.inode) is handle:
                 del self._handles.changing[handle.inode]
+            if handle.dirty:  # the kernel's cache may hold data that never reached the store
+                self._cache.notify_content(handle.inode)
             self._drop_uncommitted_name(handle.inode)
             self._change_ended.set()
 
@@ -214,6 +224,8 @@ class OpenFiles:
         If the file was removed in the meantime, it is not created again. The caller must hold the lock
         ``handle.commits``.
         """
+        if handle.refusal:
+            raise FUSEError(handle.refusal)
         path = self._inodes.path(handle.inode)
         if path is None or handle.buffer is None:
             removed = self._cache.removed.get(handle.inode)
