@@ -9,6 +9,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -250,6 +251,23 @@ async def test_a_killed_daemon_leaves_nothing_in_qemu(reading: Reading) -> None:
     await reading.assert_nothing_left()
     with contextlib.suppress(GuestError):
         await context.__aexit__(None, None, None)
+
+
+@pytest.mark.parametrize("daemon_was_killed", [False, True])
+async def test_a_point_ends_while_a_reader_is_still_connecting(
+    reading: Reading, daemon_was_killed: bool
+) -> None:
+    await reading.node.manager.start(100)
+    with socket.socket(socket.AF_UNIX) as connecting:
+        async with reading.points.take(100, "backup", reading.log) as point:
+            connected = await asyncio.to_thread(point.disks["scsi0"].open)
+            connecting.connect(str(point.disks["scsi0"].socket))
+            assert await asyncio.to_thread(connecting.recv, 8) == b"NBDMAGIC"
+            asyncio.get_running_loop().call_later(0.2, connecting.close)
+            if daemon_was_killed:
+                await reading.new_points().remove_stale_nodes(reading.node.manager.need_running(100))
+    connected.close()
+    await reading.assert_nothing_left()
 
 
 async def test_readers_learn_at_once_that_qemu_was_killed(reading: Reading) -> None:

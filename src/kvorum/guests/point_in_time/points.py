@@ -306,7 +306,7 @@ class PointsInTime:
         self._with_stale_nodes.add(guest.vmid)
         for left in reversed(range(END_TRIES)):
             try:
-                await running.end(guest.monitor)
+                await running.end(guest, self._manager.starter.files.path(guest.vmid, SOCKET))
                 break
             except QmpLost:
                 break  # QEMU has ended

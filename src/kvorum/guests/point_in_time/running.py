@@ -16,10 +16,12 @@ import contextlib
 import os
 import shutil
 import tempfile
+import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
+from kvorum.core import durable
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import fd_set
@@ -34,6 +36,11 @@ SCRATCH_DEADLINE_S = 5
 After that, the write goes ahead and the point in time becomes invalid.
 """
 GRANULARITY_BYTES = 64 << 10
+DISCONNECT_TIMEOUT_S = 12.0
+"""How long to wait for NBD clients to leave. QEMU drops a client whose handshake takes more than 10 s."""
+_DISCONNECT_POLL_S = 0.005
+_UNCONNECTED = b"01"
+"""The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
 Command = tuple[str, Mapping[str, object] | None]
 _DEVICES = {"efidisk0": "/machine/system.flash1"}
@@ -118,18 +125,26 @@ def mixes_blocks(guest: RunningGuest) -> bool:
     first block but not a later one. Every version before 9 is assumed to have it. Kvorum's Debian package
     requires QEMU 9, but ``kvorum serve`` also runs on Debian 12, which has QEMU 7.2.
     """
-    major = guest.record.version.partition(".")[0]
-    return not major.isdigit() or int(major) < 9
+    return _is_older_than(guest, 9)
 
 
-async def end(monitor: Monitor) -> None:
+def _is_older_than(guest: RunningGuest, major: int) -> bool:
+    own = guest.record.version.partition(".")[0]
+    return not own.isdigit() or int(own) < major
+
+
+async def end(guest: RunningGuest, server: Path) -> None:
     """Remove the block nodes and exports of a point in time, even if an earlier daemon created them.
 
-    The dirty bitmaps stay. Can be called again. Raises ``QmpError``.
+    ``server`` is the path of the NBD socket. The dirty bitmaps stay. Can be called again. Raises
+    ``GuestError``.
     """
+    monitor = guest.monitor
     present = await block_nodes.query_nodes(monitor)
     if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in present):
         return
+    if _is_older_than(guest, 10):
+        await _disconnect_readers(monitor, server, [name for name in present if name.startswith(VIEW)])
     with contextlib.suppress(QmpRefused):
         await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
     devices = await monitor.execute("query-block")
@@ -138,6 +153,29 @@ async def end(monitor: Monitor) -> None:
     commands = _removing(present, VIEW)
     commands += [("qom-set", _drive(key, _disk_node(present, key))) for key in keys]
     await _execute(monitor, [*commands, *_removing(present, FILTER), *_removing(present, SCRATCH)])
+
+
+async def _disconnect_readers(monitor: Monitor, server: Path, exports: Sequence[str]) -> None:
+    """Refuse new NBD clients, delete the exports, and wait until all clients are gone.
+
+    QEMU 7.2 and its guest hang forever if ``nbd-server-stop`` finds a client that is still in its handshake.
+    QEMU 10 doesn't have this bug. Raises ``GuestError`` if a client stays connected.
+    """
+    await durable.in_thread(server.unlink, missing_ok=True)
+    for name in exports:
+        with contextlib.suppress(QmpRefused):  # the view has no export yet, or no longer
+            await monitor.execute("block-export-del", {"id": name, "mode": "hard"})
+    deadline = time.monotonic() + DISCONNECT_TIMEOUT_S
+    while await asyncio.to_thread(_has_clients, server):
+        if time.monotonic() > deadline:
+            raise GuestError(f"a reader is still connected to '{server}'")
+        await asyncio.sleep(_DISCONNECT_POLL_S)
+
+
+def _has_clients(server: Path) -> bool:
+    """Returns whether a Unix socket has connections, including those that were not accepted yet. Blocks."""
+    rows = (line.split(None, 7) for line in Path("/proc/net/unix").read_bytes().splitlines())
+    return any(row[7:] == [os.fsencode(server)] and row[5] != _UNCONNECTED for row in rows)
 
 
 async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:
