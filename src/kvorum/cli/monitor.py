@@ -9,7 +9,7 @@ from kvorum.cli.failures import CallRefused, UsageFailure
 from kvorum.cli.main import local_node, node_paths
 
 _LEAVE = frozenset(("quit", "q", "exit"))
-"""The words that leave ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""
+"""The commands that end ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""
 
 
 def talk(vmid: str, command: str = "") -> str:

@@ -25,7 +25,10 @@ KEY = "priv/corosync-authkey.next"
 COPY = "/kvorum/nodes/{node}/corosync-key"
 
 WaitUntilApplied = Callable[[Store, int], Awaitable[list[str]]]
-"""A function that waits until all nodes run a version of corosync.conf, and returns the nodes that don't."""
+"""A function that waits for all nodes to apply the given version of corosync.conf.
+
+It returns the nodes that did not apply it in time.
+"""
 
 
 async def renew_corosync_key(

@@ -109,13 +109,13 @@ class Judge:
     def seconds_left(
         self, node: str, record: int, members: Collection[str], now: float, *, vote_since: float | None = None
     ) -> float | None:
-        """Returns the seconds until the node's lease has ended and its watchdog has fired.
+        """Returns how many seconds remain until a lost node has certainly been reset by its watchdog.
 
-        ``record`` is the version of the node's fencing record. Returns ``None`` until a majority has seen
-        this record and stopped echoing the node.
+        The countdown begins when a majority has seen the node's fencing record and has stopped echoing the
+        node's heartbeats. Before that, the result is ``None``. ``record`` is the fencing record's version.
 
-        ``vote_since`` matters only if the majority depends on the quorum device's vote. The lost node may
-        have used that vote to renew its lease until the time ``vote_since``, so the wait can't begin earlier.
+        If that majority needs the quorum device's vote, pass the time when this partition got the vote as
+        ``vote_since``. The countdown begins no earlier, because the lost node may have had the vote before.
         """
         reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
         usual = self._timing.fenced

@@ -9,8 +9,8 @@ from kvorum.store import Store
 def listed_nodes(store: Store) -> dict[str, str]:
     """Maps each node's name to its address.
 
-    The membership is empty while Corosync is not running on this node. The addresses then come from
-    corosync.conf, so that the node can still reach the others.
+    The addresses normally come from the store's list of members. That list is empty while Corosync is not
+    running on this node, so they are then read from corosync.conf.
     """
     if members := store.membership.members:
         return {member.name: member.address for member in members}

@@ -160,6 +160,6 @@ class _Session:
 
 
 def _name(data: bytes) -> str:
-    """Returns the export name with which the data of an NBD handshake option begins."""
+    """Returns the export name from the data of an NBD handshake option. The name is the first field."""
     length = int.from_bytes(data[:4], "big")
     return data[4 : 4 + length].decode(errors="replace")

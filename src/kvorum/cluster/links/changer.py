@@ -37,7 +37,10 @@ ADDRESSES = "/kvorum/nodes/{node}/links/addresses"
 CONNECTED = "/kvorum/nodes/{node}/links/connected"
 
 WaitUntilApplied = Callable[[int], Awaitable[list[str]]]
-"""A function that waits until all online nodes run a config_version, and returns the nodes that don't."""
+"""A function that waits for all online nodes to apply the given version of corosync.conf.
+
+It returns the nodes that did not apply it in time.
+"""
 
 
 class Relinker:

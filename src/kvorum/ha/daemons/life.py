@@ -21,7 +21,10 @@ from kvorum.ha.heartbeat import Incarnation
 BOOTS = "ha-boots.json"
 """The file with the latest boot number. It is in the node's state directory, so it survives a reboot."""
 BALLOTS = "ha-ballots.json"
-"""The file with the ballots in use. It is in the node's state directory, so it survives a reboot."""
+"""The file with the nodes' votes, by which this node counts majorities (see ``ha.ballots``).
+
+It is in the node's state directory, so it survives a reboot.
+"""
 RUN = "ha-lrm.json"
 """The file with the daemon's latest ``Run`` record. It is in /run, so it is lost at a reboot."""
 

@@ -297,7 +297,8 @@ class Leave(msgspec.Struct, frozen=True):
 class Withdraw(msgspec.Struct, frozen=True):
     """Leave the group temporarily, for the given ``reason``.
 
-    Pass none of the group's events to the replica until the effect ``Rejoin`` follows.
+    The driver must stop passing the group's events to the replica. It resumes when the replica sends
+    ``Rejoin``.
     """
 
     reason: str
