@@ -15,7 +15,7 @@ import kvorum
 PACKAGES = [
     file.parent.name
     for file in Path(kvorum.__file__).parent.glob("*/__init__.py")
-    if "first_use(" in file.read_text()
+    if "kvorum.core.first_use" in file.read_text()
 ]
 
 
