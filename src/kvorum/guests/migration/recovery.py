@@ -15,7 +15,7 @@ from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.commit import settle
+from kvorum.guests.migration.handover import settle
 from kvorum.guests.migration.memory import cancel_disk_jobs
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import lock_of

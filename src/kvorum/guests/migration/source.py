@@ -1,6 +1,6 @@
 """Carries out the steps of ``sequence`` at the source of a migration, and measures the downtime.
 
-The module ``target_node`` calls the target, ``memory`` controls QEMU, and ``commit`` moves the configuration.
+The module ``memory`` controls QEMU, and ``handover`` calls the target and commits the migration.
 
 The user can cancel a migration until its final steps, during which the guest is paused (``_WHILE_PAUSED``). A
 cancelled migration is undone like a failed one. The final steps normally take only milliseconds, but take
@@ -24,9 +24,9 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.commit import move_configuration, settle
 from kvorum.guests.migration.copies import Copies, Copy
 from kvorum.guests.migration.departure import end_soon
+from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
 from kvorum.guests.migration.memory import (
     MemoryTransfer,
     cancel_disk_jobs,
@@ -49,7 +49,6 @@ from kvorum.guests.migration.request import (
     moved_text,
 )
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
-from kvorum.guests.migration.target_node import TargetNode
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots.quiesce import resume_and_thaw
