@@ -142,7 +142,7 @@ def troubles(
 
 
 def sentence(trouble: Trouble, state: LinkState, nodes: tuple[str, str], links: int) -> str:
-    """Returns the warning for a fault. ``links`` is the number of the cluster's links."""
+    """Returns the warning for a fault. ``links`` is how many links the cluster has."""
     where = f"Link {trouble.link} between {nodes[0]} and {nodes[1]}"
     if trouble.kind == "down":
         rest = (
