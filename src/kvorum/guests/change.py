@@ -264,7 +264,8 @@ class Changes:
     ) -> GuestConfig:
         """Apply one setting to the running QEMU. Returns the configuration that matches QEMU's new state.
 
-        Set ``late`` if the guest has already released the setting's old device. Raises ``KvorumError``.
+        Set ``late`` to complete an earlier hotplug that timed out, now that the guest has released the old
+        device. Raises ``KvorumError``.
         """
         then = promoted(config, key) if _is_pending(config, key) else config
         if key in then.disks and is_cloudinit(then.disks[key]):
@@ -316,7 +317,7 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
     It is too late once the guest has been asked to release a device, because that request can't be withdrawn.
-    ``leaving`` contains the keys that the user wants to revert and whose devices are being unplugged.
+    Of the keys that the user wants to revert, ``leaving`` contains those whose devices are being unplugged.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
@@ -329,19 +330,19 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
 
 
 def _volumes(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
-    """Returns the volumes of the drives and ``unused`` entries in ``keys``, if the guest owns them."""
+    """Returns the guest's own volumes that are set under ``keys``, such as ``scsi0`` or ``unused0``."""
     drives = {**config.disks, **config.unused}
     found = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
     return [volume for volume in found if volume is not None]
 
 
 def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
-    """Returns the ``keys`` that belong to cloud-init drives. These drives can always be regenerated."""
+    """Returns the keys of the cloud-init drives among ``keys``. Such drives can always be regenerated."""
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
 def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Returns a stopped guest's configuration after the request. Valid pending changes are applied too."""
+    """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
     now = reverted(config, options.revert)
     pending = now.pending.stage(options.changes, options.delete)
     bare = now.with_pending(pending.left())
@@ -353,7 +354,10 @@ def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfi
 
 
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
-    """Returns a running guest's configuration after the request. Changes that affect QEMU become pending."""
+    """Returns a running guest's configuration with the changes in ``options``.
+
+    Changes that affect QEMU are only added as pending. All others are applied directly.
+    """
     now = reverted(config, options.revert)
     pending = now.pending
     free: dict[str, str] = {}
@@ -382,10 +386,10 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Returns ``after`` with ``unused`` entries for the volumes of dropped pending changes.
+    """Returns ``after`` with an ``unused`` entry for each volume whose pending change was dropped.
 
     For example, ``before`` has a new disk as a pending change, and ``after`` no longer mentions the disk's
-    volume. The entry keeps that volume from being forgotten. Only volumes that the guest owns get an entry.
+    volume. The entry keeps that volume from being forgotten. Only the guest's own volumes get an entry.
     """
     waiting = before.pending.changes
     named = {disk.file for disk in (*after.disks.values(), *after.unused.values())}

@@ -48,7 +48,7 @@ class Registry:
             lambda vmid, file: GuestConfig.parse(vmid, file.text, file.path, file.version)
         )
         self._written: dict[int, tuple[GuestConfig, int]] = {}
-        """Maps each guest's id to the last configuration written here and the file version it produced."""
+        """The configuration that this registry wrote last, and its version in the store, by VM id."""
 
     def path(self, vmid: int) -> str:
         """Returns the path of a guest's configuration on this node."""
@@ -142,8 +142,8 @@ class Registry:
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
         """Replace the configuration ``before`` with ``after``.
 
-        ``before`` must have been read from this registry, or be the last configuration that the registry
-        wrote for the guest. Raises ``Conflict`` if the file has changed since ``before`` was read or written.
+        ``before`` must be a configuration that this registry has returned, or the last one that it has
+        written for the guest. Raises ``Conflict`` if the file has changed since then.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

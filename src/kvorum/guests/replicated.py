@@ -1,4 +1,4 @@
-"""Checks operations on guests that are replicated. ``kvorum.replication`` registers the service."""
+"""Defines the service that checks operations on replicated guests. ``kvorum.replication`` registers it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class GuestReplication:
         """
 
     async def forget(self, vmid: int, who: str) -> None:
-        """Have a destroyed guest's replication jobs removed, together with its replicas on other nodes."""
+        """Request the removal of a destroyed guest's replication jobs and replicas."""
 
 
 def guest_replication(ctx: Context) -> GuestReplication:

@@ -156,7 +156,7 @@ class Clones:
         return _Copy(key, disk, source, target, wanted or target.capabilities.formats[0])
 
     def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_Copy]) -> None:
-        """If the clone is meant for another node, check that all its storages are shared with that node."""
+        """For a clone on another node, check that the clone's storages are shared and available there."""
         if not options.node or options.node == self._store.node:
             return
         if options.node not in (nodes := self._store.membership.nodes):

@@ -105,7 +105,7 @@ def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
-    """Returns the clone's initial configuration, which is locked because it still names the original's disks.
+    """Returns the clone's initial configuration. It still refers to the original's disks, so it is locked.
 
     The clone gets new MAC addresses. It also gets a new SMBIOS UUID and a new ``vmgenid``, if the original
     has them.

@@ -53,7 +53,10 @@ async def copy_running(
 
 
 async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) -> None:
-    """Cancel the mirror jobs that an earlier daemon started to clone a guest. Skips a migrating guest."""
+    """Cancel the mirror jobs left over from cloning a guest before the daemon restarted.
+
+    Does nothing if the guest is migrating.
+    """
     registry = manager.registry
     if guest.record.incoming or not registry.exists(guest.vmid) or registry.lock(guest.vmid) == "migrate":
         return

@@ -30,9 +30,9 @@ from kvorum.storage import Storages
 
 
 class Conversion(msgspec.Struct, frozen=True):
-    """The saved choice of a single disk to convert.
+    """Records on disk that only one of a new template's disks is to be converted to a base image.
 
-    If a guest has no such record, all disks are converted.
+    If a template has no such record, all its disks are converted.
     """
 
     disk: str

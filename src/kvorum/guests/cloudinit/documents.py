@@ -65,7 +65,10 @@ def files(cloud: Cloud, texts: Texts) -> tuple[str, dict[str, str]]:
 
 
 _BREAKS = {number: f"\\u{number:04x}" for number in (0x7F, 0x85, 0x2028, 0x2029, 0xFEFF)}
-"""Escapes for characters that JSON allows in a string, but YAML rejects or treats as line breaks."""
+"""Escape sequences for the characters that are valid in a JSON string but cause trouble in YAML.
+
+YAML either rejects these characters or treats them as line breaks.
+"""
 
 
 def _text(value: str) -> str:

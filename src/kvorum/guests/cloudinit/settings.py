@@ -13,7 +13,10 @@ KEYS = frozenset({
     "cicustom", "cipassword", "citype", "ciupgrade", "ciuser", "name", "nameserver", "searchdomain",
     "sshkeys",
 })  # fmt: skip
-"""The settings that affect the cloud-init drive, apart from ``ipconfigN`` and ``netN`` (``FAMILIES``)."""
+"""The settings that affect the cloud-init drive.
+
+The numbered settings ``ipconfigN`` and ``netN`` affect it too, but are listed in ``FAMILIES``.
+"""
 FAMILIES = ("ipconfig", "net")
 SECTION = "special:cloudinit"
 """The section of a guest's configuration that records which settings are on the cloud-init drive."""
@@ -75,7 +78,7 @@ def masked(config: GuestConfig) -> GuestConfig:
 
 
 def current_settings(config: GuestConfig) -> dict[str, str]:
-    """Returns the guest's current settings that determine the content of its cloud-init drive."""
+    """Returns the current values of the settings that affect the guest's cloud-init drive."""
     return {
         key: value
         for key, value in config.settings.items()

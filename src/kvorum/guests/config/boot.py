@@ -43,11 +43,13 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
 
 
 def _keep_boot_disk(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
-    """Returns a ``boot`` setting and a log line, so that the guest still boots from its old disk.
+    """Returns a ``boot`` setting that keeps the guest booting from its old disk, and a line for the log.
 
-    ``present`` is the key of the old boot disk. ``after`` is the configuration with the added disks, and
-    ``new`` is the disk key that sorts first in ``after``. Both results are empty if ``new`` equals
-    ``present``, or if ``boot`` or ``bootdisk`` is set.
+    ``after`` is the configuration after disks were added. ``present`` is the key of the old boot disk.
+    ``new`` is the key of the disk that now sorts first, and would therefore become the boot disk.
+
+    The setting and the log line are empty if ``new`` equals ``present``, or if the guest already has ``boot``
+    or ``bootdisk``.
     """
     if "boot" in after.settings or "bootdisk" in after.settings or new == present:
         return {}, ""

@@ -27,7 +27,7 @@ class IpConfig:
     ip: str
     gateway: str
     ip6: str
-    """The IPv6 address in the same form as ``ip``, or ``auto`` to use router advertisements (SLAAC)."""
+    """The IPv6 address with its prefix, ``dhcp``, ``auto`` (router advertisements, SLAAC), or empty."""
     gateway6: str
 
     @classmethod

@@ -35,7 +35,7 @@ _BREAKS = "\x7f\x85\u2028\u2029"
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """The value of a setting, and the number of its line in the file, counted from 1."""
+    """A setting's value and its line number in the file, counted from 1."""
 
     value: str
     line: int

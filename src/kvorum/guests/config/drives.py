@@ -28,7 +28,7 @@ _NO_DISKS = {
     "snippets": "a snippet, not a disk; choose a disk image",
     "vztmpl": "a container template, not a disk; choose a disk image",
 }
-"""Maps each content type that is not a disk image to the error message for using it as a disk."""
+"""The error message for using a volume such as a backup as a disk, by the volume's content type."""
 
 
 def is_disk_key(key: str) -> bool:
@@ -83,7 +83,7 @@ def base_owner(volume: VolumeId) -> int | None:
 
 
 def content(volume: VolumeId) -> str:
-    """Returns the content type of a volume by its name: ``images``, ``iso``, ``backup``, …"""
+    """Returns a volume's content type, judging by the volume's name: ``images``, ``iso``, ``backup``, …"""
     folder, slash, _ = volume.name.partition("/")
     return folder if slash and folder in _NO_DISKS else "images"
 
@@ -137,7 +137,8 @@ def kept_volumes(
     """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
 
     ``settings`` are the current settings, ``delete`` contains the keys to remove, and ``made`` contains the
-    new values. The result avoids the keys in ``taken``, such as an ``unused0`` whose line is invalid.
+    new values. ``taken`` lists further keys that are not free, such as ``unused0`` if the file has an invalid
+    line with that key.
     """
     kept: dict[str, str] = {}
     used = {*settings, *made, *taken}
@@ -150,9 +151,9 @@ def kept_volumes(
 
 
 def reattached_unused_keys(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
-    """Returns the keys of the ``unused`` entries whose volumes are being attached again.
+    """Returns the keys of the ``unusedN`` entries whose volumes a change attaches as drives again.
 
-    ``settings`` are the current settings, and ``made`` contains the new values.
+    ``settings`` are the current settings, and ``made`` contains the changed settings with their new values.
     """
     attached = _attached(made)
     unused = {key: Disk.parse(value) for key, value in settings.items() if key.startswith("unused")}

@@ -43,7 +43,7 @@ def whole_number(parts: Mapping[str, str], key: str, low: int) -> int | None:
 
 
 def numbers(text: str, separator: str = ",") -> frozenset[int]:
-    """Returns the numbers of a list such as ``0-3,7``. Raises ``ValueError``."""
+    """Parses a list of numbers and ranges, such as ``0-3,7``, into a set. Raises ``ValueError``."""
     found: set[int] = set()
     for word in filter(None, map(stripped, text.split(separator))):
         if not _SET.fullmatch(word):
@@ -170,7 +170,10 @@ class Smbios:
 
     @classmethod
     def parse(cls, text: str) -> Smbios:
-        """Parse ``uuid=…,serial=…``. With ``base64=1`` the texts are base64. Raises ``ValueError``."""
+        """Parse ``uuid=…,serial=…``. Raises ``ValueError``.
+
+        With ``base64=1``, all values except the UUID are decoded from base64.
+        """
         parts = property_string.parse(text, "uuid")
         check_known_keys(parts, "smbios1", ("uuid", *_SMBIOS_TEXTS, "base64"))
         encoded = property_string.boolean(parts.pop("base64", "0"))
@@ -206,9 +209,9 @@ class Usb:
     host: str
     """The ``host`` property as written in the configuration; empty if ``mapping`` is set instead."""
     ids: str = ""
-    """The device's ``VENDOR:PRODUCT`` id in lower-case hex; empty unless it is selected by id."""
+    """The device's ``VENDOR:PRODUCT`` id in lower-case hex; empty if the device is not selected by id."""
     port: str = ""
-    """The host's port as ``BUS-PORT``, as in sysfs; empty unless the device is selected by port."""
+    """The host's USB port as ``BUS-PORT``, as in sysfs; empty if the device is selected in another way."""
     mapping: str = ""
     spice: bool = False
 

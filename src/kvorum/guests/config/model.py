@@ -90,7 +90,7 @@ class GuestConfig:
         return "; ".join(map(str, self.faults))
 
     def check_complete(self) -> None:
-        """Raise ``GuestConfigError`` if a setting is invalid and the guest must not start without it."""
+        """Raise ``GuestConfigError`` if a setting that is essential for starting the guest is invalid."""
         cloudinit = any(is_cloudinit(disk) for disk in self.disks.values())
         for fault in self.faults:
             if fault.essential and (cloudinit or not reading.is_cloudinit_key(fault.key)):
@@ -139,9 +139,9 @@ class GuestConfig:
 
     @property
     def to_destroy(self) -> frozenset[str]:
-        """The keys of the drives whose pending deletion also destroys their volumes.
+        """The keys of the drives with a pending deletion that will also destroy the drive's volume.
 
-        The set is empty if the guest has ``protection`` set.
+        Empty if the guest is protected (``protection``).
         """
         return frozenset() if self.flag("protection") else self.pending.forced
 

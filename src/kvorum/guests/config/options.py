@@ -363,7 +363,7 @@ def unsupported(key: str) -> bool:
 
 
 def vmid_of(path: str) -> int:
-    """Returns the guest's id in the path ``nodes/N/qemu-server/ID.conf``. Raises ``ValueError``."""
+    """Extracts the guest's id from a path such as ``nodes/N/qemu-server/100.conf``. Raises ``ValueError``."""
     return ids.vmid(path.rpartition("/")[2].removesuffix(".conf"))
 
 

@@ -28,7 +28,7 @@ class Pending:
 
     changes: Mapping[str, str] = field(default_factory=dict)
     delete: Mapping[str, bool] = field(default_factory=dict)
-    """The settings that are to be deleted. A key's value is true if the drive's volume is destroyed too."""
+    """Maps the key of each setting to be deleted to whether its volume is to be destroyed too."""
     unread: Mapping[str, str] = field(default_factory=dict)
     """Pending changes that are invalid. They have no effect, and stay until they are replaced or reverted."""
 
@@ -68,7 +68,7 @@ class Pending:
         )
 
     def left(self) -> Pending:
-        """Returns what stays pending after the changes have been applied: only the invalid changes."""
+        """Returns only the invalid changes, which stay pending after the valid ones have been applied."""
         return Pending(unread=self.unread)
 
     def revert(self, keys: Iterable[str]) -> Pending:

@@ -49,7 +49,7 @@ class Fault:
     where: str
     cause: str
     essential: bool = False
-    """Whether the guest must not start before the fault is corrected."""
+    """Whether this fault prevents the guest from starting."""
 
     def __str__(self) -> str:
         return f"{self.where}: {self.cause}"
@@ -69,7 +69,10 @@ class Reading:
     settings: dict[str, str]
     """The settings that are in effect, normalized."""
     unread: dict[str, str]
-    """The original values of the ignored settings. Each value is invalid, or has no content (``,,``)."""
+    """The ignored settings with their original values.
+
+    A setting is ignored if its value is invalid, or consists only of separators (``,,``).
+    """
     faults: tuple[Fault, ...]
 
 

@@ -26,7 +26,7 @@ class BadClient(KvorumError):
 
 
 class ByteStream:
-    """Reads a given number of bytes from a stream of messages."""
+    """Buffers incoming messages, so that callers can read exactly as many bytes as they need."""
 
     def __init__(self, receive: Callable[[], Awaitable[bytes | None]]) -> None:
         self._receive = receive

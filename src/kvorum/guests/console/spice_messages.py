@@ -25,7 +25,7 @@ class Messages:
         self._left = 0
 
     def split(self, data: bytes) -> Iterator[bytes]:
-        """Split the data so that no piece contains bytes of two messages."""
+        """Split the data at message boundaries. Each piece is one message or a part of one."""
         at = 0
         while at < len(data):
             begin = at

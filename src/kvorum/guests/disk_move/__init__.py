@@ -1,1 +1,1 @@
-"""Moves disks to other storages or other guests, and finds volumes that no configuration names."""
+"""Moves disks to other storages or other guests, and finds volumes that appear in no configuration."""

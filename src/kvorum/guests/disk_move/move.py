@@ -166,7 +166,7 @@ async def mirror_to(
 ) -> None:
     """Mirror a running guest's disk to a new volume, and wait until every write goes to both volumes.
 
-    ``disk`` is the drive's setting with the new volume, which must contain only zeroes. Call
+    ``disk`` describes the drive as it will be after the move. Its new volume must contain only zeroes. Call
     ``mirror.complete`` to switch to that volume. Raises ``GuestError``.
     """
     monitor = guest.monitor

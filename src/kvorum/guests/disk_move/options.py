@@ -45,7 +45,7 @@ def volume_of(config: GuestConfig, key: str) -> VolumeId:
 
 
 def snapshots_with(config: GuestConfig, volume: VolumeId) -> list[str]:
-    """Returns the names of a guest's snapshots that need a volume."""
+    """Returns the names of the guest's snapshots that refer to ``volume``."""
     found = []
     for name in config.document.sections:
         settings = {key: setting.value for key, setting in config.document.settings(name).items()}
@@ -74,7 +74,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, fo
 
 
 def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:
-    """Returns the configuration with the disk's old volume replaced by ``volume``, in pending changes too.
+    """Returns the configuration after a disk was moved to ``volume``. Pending changes are updated too.
 
     The old volume is kept as ``unused`` if it belongs to the guest and ``options.delete`` is false.
     """

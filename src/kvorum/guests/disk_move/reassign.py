@@ -125,7 +125,7 @@ class Reassigner:
         log.line(f"{move.key} of VM {move.vmid} is now {move.target_key} of VM {move.target_vmid}: '{new}'")
 
     async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
-        """Raise ``GuestError`` if an earlier reassignment has yet to give the volume its name."""
+        """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""
         for _, note in await self._unfinished.noted():
             if not isinstance(note, str) and any(new == str(volume) for _, new in note.handed):
                 raise GuestError(

@@ -1,4 +1,4 @@
-"""Finds volumes that no configuration names, and corrects wrong sizes in configurations."""
+"""Finds volumes that appear in no configuration, and corrects wrong disk sizes in configurations."""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@ Each of the two operations is committed by one write to the guest's configuratio
 adds a reference to the saved memory, and resuming removes that reference.
 
 The guest is paused before the write, and stays paused until the daemon knows whether the write has succeeded.
-A running guest would change its disks, and a later start could then load saved memory that no longer matches
-the disks.
+If the guest ran meanwhile, it would change its disks. A later start could then load saved memory that no
+longer matches the disks.
 """
 
 from __future__ import annotations

@@ -39,9 +39,9 @@ class CleanupAction(Enum):
 def cleanup_action(lock: str | None, status: str | None, standing: bool) -> CleanupAction:
     """Returns the clean-up action that a guest needs after a hibernation.
 
-    ``status`` is QEMU's run state, or ``None`` if the guest has no QEMU. ``standing`` tells whether an
-    operation has paused the guest temporarily (``RunRecord.standing``). Before calling this, find out whether
-    the last write to the guest's configuration has succeeded, so that ``lock`` is up to date.
+    ``lock`` is the lock in the guest's configuration. It must be up to date, so wait for the outcome of the
+    last write to the configuration first. ``status`` is QEMU's run state, or ``None`` if the guest has no
+    QEMU. ``standing`` tells whether an operation has paused the guest temporarily (``RunRecord.standing``).
     """
     if lock == SUSPENDED:
         if status is None:
@@ -86,7 +86,7 @@ def memory(config: GuestConfig) -> VolumeId | None:
 
 
 def need_memory(config: GuestConfig) -> VolumeId:
-    """Like ``memory``, but raise ``GuestError`` if the configuration names no volume."""
+    """Returns the volume with a hibernated guest's memory. Raises ``GuestError`` if there is none."""
     if (volume := memory(config)) is None:
         raise GuestError(
             f"VM {config.vmid} is suspended to disk, but 'vmstate' is missing in its configuration, so "

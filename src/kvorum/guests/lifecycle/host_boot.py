@@ -27,9 +27,10 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 QUORUM_DEADLINE_S = 3600.0
-"""How long a booting node waits for quorum. After that, an administrator has to start its guests.
+"""How long a booting node waits for quorum before it gives up starting its guests.
 
-After a power failure, a cluster normally regains quorum within minutes.
+An administrator then has to start them. After a power failure, a cluster normally regains quorum within
+minutes.
 """
 DELAY = "startall-onboot-delay"
 """The option in nodes/N/config that delays the start of guests at boot, in seconds."""
@@ -52,7 +53,7 @@ class HostGuests:
         self._tasks = tasks
         self._mark = mark
         self.settle = settle
-        """The callback that cleans up after operations that a power failure has interrupted.
+        """A callback that finishes or undoes the operations interrupted by a power failure.
 
         It runs before the guests are started, because a guest with a leftover lock can't start.
         """
@@ -68,9 +69,10 @@ class HostGuests:
             self.start_onboot_guests()
 
     def leave(self) -> None:
-        """Note that the daemon is exiting.
+        """Record that the daemon is exiting.
 
-        An unfinished start task then keeps its marker file, so the next daemon starts the remaining guests.
+        If the task that starts the guests is still running, it then leaves its marker file in place. The
+        marker tells the next daemon to start the remaining guests.
         """
         self._leaving = True
 

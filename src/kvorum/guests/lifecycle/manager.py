@@ -91,7 +91,10 @@ class GuestManager:
     # Queries
 
     def running(self, vmid: int) -> RunningGuest | None:
-        """Returns the guest's QEMU if it runs on this node, even if it waits for an incoming migration."""
+        """Returns the guest's QEMU on this node, or ``None`` if there is none.
+
+        A QEMU that is still waiting for an incoming migration counts too.
+        """
         return self._running.get(vmid)
 
     def all_running(self) -> list[RunningGuest]:
@@ -186,9 +189,9 @@ class GuestManager:
             raise GuestError(stray_qemus.runs_there(vmid, node))
 
     def check_quorum_to_end(self, vmid: int, command: str) -> None:
-        """Raise ``NoQuorum`` if the cluster has no quorum.
+        """Raise ``NoQuorum`` if the cluster lacks the quorum that is needed to stop or shut down a guest.
 
-        The message says how root can still end the guest.
+        The message says how root can end the guest without quorum.
         """
         try:
             self.check_quorum()
@@ -273,11 +276,13 @@ class GuestManager:
         self, vmid: int, *, timeout: float | None = None, force: bool = False, skiplock: bool = False,
         host_goes: bool = False, without_quorum: bool = False, say: Say = lambda text: None,
     ) -> None:  # fmt: skip
-        """Ask the guest to shut down, and wait until it is off. With ``force``, stop QEMU after the timeout.
+        """Ask the guest to shut down, and wait until it is off.
+
+        If the guest is still running after the timeout, raises ``GuestError``. With ``force``, stops QEMU
+        instead.
 
         Set ``host_goes`` if the host is shutting down, which would end the guest anyway. Both ``host_goes``
-        and ``without_quorum`` skip the checks for quorum and for the guest's lock. Raises ``GuestError`` if
-        the guest is still running in the end.
+        and ``without_quorum`` skip the checks for quorum and for the guest's lock.
         """
         async with self.exclusive(vmid, "shutdown"):
             if not (host_goes or without_quorum):
@@ -413,7 +418,7 @@ class GuestManager:
         self._publisher.on_change.append(callback)
 
     def _config_for_attach(self, vmid: int) -> GuestConfig:
-        """Returns the guest's configuration, whichever node has it.
+        """Returns the guest's configuration, even if it is on another node.
 
         If the configuration is missing or unreadable, returns an empty one.
         """

@@ -93,7 +93,10 @@ async def walk_groups(steps: Sequence[Group], workers: int, one: GuestAction, lo
 
 
 async def walk(vmids: Sequence[int], workers: int, one: GuestAction, log: TaskLog) -> None:
-    """Call ``one`` for each guest, at most ``workers`` in parallel. Logs a ``KvorumError`` as a warning."""
+    """Call the action ``one`` for each guest, for at most ``workers`` guests at a time.
+
+    If the action raises ``KvorumError``, logs a warning and continues with the other guests.
+    """
     gate, done = asyncio.Semaphore(workers), 0
 
     async def guarded(vmid: int) -> None:

@@ -44,9 +44,10 @@ class StrayReporter:
         """The time when each stray guest was first seen, by id. A reported guest has ``inf`` instead."""
 
     def of(self, strays: Iterable[GuestRecord]) -> list[str]:
-        """Returns an error message for each stray guest that is now due to be reported.
+        """Returns an error message for each guest that has run without a configuration for ``STRAY_AFTER_S``.
 
-        ``strays`` must list all guests that currently run without a configuration.
+        Each guest is reported only once. ``strays`` must list all guests that currently run without a
+        configuration.
         """
         now, troubles = time.monotonic(), {record.vmid: record.trouble for record in strays}
         self._since = {vmid: self._since.get(vmid, now) for vmid in troubles}
@@ -62,7 +63,10 @@ class StrayQemus:
         self._store = store
 
     def node_of(self, vmid: int, besides: str = "") -> str:
-        """Returns another node that runs the guest; empty if none does. Ignores the node ``besides``."""
+        """Returns the name of another node that runs the guest; empty if there is none.
+
+        ``besides`` is the name of a node to ignore.
+        """
         store = self._store
         others = set(store.membership.online) - {store.node, besides}
         for told in (read_strays(store), read_records(store)):

@@ -1,4 +1,7 @@
-"""Runs commands of the guest agent: information, file systems, programs, files and passwords."""
+"""API methods that use the guest agent to get information, run programs, and manage files and passwords.
+
+They also freeze, thaw and trim the guest's file systems.
+"""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ class BulkMigrate(_Bulk):
 
 
 class GuestTaskParameters(GuestPath):
-    """The request with which a bulk task asks a guest's node to start the action for that guest."""
+    """The request that a bulk task sends to a guest's node to start the action for that guest."""
 
     action: Action
     user: str
@@ -182,10 +182,10 @@ async def wait_guest_task(ctx: Context, p: WaitTaskParameters) -> str | None:
 
 
 def _request_to_ha(ctx: Context, p: GuestTaskParameters) -> Work | None:
-    """Returns a task that asks HA to carry out the action, or ``None`` if this node must do it itself.
+    """Returns a task that asks HA to carry out a bulk action for one guest.
 
-    The result is ``None`` if HA does not manage the guest. It is also ``None`` for suspending and resuming,
-    which HA does not offer.
+    Returns ``None`` if HA does not manage the guest, or if the guest is to be suspended or resumed, which HA
+    does not offer. This node then carries out the action directly.
     """
     running = ctx.service(GuestManager).running(p.vmid)
     if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):

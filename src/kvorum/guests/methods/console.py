@@ -75,7 +75,10 @@ class GuestSocketParameters(ConsoleSocketParameters, GuestPath):
 
 
 class Picture(TypedDict):
-    """The path of the screenshot on its node. With the format ``png``, the answer is the image itself."""
+    """The API's answer to a screenshot request: the path of the image file on the guest's node.
+
+    A client that asks for the response format ``png`` gets the image itself instead.
+    """
 
     filename: str
 

@@ -299,7 +299,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
 
 
 def _check_range(key: str) -> None:
-    """Raise ``ParameterError`` if no guest can have the ``target-disk`` ``key``, such as ``scsi99``."""
+    """Raise ``ParameterError`` if the ``target-disk`` parameter is out of range, such as ``scsi99``."""
     try:
         options.option(key)
     except ValueError as error:

@@ -226,7 +226,7 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
 
 
 async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> None:
-    """Cancel the guest's shutdown and reboot tasks, as far as the caller may stop them."""
+    """Cancel the guest's shutdown and reboot tasks. Skips tasks that the caller has no permission to stop."""
     tasks = ctx.service(TaskRunner)
     for upid in [record.upid for record in tasks.running()]:
         if upid.type not in ("qmshutdown", "qmreboot") or upid.id != str(p.vmid):
@@ -360,11 +360,9 @@ def require_suspend_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
-    ``flag`` is the name that the API gives to the parameter ``to_disk``, and ``place`` is the name that it
-    gives to ``storage``. Both names are used only in an error message.
-
     Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
-    without ``to_disk``.
+    without ``to_disk``. The message of the ``ParameterError`` uses the API's names for these two parameters:
+    ``place`` holds the name for ``storage``, and ``flag`` the name for ``to_disk``.
     """
     if not to_disk:
         if storage is not None:

@@ -36,14 +36,17 @@ class Ending(Enum):
     Either the source has committed, or somebody has moved the configuration and then removed the lock.
     """
     MOVED = auto()
-    """The configuration is here but still locked, so somebody other than the source has moved it."""
+    """The guest's configuration has arrived on this node, but still has the lock ``migrate``.
+
+    The source's commit would have removed the lock, so somebody else has moved the configuration.
+    """
     GIVEN_UP = auto()
     """The source has cancelled the migration. It has kept the configuration and removed the lock.
 
     The source also does this when its daemon restarts during a migration.
     """
     GONE = auto()
-    """The configuration is on a third node, or was removed."""
+    """The migrating guest's configuration was removed, or is on neither the source nor this node."""
 
 
 def ending_of(store: Store, vmid: int) -> Ending | None:
@@ -102,7 +105,7 @@ class _Move:
 
     @property
     def is_commit(self) -> bool:
-        """Whether one change has moved the configuration and removed its lock."""
+        """Whether the guest's configuration was moved and unlocked in the same store transaction."""
         return bool(self._left) and self._left == self._unlocked
 
 

@@ -17,24 +17,24 @@ from kvorum.interface import TaskLog
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """The replicated copies of one guest's disks on the target of a migration."""
+    """The replica of a guest's disks that already exists on the target node of a migration."""
 
     job: str
     """The replication job that maintains the copies."""
     volumes: Mapping[str, str]
     """Maps the key of each replicated disk to the id of its volume on the target."""
     record: str
-    """The name of the dirty bitmap that records the guest's writes since the copies were updated."""
+    """The name of the dirty bitmap that records the guest's writes since the replica was last updated."""
     uses: int
-    """How many operations had used the guest's disks when the copies were updated.
+    """The number of operations that had used the guest's disks by the time the replica was last updated.
 
-    For a stopped guest, ``Copies.is_current`` checks this count to find out whether another operation may
-    have changed the disks since then.
+    For a stopped guest, ``Copies.is_current`` compares this number with the current count. Any further use,
+    apart from the migration itself, may have changed the disks.
     """
 
 
 class Copies(ABC):
-    """The replicated copies that other nodes have of this node's guests."""
+    """The service that lets a migration use the replicas of a guest's disks on other nodes."""
 
     @abstractmethod
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
@@ -45,16 +45,16 @@ class Copies(ABC):
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Returns whether the migration can use the copy and send only the changes.
+        """Returns whether a replica is still usable, so that a migration can send only the changes.
 
-        The copy is usable if the dirty bitmap covers every change to the disks since ``renew``. It is
-        unusable if another operation has changed the disks without QEMU recording it. The caller must hold
-        ``GuestManager.exclusive`` for the guest.
+        The replica is usable if the dirty bitmap covers every change to the disks since ``renew`` updated the
+        replica. It is unusable if another operation has changed the disks without QEMU recording the change.
+        The caller must hold ``GuestManager.exclusive`` for the guest.
         """
 
     @abstractmethod
     async def keep(self, config: GuestConfig, copy: Copy) -> None:
-        """Turn the disks that a migrated guest has left on this node into the guest's new replica.
+        """After a guest has migrated away, keep its old disks on this node as the guest's new replica.
 
         Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
         """

@@ -37,7 +37,10 @@ class TargetNode:
     async def call(
         self, what: str, parameters: Mapping[str, object], deadline_s: float = CALL_DEADLINE_S
     ) -> object:
-        """Call the target's API method ``what``. If ``parameters`` is empty, sends the migration's token."""
+        """Call the API method named ``what`` on the target node.
+
+        If ``parameters`` is empty, the migration's token is sent as the only parameter.
+        """
         path = f"/kvorum/nodes/{self._node}/incoming/{self._vmid}/{what}"
         values = parameters or {"token": self._token}
         return await self._peers.call(self._node, "POST", path, values, timeout=deadline_s)
@@ -72,9 +75,9 @@ async def move_configuration(
 ) -> None:
     """Move a guest's configuration to the target in one transaction.
 
-    The transaction fails if the configuration's version is no longer ``version``. ``moved`` is the write that
-    gives the configuration its new text on the target. Raises ``OutcomeUnknown`` if the transaction may or
-    may not have succeeded.
+    The transaction fails if the configuration has changed, so that it no longer has the version ``version``.
+    ``moved`` is the store operation that writes the configuration's new text on the target. Raises
+    ``OutcomeUnknown`` if the transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [Rename(source, config_path(target, vmid)), moved]

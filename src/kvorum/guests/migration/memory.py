@@ -43,7 +43,10 @@ class MemoryTransfer:
         self._end = "completed"
         """The migration status at which ``send`` returns."""
         self.downtime_ms = 0
-        """The time from the guest's pause until it runs on the target, measured on the source."""
+        """The time from pausing the guest on the source to resuming it on the target.
+
+        It is measured on the source.
+        """
 
     async def set_up(
         self, *, channels: int, downtime_ms: int, rate_bytes_s: int, secure: bool = True, pauses: bool = True
@@ -240,7 +243,10 @@ async def mirror_disks(
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """Complete and end the mirror jobs while the guest is paused. Raises ``MigrationFailed``."""
+    """Let the mirror jobs copy the last writes, then end the jobs. The guest must be paused.
+
+    Raises ``MigrationFailed``.
+    """
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
         for key in keys:
@@ -258,7 +264,10 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, object]]) -> None:
-    """Connect to the target's existing copies of the disks, for ``send_changes``. Raises ``QmpError``."""
+    """Connect QEMU to the disks' replicas on the target, so that ``send_changes`` can write to them.
+
+    Raises ``QmpError``.
+    """
     if {_job(key) for key in targets} & (await block_nodes.query_nodes(monitor)).keys():
         await cancel_disk_jobs(monitor, list(targets))
     for key, target in targets.items():
@@ -301,7 +310,8 @@ async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bo
 async def cancel_disk_jobs(monitor: Monitor, keys: Sequence[str]) -> None:
     """Cancel the block jobs that copy the disks in ``keys``. This works even if the target is gone.
 
-    Raises ``QmpError`` if QEMU does not answer. The next migration cancels any job that is left.
+    Raises ``QmpError`` if QEMU does not answer. Jobs that could not be cancelled now are cancelled by the
+    guest's next migration.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         await disconnect_target(monitor, keys)

@@ -27,12 +27,12 @@ class MigrationOptions:
     who: str = ""
 
     def storage(self, here: str, *, shared: bool = False) -> str:
-        """Returns the storage on the target that receives the disks from this node's storage ``here``."""
+        """Returns the target node's storage for disks that are now on the storage named ``here``."""
         return target_storage(self.storages or {}, here, shared=shared)
 
 
 def target_storage(storages: Mapping[str, str], here: str, *, shared: bool) -> str:
-    """Returns the storage on the target that receives the disks from this node's storage ``here``.
+    """Returns the target node's storage for disks that are now on the storage named ``here``.
 
     ``storages`` is a mapping like ``MigrationOptions.storages``.
     """

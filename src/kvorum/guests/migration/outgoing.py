@@ -157,10 +157,10 @@ class Outgoing:
         return self._options.storage(volume.storage, shared=self._storages.of(volume).capabilities.shared)
 
     def _needs_copy(self, volume: VolumeId, disk: Disk) -> bool:
-        """Returns whether the target needs a volume of its own in place of ``volume``.
+        """Returns whether the migration must create a new volume on the target to replace ``volume``.
 
-        This is false for a volume that stays on its shared storage. It is also false for CDs, except for
-        cloud-init drives.
+        No new volume is needed if ``volume`` stays on its shared storage, or if it is a CD. A cloud-init
+        drive does not count as a CD here.
         """
         capabilities = self._storages.of(volume).capabilities
         seen = capabilities.shared and self._target_storage(volume) == volume.storage
@@ -178,7 +178,10 @@ class Outgoing:
         return [volume for volume in there if owner(volume) == self._options.vmid]
 
     async def measured(self, request: Request) -> Request:
-        """Returns the request with the copied disks' actual sizes, since configured sizes may be stale."""
+        """Returns the request with the actual size of each disk that will be copied.
+
+        The sizes in the configuration may be out of date.
+        """
         disks = []
         for disk in request.disks:
             if not disk.shared:

@@ -73,7 +73,7 @@ class Preparation:
         return problems(request, facts)
 
     async def _storage(self, name: str) -> tuple[str, int]:
-        """Returns a storage's error message on this node (empty if it works), and its free bytes."""
+        """Check a storage on this node. Returns an error message (empty if it works) and the free bytes."""
         try:
             state = await self._storages.state(self._storages.config().get(name))
         except StorageError as error:
@@ -180,7 +180,10 @@ class Preparation:
         await self._manager.starter.add_drive(guest, key, disk, drive)
 
     async def _export_disks(self, session: Session, address: str) -> int:
-        """Export the volumes that receive the guest's disks over NBD with TLS. Returns the port."""
+        """Start an NBD server with TLS, through which the source writes the guest's disks.
+
+        Returns its port.
+        """
         assert session.guest is not None
         monitor = session.guest.monitor
         family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -80,7 +80,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
 
     If all of the guest's memory was sent, the target may already be running the guest. So this function first
     finds out whether the migration was committed. If it was, the guest's QEMU on this node is ended. If it
-    was not, ``commit.settle`` blocks a late commit, and the guest is resumed on this node.
+    was not, ``handover.settle`` blocks a late commit, and the guest is resumed on this node.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)
@@ -123,7 +123,7 @@ async def _stop_sending(guest: RunningGuest) -> None:
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:
     """Returns whether the interrupted migration was committed. If it was not, prevents a late commit.
 
-    ``version`` is the version that the locked configuration had when the caller read it. A late commit may
+    ``version`` is the store version of the locked configuration, as the caller read it. A late commit may
     have moved the configuration to the target since then.
     """
     while True:

@@ -57,14 +57,14 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     channels: int = 0
     """The number of additional channels for the memory (multifd)."""
     copies: dict[str, str] = {}
-    """Maps the keys of replicated disks to their volumes on the target. Only their changes are sent."""
+    """Maps each replicated disk's key to its volume on the target. For these disks, only changes are sent."""
 
 
 def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
-    A pending volume is one that only a pending change names. A target with an older version of Kvorum ignores
-    pending changes, so without these entries it would not receive the volumes.
+    A volume is pending if it appears only in a pending change. A target with an older version of Kvorum
+    ignores pending changes, so without these entries it would not receive the volumes.
     """
     there = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
     for each in volume_references(config):
@@ -102,7 +102,10 @@ def copied_attached(request: Request) -> list[str]:
 
 
 def copied_unused(request: Request) -> list[str]:
-    """Returns the ``unusedN`` keys from ``copied``. The guest's QEMU does not have these volumes open."""
+    """Returns the keys of the unused volumes (``unusedN``) that must be copied to the target.
+
+    The guest's QEMU does not have these volumes open.
+    """
     return [key for key in copied(request) if key.startswith("unused")]
 
 
@@ -137,7 +140,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     bridges: Collection[str]
     """The requested bridges that exist."""
     busy: bool = False
-    """Whether the target already has a process with this guest's id."""
+    """Whether the target already runs a QEMU for this guest, or is receiving it in another migration."""
     owner: str | None = None
     """The node that has the guest's configuration."""
     memory_free_mib: int = 0

@@ -46,12 +46,12 @@ def new_key() -> str:
 
 
 def folder(run: Path, vmid: int) -> Path:
-    """Returns the directory for a guest's key during its migration."""
+    """Returns the directory that holds the TLS key of a guest's migration."""
     return run / f"{vmid}.tls"
 
 
 def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
-    """Write the key so that only the guest's QEMU can read it."""
+    """Write a migration's TLS key into the directory ``path``, where only the guest's QEMU can read it."""
     shutil.rmtree(path, ignore_errors=True)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.mkdir(mode=0o700)

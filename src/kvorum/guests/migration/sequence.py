@@ -1,13 +1,14 @@
 """Decides the order of a migration's steps, and what to undo if one fails. Pure.
 
 The decisive step is the commit, a store transaction that moves the guest's configuration to the target. It
-succeeds only if the configuration is unchanged since the source locked it (compare-and-set). ``step`` keeps
-these invariants after every failure:
+succeeds only if the configuration is unchanged since the source locked it (compare-and-set). The function
+``step`` preserves these invariants after every failure:
 
 1. The target resumes the guest only after the store has acknowledged the commit.
 2. The source resumes the guest only if the commit has certainly not happened and never will.
 3. If the result of the commit is unknown, the source first finds it out, however long that takes. To do so,
-   it sends a second transaction that requires the same version of the configuration. Only one can succeed.
+   it sends a second transaction that requires the same version of the configuration. Only one of the two
+   transactions can succeed.
 4. After the commit, nothing is undone, because the guest belongs to the target.
 """
 
@@ -49,7 +50,7 @@ class Outcome(enum.Enum):
     FAILED = "failed"
     """The step has failed. If it had any effect, the matching undo step reverts that effect."""
     UNKNOWN = "unknown"
-    """The step may have happened. Only ``COMMIT`` and ``SETTLE`` can end like this."""
+    """The step may or may not have taken effect. Only ``COMMIT`` and ``SETTLE`` can have this outcome."""
 
 
 _UNDO: dict[Do, tuple[Do, ...]] = {
@@ -119,6 +120,9 @@ def step(state: State, outcome: Outcome, reason: str = "") -> State:
 
 
 def _back_out(begun: Sequence[Do]) -> tuple[Do, ...]:
-    """Returns the steps that undo what was begun, in an order that keeps the invariants."""
+    """Returns the steps that undo the steps in ``begun``.
+
+    Their order preserves the invariants that are listed in the module's docstring.
+    """
     wanted = {undo for do in begun for undo in _UNDO.get(do, ())}
     return tuple(do for do in _UNDO_ORDER if do in wanted)

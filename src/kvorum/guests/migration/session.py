@@ -36,7 +36,7 @@ class Session:
     resumed: bool = False
     """Whether the guest runs here, or is being resumed."""
     abandoned: bool = False
-    """Whether this node has ended the waiting QEMU, because the source did not answer."""
+    """Whether this node has ended the QEMU that waited for the guest, because the source did not answer."""
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def remember(self) -> None:

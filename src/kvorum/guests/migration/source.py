@@ -1,10 +1,11 @@
-"""Carries out the steps of ``sequence`` at the source of a migration, and measures the downtime.
+"""Carries out a migration's steps on the source node, and measures the downtime.
 
-The module ``memory`` controls QEMU, and ``handover`` calls the target and commits the migration.
+The module ``sequence`` decides the steps, ``memory`` controls QEMU, and ``handover`` calls the target and
+commits the migration.
 
-The user can cancel a migration until its final steps, during which the guest is paused (``_WHILE_PAUSED``). A
-cancelled migration is undone like a failed one. The final steps normally take only milliseconds, but take
-longer if the source has to find out whether the commit has succeeded.
+The user can cancel a migration until it reaches its final steps, during which the guest is paused
+(``_WHILE_PAUSED``). A cancelled migration is undone like a failed one. The final steps normally take only
+milliseconds, but take longer if the source has to find out whether the commit has succeeded.
 """
 
 from __future__ import annotations
@@ -89,7 +90,10 @@ class Migration:
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
         self._version = 0
         self._text = ""
-        """The configuration's text after this migration locked it. ``Request.config`` may differ."""
+        """The text of the guest's configuration, as it was right after this migration had locked it.
+
+        The text that is sent to the target (``Request.config``) may differ.
+        """
         self._answer: Answer | None = None
         self._replica: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""
@@ -382,7 +386,7 @@ class Migration:
             await self._s.storages.of(volume).free(volume)
 
     def _sent_to(self) -> list[str]:
-        """Returns the keys of the disks for which the guest's QEMU may have a connection to the target."""
+        """Returns the keys of the disks whose data or changes the guest's QEMU sends to the target."""
         return [*copied_attached(self._request), *self._request.copies]
 
     def _need_guest_and_answer(self) -> tuple[RunningGuest, Answer]:

@@ -69,7 +69,10 @@ class Incoming:
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
         self._arrived: dict[int, str] = {}
-        """The token of each guest's last completed migration, to recognize a late ``resume`` call."""
+        """The token of each guest's last completed migration to this node, by VM id.
+
+        It is used to recognize a ``resume`` call that arrives after the migration is over.
+        """
         self._closing: set[asyncio.Task[None]] = set()
 
     async def check(self, request: Request) -> list[str]:
@@ -132,9 +135,9 @@ class Incoming:
             await guest.stop("its migration is unknown")
 
     async def close(self) -> None:
-        """Wait for the clean-up after completed migrations, and stop watching the unfinished ones.
+        """Wait until completed migrations have been cleaned up, and stop watching the unfinished migrations.
 
-        The next daemon recovers the unfinished migrations.
+        The next daemon recovers the unfinished ones.
         """
         await asyncio.gather(*self._closing, return_exceptions=True)
         tasks = [s.watcher for s in self._sessions.values() if s.watcher]
@@ -235,7 +238,10 @@ class Incoming:
         closing.add_done_callback(self._closing.discard)
 
     async def _resume_by_store(self, session: Session, *, sent: bool) -> None:
-        """Resume the guest because its configuration is now on this node. Raises ``KvorumError``."""
+        """Resume the guest once its configuration is on this node, without the source's ``resume`` call.
+
+        Raises ``KvorumError``.
+        """
         file = self._manager.registry.file(session.request.vmid)
         # The store acknowledges changes in order. So once it has acknowledged this empty transaction, it has
         # also acknowledged the move of the configuration.
@@ -290,7 +296,10 @@ class Incoming:
             await asyncio.gather(found, return_exceptions=True)
 
     async def _carry_out(self, session: Session, found: Ending) -> None:
-        """Resume, reboot or discard the guest according to ``found``, unless the session has ended."""
+        """Resume, reboot or discard the guest, depending on how its migration has ended (``found``).
+
+        Does nothing if the session is already over.
+        """
         request = session.request
         if found in (Ending.UNLOCKED, Ending.MOVED) or (found is Ending.COMMITTED and not request.online):
             await asyncio.sleep(STORE_GRACE_S)
@@ -309,9 +318,10 @@ class Incoming:
                     await self._boot_again(session, committed=True)
 
     async def _boot_again(self, session: Session, *, committed: bool) -> None:
-        """End the QEMU of a guest whose memory is missing or incomplete, and boot the guest again.
+        """End the QEMU of a guest whose memory did not arrive completely, and boot the guest again.
 
-        Keeps its disks. Does not boot the guest if the disks may be incomplete too.
+        If the guest's disks may be incomplete too, the guest is not booted. The disks are kept in either
+        case.
         """
         vmid, guest, source = session.request.vmid, session.guest, session.request.source
         alive = guest is not None and not guest.process.ended.is_set()
@@ -365,7 +375,7 @@ class Incoming:
                 return
 
     async def _orphaned(self, session: Session) -> bool:
-        """Returns whether the source has abandoned the QEMU that waits for the guest.
+        """Returns whether the source has abandoned the migration while a QEMU here is waiting for the guest.
 
         That is the case if the source is offline, or if it has sent all memory but has not committed.
         """

@@ -37,19 +37,22 @@ QEMU_EXIT_WAIT_S = 0.5
 _BEGIN = "begin to read the disks for "
 DiskFilter = Callable[[str, Disk], bool]
 READER_GRACE_S = 5.0
-"""How long an operation that needs the disks waits for the reader to finish."""
+"""How long the reader of a point in time gets to finish when another operation needs the guest's disks."""
 WATCH_S = 1.0
 END_TRIES = 3
 MIN_FREE_FRACTION = 0.05
 MIN_FREE_BYTES = 1 << 30
-"""The free space that scratch files must leave on their file system.
+"""The space that must stay free on the file system that holds the scratch files.
 
-On a file system smaller than 20 GiB, they only have to leave 5 % free (``MIN_FREE_FRACTION``).
+If the file system is smaller than 20 GiB, only 5 % of it must stay free (``MIN_FREE_FRACTION``).
 """
 _DISKLESS_PURPOSES = frozenset(
     {"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"}
 )
-"""The purposes (see ``GuestManager.exclusive``) of operations that don't need the guest's disks."""
+"""The operations that don't need the guest's disks.
+
+Each is listed under the ``purpose`` that it passes to ``GuestManager.exclusive``.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +79,8 @@ class PointDisk:
     def open(self, *, recorded: bool = True) -> NbdClient:
         """Connect to the disk. Several readers may do so at once. Blocks. Raises ``NbdError``.
 
-        With ``recorded=False``, ``extents`` reports allocated data even if the disk has a dirty bitmap.
+        With ``recorded=False``, the disk's dirty bitmap is ignored, so the client's ``extents`` reports all
+        allocated data instead of only the changes.
         """
         context = self.bitmap if self.record and recorded else ALLOCATION
         return NbdClient(self.socket, self.key, context, by_blocks=self.by_blocks)
@@ -112,9 +116,9 @@ class _ActivePoint:
         self._closing = asyncio.Lock()
 
     async def close(self, lost: str = "") -> None:
-        """End the point in time. Can be called again.
+        """End the point in time. It is safe to call this more than once.
 
-        If the point ends before its readers are done, ``lost`` is the error message that they get.
+        ``lost`` is the error message for readers that have not finished yet.
         """
         async with self._closing:
             if not self.point.ended.is_set():
@@ -148,10 +152,11 @@ class PointsInTime:
         return self._uses[vmid]
 
     async def dirty_bytes(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
-        """Returns how many bytes the dirty bitmap ``record`` marks as written on the disks ``keys``.
+        """Returns how many bytes have been written to the disks in ``keys``, according to a dirty bitmap.
 
-        A bitmap's name consists of the tracker's name, a dot, and the id of the point at which it started.
-        Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap. Raises ``GuestError``.
+        ``record`` is the bitmap's name, ``TRACKER.ID``, where ``ID`` identifies the point in time at which
+        the bitmap started. Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap.
+        Raises ``GuestError``.
         """
         guest = self._manager.running(vmid)
         if guest is None:
@@ -302,7 +307,10 @@ class PointsInTime:
                 del self._open[opened.point.vmid]
 
     async def _end(self, guest: RunningGuest) -> None:
-        """Remove a point's block nodes from QEMU. If this fails, the next operation on the disks retries."""
+        """Remove the block nodes of a point in time from QEMU.
+
+        If this fails, it is tried again before the next operation on the guest's disks.
+        """
         self._with_stale_nodes.add(guest.vmid)
         for left in reversed(range(END_TRIES)):
             try:
@@ -337,7 +345,7 @@ class PointsInTime:
             await self._end(guest)
 
     async def _watch(self, opened: _ActivePoint) -> None:
-        """End the point before its scratch files fill their file system."""
+        """Watch the free space for the scratch files, and end the point in time before the space runs out."""
         while opened.scratch:
             await asyncio.sleep(WATCH_S)
             files = [file.fileno() for file in opened.scratch]
@@ -366,5 +374,8 @@ class PointsInTime:
 
 
 def _space(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
-    """Returns the ``statvfs`` result for the scratch files and the bytes that they occupy. Blocks."""
+    """Returns the ``statvfs`` of the scratch files' file system, and how many bytes the files occupy.
+
+    Blocks.
+    """
     return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

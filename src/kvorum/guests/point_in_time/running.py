@@ -1,11 +1,11 @@
-"""Sets up the block nodes with which a running guest's QEMU preserves its disks at a point in time.
+"""Sets up the QEMU block nodes that preserve a running guest's disks as they were at a point in time.
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
 time, the filter copies it into a scratch file. A ``snapshot-access`` node (the view) reads overwritten blocks
 from the scratch file, and all others from the disk. Because of the filter's option ``break-snapshot``, a full
 or slow scratch file invalidates the view instead of failing the guest's write.
 
-The scratch file has no name, so it vanishes when QEMU closes it. The names of a point's block nodes and
+The scratch file has no name, so it vanishes when QEMU closes it. The names of these block nodes and their
 exports all begin with ``point-``, so that a later daemon can find and remove them.
 """
 
@@ -55,10 +55,13 @@ async def begin(
     record: str,
     tpm: Path | None,
 ) -> None:
-    """Start preserving the disks ``keys`` as they are now. Appends the new scratch files to ``files``.
+    """Begin a point in time: have QEMU preserve the current content of the disks in ``keys``.
 
-    If ``record`` is not empty, each disk gets a dirty bitmap of this name that starts at the same instant.
-    ``tpm`` is the path of the TPM's state file. Raises ``GuestError``; the caller must then call ``end``.
+    The new scratch files are appended to ``files``. If ``record`` is not empty, each disk also gets a dirty
+    bitmap with that name, which records all writes from this instant on. ``tpm`` is the path of the TPM's
+    state file.
+
+    If this raises ``GuestError``, the caller must call ``end``.
     """
     monitor = guest.monitor
     disks = await block_nodes.inserted(monitor, keys)
@@ -136,8 +139,8 @@ def _is_older_than(guest: RunningGuest, major: int) -> bool:
 async def end(guest: RunningGuest, server: Path) -> None:
     """Remove the block nodes and exports of a point in time, even if an earlier daemon created them.
 
-    ``server`` is the path of the NBD socket. The dirty bitmaps stay. Can be called again. Raises
-    ``GuestError``.
+    ``server`` is the path of the NBD socket. The dirty bitmaps are kept. It is safe to call this more than
+    once. Raises ``GuestError``.
     """
     monitor = guest.monitor
     present = await block_nodes.query_nodes(monitor)
@@ -184,7 +187,7 @@ async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
-    """Remove a tracker's dirty bitmaps, except the one whose name is given in ``but``.
+    """Remove all dirty bitmaps of ``tracker``, except for the bitmap named ``but``.
 
     Returns the keys of the disks that have this remaining bitmap. Raises ``QmpError``.
     """
@@ -239,7 +242,7 @@ def _disk_node(present: Collection[str], key: str) -> str:
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
-    """Have QEMU open a file descriptor as a block node. ``then`` lists commands to run afterwards."""
+    """Have QEMU open a file descriptor as a block node, and then run the commands in ``then``."""
     number = _FIRST_FD_SET + fd_set(key)
     await monitor.send_fd(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}

@@ -1,4 +1,7 @@
-"""Serves disk images over NBD without a guest. Every call of ``serving`` runs its own qemu-storage-daemon."""
+"""Serves disk images over NBD when no guest's QEMU has them open.
+
+Each call of ``serving`` starts a separate qemu-storage-daemon.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ from kvorum.storage import Source, protocol_of
 
 PROGRAM = "qemu-storage-daemon"
 _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
-"""A command prefix that ends the server if our process dies, so that its images don't stay locked."""
+"""A command prefix that terminates qemu-storage-daemon if our process dies.
+
+Otherwise qemu-storage-daemon would keep its disk images locked.
+"""
 END_S = 30.0
 _ENVIRONMENT = {
     "LC_ALL": "C",

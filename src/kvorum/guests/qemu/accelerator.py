@@ -21,7 +21,7 @@ import msgspec
 
 DEADLINE_S = 3.0
 BUSY_S = 10.0
-"""The longest extra time that the test gets on a busy node."""
+"""The maximum extra time that the KVM test gets after its deadline, in case the node is just busy."""
 _EXIT_PORT = 0x501
 _PROBE_VALUE = 0x2A
 _PROBE_STATUS = _PROBE_VALUE << 1 | 1  # QEMU, hw/misc/debugexit.c
@@ -62,9 +62,10 @@ async def find(binary: str, cache: Path) -> Accelerator:
 
 
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
-    """Test an accelerator by running a tiny guest with it. If it fails, returns ``tcg`` with the reason.
+    """Test an accelerator by running a tiny guest with it.
 
-    The KVM test may take longer than ``deadline_s`` on a busy node.
+    Returns that accelerator if it works, or else ``tcg`` and the reason for the failure. The KVM test may
+    take longer than ``deadline_s`` on a busy node.
     """
     if accelerator == "kvm" and not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return Accelerator("tcg", "this node has no /dev/kvm, or QEMU may not open it")

@@ -64,7 +64,7 @@ def close_all(opened: Mapping[str, int]) -> None:
 
 
 def arguments(opened: Mapping[str, int]) -> Iterator[str]:
-    """Returns the arguments for QEMU's command line that pass the descriptors."""
+    """Returns the ``-add-fd`` arguments that pass the opened drive files to QEMU."""
     for key, descriptor in opened.items():
         yield from ("-add-fd", f"fd={descriptor},set={fd_set(key)},opaque={key}")
 

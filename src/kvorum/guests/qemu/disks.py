@@ -71,12 +71,12 @@ def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
 
 
 def node_name(disk: str) -> str:
-    """Returns the name of a disk's block node after a start, such as ``drive-scsi0``."""
+    """Returns the name that a disk's block node has when QEMU starts, such as ``drive-scsi0``."""
     return f"drive-{disk}"
 
 
 def fd_set(key: str) -> int:
-    """Returns the number of the fd set for a drive's file. Numbers below 1000 are for USB devices."""
+    """Returns the id of the fd set (``-add-fd``) for a drive's file. Ids below 1000 are for USB devices."""
     family = key.rstrip("0123456789")
     return 1000 * (1 + _FAMILIES.index(family)) + int(key[len(family) :])
 

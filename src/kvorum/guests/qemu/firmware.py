@@ -36,7 +36,10 @@ class Uefi:
 
     @classmethod
     def of(cls, disk: Disk) -> Uefi:
-        """Returns the OVMF variant for an ``efidisk0``. Raises ``GuestConfigError`` if Debian lacks it."""
+        """Returns the OVMF variant for an ``efidisk0``.
+
+        Raises ``GuestConfigError`` if Debian does not ship that variant.
+        """
         if disk.options.get("efitype", "2m") != "4m":
             raise GuestConfigError(
                 "efidisk0: efitype=2m is not supported, because Debian's OVMF only has the 4 MiB "

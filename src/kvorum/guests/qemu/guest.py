@@ -58,7 +58,10 @@ class RunningGuest:
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
         self.io_error_message = ""
-        """The cause and remedy if QEMU has paused the guest after an I/O error; otherwise empty."""
+        """A message that explains which I/O error has paused the guest, and what to do about it.
+
+        Empty if the guest is not paused by an I/O error.
+        """
         self.responsive = asyncio.Event()
         """An event that is set while QEMU answers. While it is clear, ``status`` may be out of date."""
         self._tasks = {asyncio.create_task(run_heartbeat(self, address), name=f"heartbeat {self.vmid}")}

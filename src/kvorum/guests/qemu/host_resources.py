@@ -40,7 +40,7 @@ UID_BASE = 0x7000_0000
 """The start of the uid range for guests. systemd lists this range as unused (systemd.io/UIDS-GIDS)."""
 UID_COUNT = 0x7FFE_0000 - UID_BASE
 PROGRAM = "qemu-system"
-"""The prefix of the process name of every QEMU binary."""
+"""The prefix that the names of all QEMU processes have in common."""
 LIMITS = ("cpulimit", "cpuunits")
 """Settings that the guest's systemd scope enforces."""
 DEFAULT_WEIGHT = 100
@@ -70,7 +70,10 @@ def _vmid_of(uid: int, groups: str) -> int:
 
 
 class HostResources(ABC):
-    """The host's resources for guests, on an installed node or on an ordinary user's machine."""
+    """The interface to what a guest needs from the host: a uid, network connections and a systemd scope.
+
+    It has one implementation for installed nodes, and one that works without root privileges.
+    """
 
     @abstractmethod
     def identity(self, vmid: int) -> Identity | None:
@@ -174,7 +177,7 @@ class SystemHostResources(HostResources):
     def __init__(self, systemd: Systemd) -> None:
         self._systemd = systemd
         self._one_way = False
-        """Whether this kernel can limit only the traffic to a guest, and not the traffic from it.
+        """Whether rate limits work in only one direction on this kernel, namely for traffic to the guest.
 
         This is detected when a network card with a rate limit is opened.
         """

@@ -154,7 +154,7 @@ class Hotplug:
         self._set_leaving(key, False)
 
     async def _replace(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        """Remove the back end of a device that is gone, and plug its replacement."""
+        """Remove the back end of a device that the guest has released, and plug in the new device, if any."""
         without = now.edit({}, frozenset({key}))
         await self.change(now, without, key)
         if key in then.settings:

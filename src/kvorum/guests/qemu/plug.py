@@ -1,8 +1,8 @@
 """Changes the number of CPUs and the amount of memory of a running guest.
 
-CPUs are plugged in the order in which QEMU fills the slots at a start. Memory is plugged in DIMMs of fixed
-sizes (``memory.py``). So after any sequence of changes, the guest has the same devices as after a fresh
-start. Migration depends on this, because the target node starts a fresh QEMU.
+CPUs are plugged into their slots in the same order that QEMU uses when it starts. Memory is plugged in as
+DIMMs of fixed sizes (``memory.py``). So after any sequence of changes, the guest has the same devices as
+after a fresh start. Migration depends on this, because the target node starts a fresh QEMU.
 """
 
 from __future__ import annotations
@@ -105,7 +105,10 @@ async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
 
 
 async def _restore_cpus(monitor: Monitor, had: int, accelerator: str) -> None:
-    """Return to ``had`` CPUs after a failed change. Without KVM, added CPUs stay. Raises ``GuestError``."""
+    """Restore the previous number of CPUs (``had``) after a failed change. Raises ``GuestError``.
+
+    Without KVM, CPUs that were already added are not removed again.
+    """
     slots = await _cpu_slots(monitor)
     for slot in slots[:had]:
         if "qom-path" not in slot:
@@ -163,9 +166,9 @@ async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -
 
 
 async def replug_dimms(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
-    """Plug released DIMMs back in if ``config`` still requires them. Raises ``GuestError``.
+    """Plug in again the DIMMs that the guest has released but ``config`` still requires.
 
-    ``present`` contains the ids of the devices that QEMU currently has.
+    ``present`` contains the ids of the devices that QEMU currently has. Raises ``GuestError``.
     """
     for dimm in dimms(config):
         if dimm.name not in present:

@@ -12,7 +12,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 log = logging.getLogger(__name__)
 
 AGENT_SHARE = 0.5
-"""The fraction of the shutdown timeout spent waiting for the agent before pressing the power button."""
+"""The fraction of the shutdown timeout that the guest agent gets before the power button is pressed."""
 
 END_S = 1.0
 """How long QEMU's process may take to exit after it has closed its connections."""

@@ -1,8 +1,8 @@
 """Starts and watches QEMU processes.
 
-Each process runs with its guest's uid and writes its output to a log file. The daemon notices its exit
-through a pidfd. The process keeps running when the daemon exits. A restarted daemon finds the process by pid
-and start time, and opens a new pidfd.
+Each process runs with its guest's uid and writes its output to a log file. A pidfd tells the daemon when the
+process exits. If the daemon exits first, the process keeps running. A restarted daemon finds the process by
+pid and start time, and opens a new pidfd.
 """
 
 from __future__ import annotations

@@ -138,7 +138,10 @@ class RunFiles:
         return record if start_time(record.pid) == record.started else None
 
     def vmids(self) -> list[int]:
-        """Returns the ids of all guests, running or not, that have files other than logs in the directory."""
+        """Returns the ids of all guests, running or not, that have files in the directory.
+
+        Logs don't count.
+        """
         files = (path.name.partition(".") for path in self.directory.glob("*.*"))
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})
 

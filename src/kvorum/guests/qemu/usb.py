@@ -20,7 +20,7 @@ CONTROLLER_ID = "xhci"
 CONTROLLER = f"qemu-xhci,id={CONTROLLER_ID},bus=pci.0,addr=0x1b,p2=15,p3=15"
 """The ``-device`` value of the USB controller. It has a USB 2 and a USB 3 port for each ``usbN`` setting."""
 FIRST_SET = 900
-"""The number of the fd set for ``usb0``. It is high because QEMU numbers its own fd sets from 0."""
+"""The id of the fd set for ``usb0``. It is high because QEMU numbers its own fd sets from 0."""
 
 
 def open_all(
@@ -102,7 +102,7 @@ def device(key: str) -> str:
 
 
 def fd_set(key: str) -> int:
-    """Returns the number of the fd set for a device."""
+    """Returns the id of the fd set (``-add-fd``) through which QEMU gets a USB device."""
     return FIRST_SET + int(key[3:])
 
 

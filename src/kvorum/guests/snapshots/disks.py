@@ -1,8 +1,8 @@
 """Creates, rolls back and deletes the snapshots of a guest's disks.
 
-Some storages leave snapshots to QEMU while the guest is running (see ``SnapshotBy``). QEMU takes the
-snapshots of all such volumes in one transaction, so they are from the same instant. In all other cases, the
-storage takes the snapshot.
+Normally, a disk's storage takes the snapshot. But some storages let QEMU take it while the guest is running
+(see ``SnapshotBy``). QEMU snapshots all such volumes in one transaction, so the snapshots are from the same
+instant.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Disks:
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the guest must be paused while its disks are snapshotted.
 
-        A pause is needed if at least one snapshot is taken by a storage instead of QEMU.
+        No pause is needed if QEMU takes all the snapshots. It is needed if a storage takes any of them.
         """
         return any(self._key(kind, volume) is None for kind, volume in self._volumes(disks))
 
@@ -86,7 +86,10 @@ class Disks:
             await self._guest.monitor.execute("transaction", {"actions": actions}, deadline_s=QEMU_DEADLINE_S)
 
     async def roll_back(self, disks: Mapping[str, Disk], name: str, log: TaskLog) -> None:
-        """Roll back every disk. No QEMU may be using the disks. Raises ``KvorumError``. Can be repeated."""
+        """Roll back every disk to the snapshot ``name``. It is safe to call this more than once.
+
+        The disks must not be open in any QEMU. Raises ``KvorumError``.
+        """
         for kind, volume in self._volumes(disks):
             log.line(f"rolling back to '{name}': '{volume}'")
             await kind.rollback(volume, name)
@@ -94,9 +97,9 @@ class Disks:
     async def delete(
         self, disks: Mapping[str, Disk], name: str, log: TaskLog, *, force: bool = False
     ) -> None:
-        """Delete the snapshot of every disk that has it. With ``force``, errors are only logged.
+        """Delete the snapshot ``name`` from every disk that has it. It is safe to call this more than once.
 
-        Raises ``KvorumError``. Can be repeated.
+        Raises ``KvorumError``. With ``force``, errors are only logged.
         """
         for key, disk in disks.items():
             try:
@@ -129,7 +132,10 @@ class Disks:
         return [(self._storages.of(volume), volume) for volume in found if volume is not None]
 
     def _key(self, kind: StorageKind, volume: VolumeId) -> str | None:
-        """Returns a volume's drive key if QEMU takes its snapshots, or ``None`` if the storage takes them."""
+        """Returns the key of the drive that uses a volume, but only if QEMU takes this volume's snapshots.
+
+        Returns ``None`` if the storage takes them.
+        """
         by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
         if self._guest is None or by is not SnapshotBy.QEMU:
             return None

@@ -25,7 +25,10 @@ FINISH_DEADLINE_S = 60.0
 CANCEL_DEADLINE_S = 20.0
 LOAD_BASE_S = 120.0
 LOAD_MIB_S = 10.0
-"""The slowest accepted rate for loading memory. The deadline allows for this rate, plus ``LOAD_BASE_S``."""
+"""The slowest accepted rate for loading saved memory.
+
+The deadline for loading is ``LOAD_BASE_S`` plus the time that the guest's memory takes at this rate.
+"""
 MAX_PASSES = 8
 """How many passes over the memory QEMU may make while the guest runs.
 

@@ -118,8 +118,8 @@ async def _retry_resume(manager: GuestManager, guest: RunningGuest, resumed: boo
     There is one attempt every ``RETRY_INTERVAL_S`` seconds. Each attempt takes the guest's mutex, so it can't
     disturb another operation.
 
-    Set ``resumed`` if the guest has already been resumed and only needs the thaw. If somebody else pauses the
-    guest after that, it is left paused, and is thawed once it runs again.
+    Set ``resumed`` if the guest has already been resumed and only needs to be thawed. The guest is then never
+    resumed again: if somebody else pauses it, the thaw waits until the guest is running.
     """
     while manager.running(guest.vmid) is guest and guest.record.standing:
         await asyncio.sleep(RETRY_INTERVAL_S)

@@ -119,7 +119,10 @@ class Snapshots(Recoverer):
             )
 
     async def _take_running(self, guest: RunningGuest, config: GuestConfig, name: str, log: TaskLog) -> None:
-        """Take a snapshot of the disks without memory. The agent freezes the file systems if it can."""
+        """Take a snapshot of a running guest's disks, but not of its memory.
+
+        The guest agent freezes the file systems if it can.
+        """
         disks = Disks(self._storages, guest.vmid, guest)
         async with Quiesce(self._manager, guest, log) as still:
             await still.freeze()
@@ -172,11 +175,13 @@ class Snapshots(Recoverer):
         return config, found
 
     async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
-        """Roll back a guest. If it is running, it is stopped first.
+        """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
 
-        If the snapshot has memory and includes all drives, the guest then resumes from that memory. Otherwise
-        the guest stays off. Raises ``KvorumError``. Once the rollback is recorded in the configuration, it is
-        never undone. If it fails after that, it is retried until it is complete.
+        If the snapshot includes saved memory and all drives, the guest then resumes from that memory.
+        Otherwise the guest stays off.
+
+        Raises ``KvorumError``. Once the rollback is recorded in the configuration, it is never undone. After
+        a later failure, the rollback is retried until it is complete.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
             config, found = await self.check_rollback(vmid, name)
@@ -302,7 +307,10 @@ class Snapshots(Recoverer):
         return tree.unsettled(self._registry.config(vmid))
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog) -> None:
-        """Complete or undo one guest's recorded operations. If it fails, logs a warning and retries later."""
+        """Complete or undo the snapshot operations that are marked as unfinished in a guest's configuration.
+
+        If this fails, logs a warning and retries later.
+        """
         await alive(self._manager, vmid)  # wait for a dying QEMU, so the storage can take over its disks
         try:
             # The operation's last write may still be in flight. The store acknowledges this empty transaction

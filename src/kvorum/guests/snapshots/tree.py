@@ -89,9 +89,9 @@ class Snapshot:
 
     @property
     def wakes(self) -> bool:
-        """Whether a rollback resumes the guest.
+        """Whether the guest resumes running after a rollback to this snapshot.
 
-        It does if the snapshot has memory and includes all drives.
+        It does if the snapshot includes saved memory and all drives.
         """
         return self.memory is not None and not self.left_out
 
@@ -179,7 +179,10 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
 
 
 def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> GuestConfig:
-    """Returns the configuration with a lock and a new snapshot section marked ``snapstate: prepare``."""
+    """Returns the configuration for starting a new snapshot.
+
+    The guest is locked, and the snapshot gets a section with ``snapstate: prepare``.
+    """
     settings = {
         key: value
         for key, value in {**config.unread, **config.settings}.items()
@@ -208,7 +211,10 @@ def without_incomplete(config: GuestConfig, name: str) -> GuestConfig:
 
 
 def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
-    """Returns the configuration with a deletion or a rollback recorded in ``snapstate`` and in the lock."""
+    """Returns the configuration for starting to delete a snapshot or to roll back to it.
+
+    The operation ``step`` is recorded in the snapshot's ``snapstate`` and in the guest's lock.
+    """
     found = snapshot(config, name)
     return _with(config, name, {**found.settings, "snapstate": step.state}, found.description).edit(
         {"lock": step.lock}
@@ -288,10 +294,10 @@ def _with(config: GuestConfig, name: str, settings: Mapping[str, str], descripti
 
 
 def _locked(config: GuestConfig, *steps: Step) -> frozenset[str]:
-    """Returns the keys to delete in order to unlock the guest after one of the operations in ``steps``.
+    """Returns ``{"lock"}`` if the guest is locked by one of the operations in ``steps``, else an empty set.
 
-    The result is ``{"lock"}`` if the guest's lock belongs to one of these operations, and is empty otherwise.
-    So an operation that is completed late never removes the lock of a newer operation.
+    The caller deletes the returned keys to unlock the guest. This way, an operation that is completed late
+    never removes the lock of a newer operation.
     """
     return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
 

@@ -56,7 +56,7 @@ class Records:
         return [self._stray(guest) for vmid, guest in sorted(self._running.items()) if self._is_stray(vmid)]
 
     def rows(self) -> list[tuple[int, bytes]]:
-        """Returns a pair of VM id and JSON-encoded API row for each guest. Unchanged rows are cached."""
+        """Returns each guest's id and its JSON-encoded row for the API. Unchanged rows come from a cache."""
         records = sorted([*self.all(), *self.strays()], key=lambda record: record.vmid)
         kept = frozenset(record.vmid for record in records)
         for each in (self._switched_off, self._rows):

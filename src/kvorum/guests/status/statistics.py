@@ -26,7 +26,10 @@ nodes.
 TTL_S = 15.0
 
 _COMPRESSED = b"\x78"
-"""The first byte of zlib's format (RFC 1950). No MessagePack list begins with it."""
+"""The first byte of zlib data (RFC 1950), by which compressed records are recognized.
+
+Uncompressed records are a MessagePack list, which never begins with this byte.
+"""
 _LARGEST_BYTES = 16 << 20
 _MAX_TEXT_LENGTH = 100
 
@@ -186,7 +189,7 @@ def usage(pid: int) -> ProcessUsage | None:
 
 
 class Traffic(msgspec.Struct, frozen=True):
-    """The bytes that all of a guest's network cards have received and sent since it started on this node."""
+    """A guest's total network traffic since it started on this node: the bytes received and sent."""
 
     received: int = 0
     sent: int = 0

@@ -43,12 +43,12 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     """A volume, file or lock that an interrupted operation or a former guest has left behind."""
 
     kind: str
-    """One of these:
+    """The kind of leftover:
 
     - ``noted``: recorded by an interrupted operation, and cleaned up automatically
-    - ``orphan``: a volume whose guest does not exist, on a local storage
+    - ``orphan``: a volume on a local storage, named after a guest that does not exist
     - ``unsure``: like ``orphan``, but on a shared storage, so it may belong to another cluster
-    - ``unnamed``: a volume that its guest doesn't name, or a local volume whose guest is on another node
+    - ``unnamed``: a volume missing from its guest's configuration, or a local one whose guest is elsewhere
     - ``lock``: a guest's lock that no task holds
     - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
     """
@@ -97,7 +97,8 @@ class Leftovers:
     async def found(self) -> list[Leftover]:
         """Returns all leftovers. Skips storages that do not answer.
 
-        The keepers' data and the records of interrupted operations come first, then unused volumes and locks.
+        The order is: old data that a service keeps (see ``Keeper``), the leftovers of interrupted operations,
+        unused volumes, and locks.
         """
         return await self._found(lambda text: None)
 
@@ -119,7 +120,10 @@ class Leftovers:
                 log.line(left.why)
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
-        """Remove a guest's old data from every ``Keeper``. Raises ``KvorumError``."""
+        """Remove the old data that services such as replication keep for a guest (see ``Keeper``).
+
+        Raises ``KvorumError``.
+        """
         for keeper in self.keepers:
             await keeper.remove(vmid, log)
 

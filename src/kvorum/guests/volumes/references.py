@@ -34,7 +34,7 @@ class VolumeReference:
     disk: Disk
     volume: VolumeId
     section: str = ""
-    """The section that contains the setting: a snapshot's name, ``PENDING``, or empty for the main one."""
+    """The setting's section: a snapshot's name, ``PENDING``, or empty for the configuration's main part."""
 
     @property
     def pending(self) -> bool:

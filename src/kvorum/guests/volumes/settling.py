@@ -1,4 +1,7 @@
-"""Provides helpers that finish or undo interrupted operations on guests, now or later (``core.recovery``)."""
+"""Provides helpers that finish or undo interrupted operations on guests.
+
+If a clean-up fails, ``core.recovery`` retries it later.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ T = TypeVar("T")
 
 
 class Recoverer(ABC):
-    """Finishes or undoes the interrupted operations of one kind on this node's guests."""
+    """The base class for services that finish or undo interrupted operations on this node's guests.
+
+    Each subclass handles one kind of operation, such as snapshots.
+    """
 
     settles: str
     """The kind of operation, for the log."""
@@ -36,15 +42,16 @@ class Recoverer(ABC):
     async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
-        Sets ``left`` if something can't be finished now.
+        If something can't be finished now, sets the event ``left``, so that the clean-up is retried.
         """
 
     async def _recover_each(
         self, what: str, concerned: Callable[[int], bool], settle: Callable[[int], Awaitable[None]]
     ) -> None:
-        """Call ``settle`` for each of this node's guests for which ``concerned`` returns true.
+        """Call ``settle`` for each guest on this node that needs it, according to the function ``concerned``.
 
-        Skips guests that another operation is using. A ``KvorumError`` is logged, and sets ``left``.
+        Skips guests that are busy with another operation. After a ``KvorumError``, logs the error and sets
+        the event ``left``, so that the clean-up is retried.
         """
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run

@@ -51,25 +51,28 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     vmid: int
     purpose: str
     volumes: tuple[str, ...] = ()
-    """Volumes that the operation may have created, or that it removes."""
+    """The ids of the volumes that the operation creates or removes. Some of them may not exist."""
     handed: tuple[tuple[str, str], ...] = ()
-    """The volumes to rename for their new guest, as pairs of old id and new id.
+    """The volumes that are being reassigned to another guest, as pairs of old id and new id.
 
-    A volume is renamed only after a configuration names its new id.
+    A volume is renamed only after its new id appears in a configuration.
     """
     commit: tuple[str, str] = ("", "")
-    """For a migration, the path and the SHA-1 of the configuration that the commit writes on the target.
+    """For a migration, identifies the guest's new configuration on the target by its path and its SHA-1.
 
-    The clean-up removes the guest's volumes from this node only if the migration was committed. To find out,
-    it looks for the SHA-1 in the current and earlier versions of the file at this path. For other operations,
-    both strings are empty.
+    The clean-up removes the guest's volumes from this node only if the migration was committed. That is the
+    case if the current or an earlier version of the file has this SHA-1. For other operations, both strings
+    are empty.
     """
     created: bool = False
     """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
 
 
 class VolumeOperation:
-    """An operation that is under way. A storage calls ``reserving`` before it creates a volume."""
+    """A running operation that creates or removes a guest's volumes, together with its on-disk record.
+
+    Before a storage creates a volume, it calls ``reserving`` to add the volume to the record.
+    """
 
     def __init__(self, intent: Intent[Note], note: Note) -> None:
         self.intent = intent
@@ -127,8 +130,8 @@ class Unfinished(Recoverer):
     def before_removing(self, restore: Restore) -> None:
         """Register a callback that runs before the volumes of a failed operation are removed.
 
-        The callback gets the guest's id and the recorded volumes, and makes QEMU close those that are to be
-        removed. It raises ``KvorumError`` if the volumes can't be removed yet.
+        The callback gets the guest's id and the operation's recorded volumes. It must make QEMU close each
+        volume that will be removed. It raises ``KvorumError`` if the volumes can't be removed yet.
         """
         self._before_removing.append(restore)
 
@@ -146,15 +149,15 @@ class Unfinished(Recoverer):
     ) -> AsyncIterator[VolumeOperation]:
         """Keep a record of an operation while the ``with`` block runs, and clean up when the block ends.
 
-        The clean-up removes each recorded volume that no configuration names. ``log`` gets a line for each
-        removed volume, and a warning for each one that can't be removed now.
+        The clean-up removes each recorded volume that appears in no configuration. ``log`` gets a line for
+        each removed volume, and a warning for each one that can't be removed now.
 
         ``volumes`` are the volumes that the operation creates or removes. ``handed`` contains the old and new
         id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
         guest's configuration on the target; see ``VolumeOperation.record_commit``.
 
-        The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the write
-        to the store that commits the operation.
+        The caller must hold the guest's mutex (``GuestManager.exclusive``). The last thing that the block
+        does must be to commit the operation, by writing to the store.
         """
         note = Note(
             vmid=vmid,
@@ -184,9 +187,9 @@ class Unfinished(Recoverer):
         return self._intents.under_way
 
     async def noted(self) -> list[tuple[Intent[Note], Note | str]]:
-        """Returns an (intent, record) pair for each interrupted operation.
+        """Returns the record of each interrupted operation, paired with the ``Intent`` that stores it.
 
-        If a record can't be read, the pair contains the error message instead.
+        If a record can't be read, an error message takes its place in the pair.
         """
         return await asyncio.to_thread(self._intents.unfinished)
 
@@ -268,7 +271,10 @@ class Unfinished(Recoverer):
         return msgspec.structs.replace(note, volumes=tuple(left), handed=tuple(waiting), created=False)
 
     async def _hand_over(self, what: str, vmid: int, old: str, new: str, said: TaskLog) -> bool:
-        """Rename a volume if a configuration names its new id. Returns ``False`` if this must be retried."""
+        """Rename a reassigned volume from ``old`` to ``new``, but only if a configuration refers to ``new``.
+
+        Returns ``False`` if the rename has failed and must be retried.
+        """
         if not self._is_referenced(VolumeId.parse(new)):
             return True
         try:
@@ -308,7 +314,10 @@ class Unfinished(Recoverer):
         return False
 
     def _is_referenced(self, volume: VolumeId) -> bool:
-        """Returns whether a guest's configuration names a volume. Checks all nodes for a shared storage."""
+        """Returns whether any guest's configuration refers to a volume.
+
+        If the volume is on a shared storage, the guests of all nodes are checked.
+        """
         return bool(guests_naming(self._store, self._storages, volume))
 
 
@@ -325,7 +334,7 @@ def _name_suffix(volume: str, vmid: int) -> str:
 class DaemonLog:
     """A task log that writes to the daemon's log, for operations that have no task.
 
-    Set ``told`` to drop the warnings, if an earlier attempt has already logged them.
+    With ``told``, warnings are dropped. Set it for a retry, so that the same warnings aren't logged again.
     """
 
     def __init__(self, told: bool = False) -> None:

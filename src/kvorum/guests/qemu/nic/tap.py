@@ -37,7 +37,10 @@ def tap_name(vmid: int, number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class OpenTap:
-    """An open tap that is attached to a bridge. It has one descriptor per queue, which the caller closes."""
+    """An open tap that is attached to a bridge.
+
+    It has one descriptor per queue. The caller must close the descriptors.
+    """
 
     fds: tuple[int, ...]
     mtu: int

@@ -1,8 +1,8 @@
 """Plans how a network card's tap is connected: its bridge, its VLANs and its rate limit. Pure.
 
-On a VLAN-aware bridge, the VLANs are set on the tap's bridge port. The guest sees the VLAN in the card's
-option ``tag`` untagged, and the VLANs in ``trunks`` tagged. If the card has neither option, the guest sees
-all VLANs.
+On a VLAN-aware bridge, the VLANs are set on the tap's bridge port. The card's option ``tag`` selects the VLAN
+whose frames reach the guest untagged. The option ``trunks`` selects the VLANs whose frames keep their tags.
+If the card has neither option, the guest sees all VLANs.
 
 If the bridge is not VLAN-aware, each tag needs a separate bridge. For example, suppose that ``vmbr0`` has the
 port ``eno1``. A card with ``tag=5`` is then attached to a new bridge ``vmbr0v5``, whose port is the VLAN
@@ -50,7 +50,7 @@ class Carrier:
 
 @dataclass(frozen=True, slots=True)
 class Cable:
-    """The settings with which one tap is connected to its bridge."""
+    """The settings for connecting one tap to its bridge, such as its VLANs and its rate limit."""
 
     bridge: str
     mtu: int
