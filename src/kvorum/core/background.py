@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 log = logging.getLogger(__name__)
 
 RESTART_S = 10.0
-"""Seconds between the failure of a loop and its next start."""
+"""How long to wait before restarting a background loop that has failed, in seconds."""
 
 
 def keep_running(name: str, loop: Callable[[], Awaitable[object]]) -> asyncio.Task[None]:

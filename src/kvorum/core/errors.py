@@ -47,13 +47,13 @@ class AuthenticationError(KvorumError):
 
 
 class PermissionDenied(KvorumError):
-    """The caller lacks a privilege: ``Permission check failed (/path, Priv)``."""
+    """The caller lacks a privilege. The message is like ``Permission check failed (/path, Priv)``."""
 
     code = 403
 
 
 class NotImplementedHere(KvorumError):
-    """There is no such method: ``Method 'GET /x' not implemented``."""
+    """The requested API method does not exist. The message is like ``Method 'GET /x' not implemented``."""
 
     code = 501
 

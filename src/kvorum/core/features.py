@@ -1,4 +1,4 @@
-"""Tracks which formats and protocols each node supports, so that a cluster can mix versions. Pure.
+"""Tracks which formats and protocols each node supports, so that a cluster can mix versions. Does no I/O.
 
 If you add a format or protocol that an older version can't read, add a ``Feature`` to ``FEATURES`` and check
 it before the first use. ``kvorum.store.node_versions`` reads the nodes' features from the store::
@@ -29,7 +29,7 @@ NODE_RECORD_KEY = "node"
 
 @dataclass(frozen=True, slots=True)
 class Feature:
-    """A format or protocol that some released version does not support."""
+    """A format or protocol that older releases of Kvorum do not support."""
 
     name: str
     """The identifier that nodes publish for this feature. Never reuse it for another feature."""
@@ -56,7 +56,7 @@ FEATURES: tuple[Feature, ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Advertised:
-    """The version and features of a node, as in its published record and in its version.json."""
+    """The Kvorum version and the features that a node has published. Its version.json holds a copy."""
 
     version: str = ""
     """The node's version of Kvorum; empty if the node has published nothing."""
@@ -130,7 +130,7 @@ def version_file_path(node: str) -> str:
 
 
 def render_version_file(told: Advertised) -> str:
-    """Returns the content of a version.json for this version and these features."""
+    """Returns the text of a node's version.json, which holds the version and features in ``told``."""
     return json.dumps(asdict(told)) + "\n"
 
 

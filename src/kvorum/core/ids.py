@@ -123,7 +123,11 @@ class Upid:
 
 
 def _escape(text: str) -> str:
-    """Hex-escape the UTF-8 bytes of characters that are not allowed in a UPID, a file name or a line."""
+    """Make a text safe for use in a UPID, a file name or a log line.
+
+    Colons, slashes, backslashes, whitespace and unprintable characters are replaced by hex escapes of their
+    UTF-8 bytes.
+    """
     return "".join(
         c if c not in ":/\\" and c.isprintable() and not c.isspace() else _hex(c.encode()) for c in text
     )

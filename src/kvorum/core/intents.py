@@ -40,7 +40,7 @@ SUFFIX = ".json"
 
 
 class Unreadable(KvorumError):
-    """A record can't be read. It is never removed, because an administrator has to check it."""
+    """An operation's record can't be read. The file is kept, because an administrator has to check it."""
 
 
 class Intent(Generic[T]):
@@ -49,7 +49,7 @@ class Intent(Generic[T]):
     def __init__(self, path: Path, kind: type[T]) -> None:
         self.path = path
         self.record: T | None = None
-        """The latest record, even while it is still being written. ``None`` after ``remove``."""
+        """The record last passed to ``write``, even if it is not on disk yet. ``None`` after ``remove``."""
         self._kind = kind
 
     def read(self) -> T | None:
@@ -129,7 +129,7 @@ class IntentLog(Generic[T]):
         return intent
 
     def end(self, intent: Intent[T]) -> None:
-        """Mark the operation as no longer running. If its record still exists, ``finish`` has to handle it.
+        """Mark the operation as no longer running. If its record still exists, request a call of ``finish``.
 
         If the intent has a record, call this only from the event loop's thread.
         """
@@ -176,9 +176,10 @@ class IntentLog(Generic[T]):
     async def finish_one(
         self, intent: Intent[T], record: T, finish: Finish[T], tell: ReportError | None = None
     ) -> None:
-        """Complete or undo a single operation, in the same way as the method ``finish``.
+        """Complete or undo one operation: pass its record to the callback ``finish``, then remove the record.
 
-        The operation may still be registered as running.
+        Errors are handled as in ``IntentLog.finish``. This method may be called before ``end``, while the
+        operation still counts as running.
         """
         try:
             await finish(record)

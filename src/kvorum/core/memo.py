@@ -30,14 +30,17 @@ class Memo(Generic[I, V]):
 
 
 class MemoEach(Generic[K, I, V]):
-    """Like ``Memo``, with one value for each key. ``keep_only`` removes values."""
+    """Caches one result per key, as ``Memo`` does for a single result.
+
+    Call ``keep_only`` to drop the results of unused keys.
+    """
 
     def __init__(self, make: Callable[[K, I], V]) -> None:
         self._make = make
         self._kept: dict[K, tuple[I, V]] = {}
 
     def of(self, key: K, inputs: I) -> V:
-        """Returns the value for this key and these inputs. Raises what the function raises."""
+        """Returns the value for this key and these inputs. Exceptions from the cached function propagate."""
         kept = self._kept.get(key)
         if kept is None or (kept[0] is not inputs and kept[0] != inputs):
             kept = self._kept[key] = (inputs, self._make(key, inputs))

@@ -23,10 +23,10 @@ _UTF16 = {
     "\ufeff\u2063\u2063": (codecs.BOM_UTF16_LE, "utf-16-le"),
     "\ufeff\u2064\u2064": (codecs.BOM_UTF16_BE, "utf-16-be"),
 }
-"""Maps a marker prefix to the byte-order mark and the encoding of a UTF-16 file.
+"""Maps each UTF-16 marker to a pair: the file's byte-order mark, and the name of its encoding.
 
-``decode`` puts the prefix in front of the text, so that ``encode`` can restore UTF-16 in the same byte order.
-Each prefix is U+FEFF followed by two zero-width characters.
+A marker is U+FEFF followed by two zero-width characters. ``decode`` puts it in front of the text of a UTF-16
+file, so that ``encode`` can restore UTF-16 in the same byte order.
 """
 
 _ZERO_WIDTH = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
@@ -65,7 +65,10 @@ def encode(text: str) -> bytes:
 
 
 def split_bom(text: str) -> tuple[str, str]:
-    """Splits a text into its byte-order mark or UTF-16 prefix ("" if it has none) and the rest."""
+    """Splits a text into (byte-order mark, rest). The mark is "" if the text has none.
+
+    For a UTF-16 file, the first item is the marker that ``decode`` has added (see ``_UTF16``).
+    """
     end = 3 if text[:3] in _UTF16 else int(text.startswith(BYTE_ORDER_MARK))
     return text[:end], text[end:]
 
@@ -93,7 +96,8 @@ def lines(text: str) -> list[str]:
 def with_newlines(text: str) -> str:
     """Converts CR line endings (classic Mac OS) to LF, if the text contains no LF.
 
-    Use this only for files that no other program reads: ifupdown and Corosync read such a text as one line.
+    Use this only for files that Kvorum alone reads. Other programs, such as ifupdown and Corosync, read a
+    file with CR line endings as one long line.
     """
     return text.replace("\r", "\n") if "\r" in text and "\n" not in text else text
 

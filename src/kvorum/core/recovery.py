@@ -44,10 +44,11 @@ class Recovery:
     def register(
         self, kind: str, finish: Finish, left: asyncio.Event, *, alone_every_s: float | None = None
     ) -> None:
-        """Add the recovery function ``finish``. ``run`` calls it at the start, and whenever ``left`` is set.
+        """Register ``finish``, a function that completes or undoes interrupted operations.
 
-        If ``finish`` needs another attempt, it must set the event ``left``. It should log the reason only
-        once, not at every attempt.
+        ``left`` is an event that signals unfinished work. ``run`` calls ``finish`` at startup, and again
+        whenever this event is set. So ``finish`` must set the event if it needs another attempt. It should
+        log the reason only once, not at every attempt.
 
         By default, ``finish`` is only called while the node has quorum. If ``alone_every_s`` is given,
         ``finish`` is also called without quorum, with a pause of that many seconds between calls.

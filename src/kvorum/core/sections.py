@@ -226,7 +226,10 @@ def problems(text: str) -> tuple[Problem, ...]:
 
 
 def duplicate_problem(section: Section, first: int) -> Problem:
-    """Returns the problem for a duplicate section. ``first`` is the line of the first definition."""
+    """Returns the ``Problem`` that reports a duplicate section.
+
+    ``first`` is the line number of the section's first definition.
+    """
     cause = f"'{visible(section.id)}' is defined twice; only the definition in line {first} takes effect"
     return Problem(section.line, cause)
 
@@ -283,7 +286,7 @@ def _with_value(line: str, key: str, old: str, new: str) -> str:
 
 
 def _joined(body: list[str]) -> list[str]:
-    """Returns the lines, with a newline added wherever one is missing. The last line is left as it is."""
+    """Returns the lines, after making sure that each one except the last ends with a newline."""
     return [
         line if line.endswith("\n") or at == len(body) - 1 else f"{line}\n" for at, line in enumerate(body)
     ]

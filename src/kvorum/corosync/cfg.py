@@ -12,7 +12,10 @@ _AF_INET, _AF_INET6 = 2, 10
 
 
 class Cfg(Handle):
-    """The cfg service. Raises ``CorosyncGone`` if corosync is not running."""
+    """A connection to Corosync's cfg service.
+
+    The constructor raises ``CorosyncGone`` if Corosync is not running.
+    """
 
     _service = "cfg"
     _prefix = "corosync_cfg"

@@ -15,10 +15,10 @@ MAX_LINKS = 8
 TOKEN_MS = 1000
 TOKEN_COEFFICIENT_MS = 125
 SEQNO_UNCHANGED_ROTATIONS = 1
-"""How many times Corosync's token circles an idle cluster before it pauses.
+"""The number of rounds that Corosync's token makes in an idle cluster before the token pauses.
 
 This is ``seqno_unchanged_const`` in corosync.conf(5). Kvorum lowers it from the default of 30, because each
-rotation wakes every node and delays the next message.
+round wakes every node and delays the next message.
 """
 
 
@@ -91,7 +91,7 @@ class Configuration:
 
     @property
     def links(self) -> tuple[int, ...]:
-        """The numbers of the links on which nodes have addresses, sorted."""
+        """The link numbers in use, sorted. A link is in use if a node has an address on it."""
         return tuple(sorted({link for node in self.nodes for link in node.addresses}))
 
     @property
@@ -114,7 +114,7 @@ class Configuration:
         return next(number for number in range(1, len(used) + 2) if number not in used)
 
     def bumped(self) -> Configuration:
-        """Returns a copy with the next version. Corosync only accepts changes with a higher version."""
+        """Returns a copy whose ``config_version`` is one higher. Corosync needs this to accept a change."""
         return self.with_version(self.config_version + 1)
 
     def with_node(self, node: ConfiguredNode) -> Configuration:

@@ -66,9 +66,10 @@ class RingId:
 Deliver = Callable[[int, int, bytes], None]
 """Called with (node id, process id, message) for each message, in the same order at every member."""
 GroupChange = Callable[[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]], None]
-"""Called with (members, left, joined) when the group changes.
+"""A callback that gets (members, left, joined) when processes join or leave the group.
 
-The calls are ordered with the messages, so every member sees a change between the same two messages.
+Membership changes and messages share one total order. So all members see a change at the same point in the
+stream of messages.
 """
 TotemChange = Callable[[RingId, tuple[int, ...]], None]
 """Called with (ring id, node ids) once after joining, and then whenever the nodes form a new ring.

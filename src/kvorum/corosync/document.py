@@ -22,7 +22,7 @@ _LINE_BYTES = 510
 Corosync refuses a longer line with the error "Line too long".
 """
 _LOOSE_KEY = 3
-"""The minimum length that Corosync accepts for a key outside any section."""
+"""The minimum length of a top-level key in corosync.conf. Corosync refuses shorter ones."""
 _BLANKS = " \t\r\n\f\v"
 """The characters that Corosync treats as whitespace.
 
@@ -84,11 +84,11 @@ class Section:
         return {item.key: item.value for item in self.items if isinstance(item, Entry)}
 
     def sections(self, name: str) -> tuple[Section, ...]:
-        """Returns all sections with this name directly within this one."""
+        """Returns all direct subsections called ``name``."""
         return tuple(item for item in self.items if isinstance(item, Section) and item.name == name)
 
     def section(self, name: str) -> Section | None:
-        """Returns the last section with this name directly within this one."""
+        """Returns the last direct subsection called ``name``, or ``None`` if there is none."""
         found = self.sections(name)
         return found[-1] if found else None
 

@@ -1,4 +1,4 @@
-"""Finds the changes to corosync.conf that a running Corosync ignores. Pure.
+"""Finds the changes to corosync.conf that a running Corosync ignores. Does no I/O.
 
 Even if Corosync ignores a change, it reports a successful reload and adopts the new ``config_version``. At
 most, it logs "Modified entry 'totem.transport' in corosync.conf cannot be changed at run-time". The ignored

@@ -1,4 +1,4 @@
-"""Decides whether a new corosync.conf is safe to distribute to the nodes of a running cluster. Pure.
+"""Decides whether a new corosync.conf is safe to distribute to the nodes of a running cluster. Does no I/O.
 
 The text must be valid, and three further conditions must hold:
 
@@ -120,7 +120,10 @@ def _nodes(old: Configuration, new: Configuration, present: Set[int], *, kept: b
 
 
 def _links(old: Configuration, new: Configuration) -> list[str]:
-    """Returns an error message for each invalid link or changed address. Corosync would refuse these."""
+    """Returns error messages for link settings that Corosync would refuse.
+
+    These are a node that lacks an address on a link, and an address that differs between ``old`` and ``new``.
+    """
     errors = []
     if lacking := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:
         errors.append(

@@ -24,7 +24,10 @@ It is called before ``QuorumChange``.
 
 
 class Quorum(Handle):
-    """The quorum service. Raises ``CorosyncGone`` if corosync is not running."""
+    """A connection to Corosync's quorum service.
+
+    The constructor raises ``CorosyncGone`` if Corosync is not running.
+    """
 
     _service = "quorum"
     _prefix = "quorum"

@@ -1,4 +1,4 @@
-"""Describes the configuration that Corosync is running, and finds the matching corosync.conf. Pure.
+"""Describes the configuration that Corosync is running, and finds the matching corosync.conf. Does no I/O.
 
 The file on disk may have been edited since Corosync read it. So the version and the node list, including
 addresses and votes, are taken from Corosync's configuration map (cmap).
@@ -55,10 +55,11 @@ class Running:
         return f"{self.version} {hashlib.sha256(repr(rows).encode()).hexdigest()[:16]}"
 
     def find_matching(self, known: Iterable[Configuration | None]) -> Configuration | None:
-        """Returns the first configuration in ``known`` whose version and nodes match the running Corosync.
+        """Returns the configuration that Corosync is running, chosen from the candidates in ``known``.
 
-        If none matches, the result is a copy of the first configuration, with its version and nodes replaced
-        by the running ones. Returns ``None`` if ``known`` has no configuration.
+        The result is the first candidate with the same version and nodes as the running Corosync. If no
+        candidate matches, the result is a copy of the first candidate, updated to Corosync's version and
+        nodes. Returns ``None`` if there are no candidates.
         """
         candidates = [one for one in known if one is not None]
         for one in candidates:

@@ -74,7 +74,10 @@ ExpectedChange = Callable[[int], None]
 
 
 class Votequorum(Handle):
-    """The votequorum service. Raises ``CorosyncGone`` if corosync is not running."""
+    """A connection to Corosync's votequorum service.
+
+    The constructor raises ``CorosyncGone`` if Corosync is not running.
+    """
 
     _service = "votequorum"
     _prefix = "votequorum"

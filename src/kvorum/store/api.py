@@ -169,7 +169,7 @@ class Membership(msgspec.Struct, frozen=True):
     settled: bool = False
     """Whether the online members have quorum and have finished comparing their copies of the store.
 
-    If their quorum depends on the QDevice's vote, a third condition applies: no other partition can still be
+    If the quorum depends on the QDevice's vote, this also stays false until no other partition can be
     counting that vote.
     """
 
@@ -184,7 +184,7 @@ class Membership(msgspec.Struct, frozen=True):
         return tuple(member.name for member in self.members if member.online)
 
     def address_of(self, node: str) -> str:
-        """Returns the address of a node's first link, or "" if it is not a member."""
+        """Returns a node's address on its first Corosync link, or "" if the node is not in the cluster."""
         return next((member.address for member in self.members if member.name == node), "")
 
     def is_online(self, node: str) -> bool:

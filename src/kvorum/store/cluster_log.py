@@ -61,7 +61,10 @@ class Entry(msgspec.Struct, frozen=True):
 
 
 class ClusterLog:
-    """This node's part of the log. ``note`` adds an entry at any time; ``run`` publishes the entries."""
+    """Holds this node's entries of the cluster log.
+
+    ``note`` adds an entry, and may be called at any time. ``run`` publishes the entries.
+    """
 
     def __init__(
         self, store: Store, tag: str, clock: Callable[[], float] = time.time, kept: Path | None = None

@@ -200,7 +200,10 @@ async def _main(paths: Paths, node: str, fuse: bool) -> None:
 
 
 def _corosync_name(paths: Paths, node: str) -> str:
-    """Returns this node's name in corosync.conf, even while the node is being renamed."""
+    """Returns the name under which corosync.conf lists this node.
+
+    While the node is being renamed, this name can differ from the host name ``node``.
+    """
     try:
         _, _, members = read_nodes((paths.corosync / "corosync.conf").read_text())
     except (OSError, ValueError):

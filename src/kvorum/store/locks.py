@@ -40,7 +40,7 @@ class _Held:
 
 
 class Locks:
-    """The remaining time of each lock, as far as this node knows."""
+    """Tracks when each cluster-wide lock expires, as far as this node knows."""
 
     def __init__(self, driver: ReplicaDriver) -> None:
         self._driver = driver

@@ -35,7 +35,7 @@ def check_path(path: str) -> None:
 
 
 def check_operations(operations: Sequence[Operation]) -> None:
-    """Raise ``ParameterError`` if an operation has a path that the store can't take."""
+    """Raise ``ParameterError`` if an operation has a path that is not valid in the store."""
     for operation in operations:
         for path in (
             (operation.source, operation.target) if isinstance(operation, Rename) else (operation.path,)

@@ -26,7 +26,7 @@ from kvorum.store.api import Expect, Operation, Store, Write
 from kvorum.store.fuse.corosync_conf import PATH as CONFIGURATION
 
 REPORT_S = 10.0
-"""How long a node that has just joined may take to publish its version."""
+"""How long to wait for a newly joined node to publish its version, in seconds."""
 
 
 def node_versions(store: Store) -> NodeVersions:

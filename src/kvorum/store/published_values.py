@@ -23,7 +23,7 @@ class PublishedValues:
         self._values: dict[tuple[str, str], _Value] = {}
 
     def add(self, node: str, key: str, value: bytes, ttl: float) -> None:
-        """Keep a value for ``ttl`` seconds. It replaces the previous one."""
+        """Keep a node's value for ``ttl`` seconds. It replaces the node's previous value for ``key``."""
         self._values[node, key] = _Value(value, self._loop.time() + ttl, self.version(node, key) + 1)
 
     def current(self) -> Mapping[tuple[str, str], tuple[bytes, float]]:

@@ -69,8 +69,9 @@ CLOCK_SECONDS = 0.5
 """Seconds between two ``Clock`` events."""
 
 OVERDUE_SECONDS = 0.05
-"""The seconds after which an unanswered request counts as overdue. The replica then repeats its messages,
-because a datagram may have been lost.
+"""How long a request may stay unanswered before it counts as overdue, in seconds.
+
+The replica then resends the messages for that request, because a datagram may have been lost.
 """
 
 ListenerEvent = Changed | StatusChanged | Published | LeaseTaken | DiskSynced

@@ -116,9 +116,9 @@ class Systemd:
         await self._manager("StartUnit", "ss", [target, "replace-irreversibly"])
 
     async def units(self, names: Sequence[str]) -> list[Unit]:
-        """Returns the states of units in the given order.
+        """Returns the state of each unit, in the order of ``names``.
 
-        ``load`` is ``not-found`` if a unit does not exist.
+        For a unit that does not exist, the field ``load`` is ``not-found``.
         """
         (rows,) = await self._manager("ListUnitsByNames", "as", [list(names)])
         found = {row[0]: row for row in rows}

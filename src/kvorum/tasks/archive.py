@@ -66,9 +66,9 @@ class Archive:
             index.replace(self.directory / "index.1")
 
     def ended(self) -> Iterator[TaskRecord]:
-        """Yields the tasks in ``index`` and ``index.1``, starting with the one that ended last.
+        """Yields the ended tasks from the files ``index`` and ``index.1``, most recently ended first.
 
-        A line without an end time or a status was cut off by a power failure, and is skipped.
+        A power failure can leave a line without its end time or status. Such lines are skipped.
         """
         for name in ("index", "index.1"):
             records = _records(self.directory / name)

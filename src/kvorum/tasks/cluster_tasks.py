@@ -20,7 +20,10 @@ log = logging.getLogger(__name__)
 KEY = "tasks"
 REPEAT_S = 20.0
 TTL_S = 30 * 86400.0
-"""Seconds for which an offline node's tasks stay in the list. The store keeps them in memory only."""
+"""How long an offline node's tasks stay in the cluster-wide task list, in seconds.
+
+The store keeps the list in memory only.
+"""
 SETTLE_S = 0.05
 """Seconds to wait after a change, so that several changes are published together."""
 

@@ -33,7 +33,7 @@ class LogProgress:
 
 @dataclass(frozen=True, slots=True)
 class LogEnd:
-    """The end of the task with its status. This is always the last event."""
+    """Reports that the task has ended, and gives its final status. This is always the last event."""
 
     status: str
     endtime: int
@@ -66,7 +66,7 @@ class Follower:
         self._number = 0
         """The number of lines read from the file."""
         self._last_sent_line = 0
-        """The line number up to which the client has the log."""
+        """The number of the last log line that was sent to the client."""
         self._progress: LogProgress | None = None
         self._partial_line = b""
 

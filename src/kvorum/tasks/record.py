@@ -40,7 +40,11 @@ class TaskRecord:
         )
 
     def line(self) -> str:
-        """Returns the task's line for ``index`` (``UPID HEXTIME STATUS``) or ``active`` (``UPID 0``)."""
+        """Returns the task's line in the task lists on disk.
+
+        A running task has the line ``UPID 0`` in the file ``active``. An ended task has the line ``UPID
+        HEXTIME STATUS`` in the file ``index``.
+        """
         if self.endtime is None:
             return f"{self.upid} 0"
         return f"{self.upid} {self.endtime:08X} {self.status}"
@@ -62,7 +66,7 @@ class TaskRecord:
 
 
 class TaskRow(TypedDict):
-    """A task in a list. ``status`` is the result of a task that has ended."""
+    """One row of the API's task lists. Once the task has ended, ``status`` holds its result."""
 
     upid: str
     node: str

@@ -37,7 +37,7 @@ class _Running:
     asked: Callable[[Identity], None] | None = None
     done: asyncio.Event = field(default_factory=asyncio.Event)
     grown: asyncio.Event = field(default_factory=asyncio.Event)
-    """An event that wakes the log's readers at the task's next line, progress report or end.
+    """An event that wakes the log's readers when the task writes a line, reports progress or ends.
 
     The event is never cleared. It is replaced by a new one instead.
     """
@@ -164,7 +164,10 @@ class TaskRunner:
         return TaskRecord(name).ended(name.starttime, "unknown")
 
     def asked(self, upid: str, identity: Identity) -> None:
-        """Tell a running task that ``identity`` has read its status or log (``Work.asked``)."""
+        """Tell a running task that the user ``identity`` has read the task's status or log.
+
+        This calls the task's callback ``Work.asked``, if it has one.
+        """
         running = self._running.get(_parse(upid))
         if running is not None and running.asked is not None:
             running.asked(identity)
@@ -224,7 +227,7 @@ class TaskRunner:
         return newest_first([*self.running(), *self._recent[:RECENT]])
 
     def ended(self) -> list[TaskRecord]:
-        """Returns all ended tasks that are still listed on disk, newest first. Reads files."""
+        """Returns all ended tasks from the index files, newest first. Blocks on the disk."""
         return newest_first(self._archive.ended())
 
     async def _run(self, upid: Upid, work: Work, file: TaskLogFile) -> None:

@@ -1,4 +1,4 @@
-"""Decides which jobs in jobs.cfg are due. Pure.
+"""Decides which jobs in jobs.cfg are due. Does no I/O.
 
 A run is missed if no node starts it in time, for example because the node was down. To detect missed runs,
 each job's state records the time up to which its schedule has been handled. A missed run is normally skipped.

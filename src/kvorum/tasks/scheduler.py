@@ -177,7 +177,10 @@ class Scheduler:
                         await changed.wait()
 
     async def start_due(self, now: float) -> float | None:
-        """Start the jobs that are due. Returns when the next one is due, or ``None``."""
+        """Start the jobs that are due.
+
+        Returns the time at which the next job is due, or ``None`` if unknown.
+        """
         for _ in range(ATTEMPTS):
             jobs, looked = jobs_of_type(self._store, self._type), await self._state_store.read()
             run, remembered, following = due(

@@ -217,7 +217,10 @@ class Database:
         self._connection.close()
 
     def commit(self, entries: Sequence[Entry]) -> None:
-        """Store records in one transaction. With no records, only the journal's generation is stored."""
+        """Write the records to the database in one transaction.
+
+        If ``entries`` is empty, the transaction stores only the journal's generation number.
+        """
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:

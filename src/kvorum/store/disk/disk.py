@@ -33,7 +33,10 @@ log = logging.getLogger(__name__)
 
 
 class Disk:
-    """Writes records. ``write`` never blocks, and the callbacks run in the event loop."""
+    """Writes the store's records to the journal and the database.
+
+    ``write`` never blocks, and the callbacks run in the event loop.
+    """
 
     def __init__(
         self,
@@ -62,21 +65,25 @@ class Disk:
         written to the journal. ``_flushed`` is the last record known to be safely on disk.
         """
         self._direct = self._sequence
-        """The sequence number that the database must reach before the journal may be used again, or 0 if the
-        journal may be used now.
+        """The sequence number that the database must reach before new records may go to the journal again. 0
+        means that the journal is in use.
 
         Once one record has bypassed the journal, all later records go straight to the database too, until the
         database has caught up.
 
-        At startup, the value is the last sequence number of the store's previous run. This keeps that run's
-        records in the journal from being overwritten before the database has them.
+        At startup, the journal may still hold records from the store's previous run. They must not be
+        overwritten before the database has them, so the value starts at the sequence number of that run's
+        last record.
         """
         self._synced_serial = 0
         self._refusing = False
         self._broken = False
 
     def write(self, record: Record) -> None:
-        """Write a record. Call ``flush`` afterwards; the ``synced`` callback reports when it is on disk."""
+        """Write a record without syncing it. Call ``flush`` afterwards.
+
+        The ``synced`` callback reports when the record is on disk.
+        """
         self._sequence += 1
         here = (self._sequence, record.serial)
         if self._journal is not None and not self._direct and self._append(self._journal, record):
@@ -87,7 +94,7 @@ class Disk:
             self._checkpointer.put(self._sequence, record, at_once=True)
 
     def flush(self) -> None:
-        """Start to sync the journal. If a sync is already running, the next one starts when it ends."""
+        """Start syncing the journal to disk. If a sync is already running, the new sync starts after it."""
         if self._journal is not None and not self._flushing and self._flushed[0] < self._appended[0]:
             self._flushing, upto = True, self._appended
             self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(upto, error))

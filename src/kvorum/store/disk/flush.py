@@ -17,7 +17,7 @@ Done = Callable[[OSError | None], None]
 
 
 class Flusher(ABC):
-    """Syncs one file descriptor at a time. Call all methods from the event loop's thread."""
+    """Syncs files to disk in the background, one at a time. Call all methods from the event loop's thread."""
 
     @abstractmethod
     def start(self, descriptor: int, done: Done) -> None:

@@ -49,7 +49,10 @@ class DamagedJournal(Exception):
 
 
 class Journal:
-    """Appends records. Not thread-safe. ``append`` only writes to the page cache, so it does not block."""
+    """Appends records to the journal file. This class is not thread-safe.
+
+    ``append`` only writes to the page cache, so it does not block.
+    """
 
     def __init__(self, path: Path, generation: int) -> None:
         """Open the journal file, which ``allocate`` must have created, and treat it as empty.
@@ -65,7 +68,7 @@ class Journal:
         self._ends = [0, 0]
         """The bytes used in each half."""
         self._last = [0, 0]
-        """The sequence number of the last record in each half."""
+        """The sequence number of the last record in each half of the journal file."""
         self._active = 0
 
     def append(self, sequence: int, synced: int, data: bytes) -> bool:
@@ -139,7 +142,7 @@ class Scan:
 
     @property
     def newest_generation(self) -> int:
-        """The highest generation of the records, or 0 if there are none."""
+        """The highest generation number among the journal's records, or 0 if there are no records."""
         return max((generation for generation, _, _, _ in self._records), default=0)
 
     def waiting(self, generation: int, applied: int) -> list[tuple[int, bytes]]:

@@ -16,7 +16,7 @@ REVISIONS_PER_FILE = 100
 out of the history.
 """
 _PRUNE_AFTER_REVISIONS = 25
-"""A file is checked against ``REVISIONS_PER_FILE`` each time it has gained this many revisions."""
+"""The number of new revisions after which a file's history is pruned to ``REVISIONS_PER_FILE``."""
 HISTORY_ROWS = 20_000
 HISTORY_BYTES = 64 << 20
 _BATCH_ROWS = 256
@@ -50,7 +50,7 @@ class Pruning:
         self._rows, self._bytes = self._connection.execute(counted).fetchone()
 
     def added(self, path: str, before: bytes | None) -> None:
-        """Note that a row was added for a change of ``path``; ``before`` is the previous content."""
+        """Count a new revision of ``path`` in the history. ``before`` is the file's previous content."""
         self._added[path] += 1
         if self._added[path] >= _PRUNE_AFTER_REVISIONS:
             self._grown.add(path)

@@ -32,7 +32,10 @@ def end_requests(place: str) -> None:
 
 
 def main(place: str) -> None:
-    """Abort the requests when the daemon dies, or exit when a line on stdin reports a normal unmount."""
+    """Wait for the daemon to die, and then abort the pending FUSE requests.
+
+    After a normal unmount, the daemon writes a line to this helper's stdin, and the helper simply exits.
+    """
 
     def carry_out(_signal: int, _frame: FrameType | None) -> None:
         end_requests(place)

@@ -39,7 +39,10 @@ class Attributes:
         changing: dict[int, Handle],
         quorate: bool,
     ) -> None:
-        """``changing`` maps each inode with uncommitted changes to the handle that holds those changes."""
+        """Start with an empty cache.
+
+        ``changing`` maps each inode with uncommitted changes to the handle that holds those changes.
+        """
         self._driver = driver
         self._tree = driver.tree
         self._virtual = virtual

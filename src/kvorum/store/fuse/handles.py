@@ -38,7 +38,7 @@ class Handle:
     written: bool = False
     """Whether the file was written or truncated through this handle since the last commit."""
     pending: bool = False
-    """Whether the file was created, or opened with O_TRUNC, and nothing was committed since."""
+    """Whether this handle has created the file or opened it with O_TRUNC, and has not committed that yet."""
     failed: bool = False
     """Whether the commit at the last close(2) failed, and nothing has been written since."""
     refusal: int = 0
@@ -52,10 +52,10 @@ class Handle:
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     alone: bool = False
-    """Whether this handle writes the file's entire content, so that the kernel has seen all of the data.
+    """Whether all of the file's content comes from writes through this handle.
 
-    This is the case if a write-only open(2) created or truncated the file, and no other handle has the file
-    open.
+    If so, the kernel has seen all of the data. This is the case if a write-only open(2) created or truncated
+    the file, and no other handle has the file open.
     """
     shown: bool = True
     """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""
@@ -69,8 +69,9 @@ class Handle:
 
     @property
     def uncommitted_content(self) -> bytearray | None:
-        """The content that reads through this handle return, if it has uncommitted changes. Otherwise
-        ``None``, and reads return the stored file.
+        """The file's content including this handle's uncommitted changes, or ``None`` if there are none.
+
+        A read through this handle uses this content if it exists, and the stored file otherwise.
         """
         return self.buffer if self.dirty or self.committing else None
 

@@ -20,7 +20,7 @@ class Inodes:
         self._next = ROOT + 1
 
     def number(self, path: str) -> int:
-        """Returns the number of a path, and assigns one if it has none."""
+        """Returns the inode number of a path. A path without a number gets a new one."""
         number = self._numbers.get(path)
         if number is None:
             number = self._next
@@ -30,7 +30,10 @@ class Inodes:
         return number
 
     def known(self, path: str) -> int | None:
-        """Returns the inode number of a path, or ``None`` if it has none and so is unknown to the kernel."""
+        """Returns the inode number of a path, or ``None`` if the path has none.
+
+        The kernel does not know a path that has no number.
+        """
         return self._numbers.get(path)
 
     def path(self, number: int) -> str | None:

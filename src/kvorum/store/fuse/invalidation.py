@@ -44,8 +44,10 @@ class Invalidation:
         self._loop = asyncio.get_running_loop()
         self._stall_timer: asyncio.TimerHandle | None = None
         self._unfinished: tuple[float | None, int] = (None, 0)
-        """A pair that detects a stuck notification. The first item is the value of ``_began`` at the last
-        check. The second is the number of consecutive checks that saw this value.
+        """The result of the last check for a stuck notification, as a pair.
+
+        The first item is the start time (``_began``) of the notification that was in progress. The second
+        item counts how many checks in a row have found that same notification.
         """
         self._began: float | None = None
         """The start time of the notification that is in progress."""
@@ -55,7 +57,9 @@ class Invalidation:
         the kernel has processed.
         """
         self._awaited = 0
-        """The value that ``_taken`` must reach before ``when_processed`` calls back."""
+        """The number of notifications that the kernel must have processed (``_taken``) before
+        ``when_processed`` runs a new callback.
+        """
         self._unawaited = 0
         """The number of the last notification that may get stuck in the kernel because of a pending request.
         Notifications are numbered by ``_put``.
@@ -65,7 +69,10 @@ class Invalidation:
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
-        """The value of ``_taken`` at which the thread wakes the event loop to run the next callback."""
+        """The number of processed notifications (``_taken``) at which the next callback is due.
+
+        The thread wakes the event loop when it reaches this number.
+        """
         self._wait_timer: asyncio.TimerHandle | None = None
         self._thread = threading.Thread(target=self._run, name="store-invalidate", daemon=True)
         self._thread.start()

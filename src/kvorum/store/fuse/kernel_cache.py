@@ -41,8 +41,9 @@ class KernelCache:
         still have the file open, or may still open it through a name in the kernel's cache.
         """
         self.cached_files: dict[int, File] = {}
-        """Maps each inode to the version of its file that the kernel may have cached. Updated at each lookup
-        and each change.
+        """Maps each inode to the ``File`` that the kernel may have cached for it.
+
+        The entry is updated at each lookup and each change.
         """
         self._changing: Counter[str] = Counter()
         """The paths that are being changed through this file system."""
@@ -51,8 +52,9 @@ class KernelCache:
         locked until the other nodes have confirmed the change and the request is answered.
         """
         self._removing: dict[str, bool] = {}
-        """Maps each path that a pending request is removing to a flag: whether a notification for the path
-        was skipped.
+        """The paths that pending requests are removing.
+
+        Each path maps to ``True`` if a notification about it was skipped, else to ``False``.
         """
         self._invalidation = Invalidation(stalled)
         driver.set_sync_barrier(self._invalidation.when_processed)

@@ -93,9 +93,9 @@ async def mounted(
 
 @contextlib.contextmanager
 def _abort_on_death(place: Path) -> Iterator[None]:
-    """Run the helper process ``abort`` while the context is open.
+    """Run ``abort.py`` as a helper process while the context is open.
 
-    If this process dies, the helper aborts all pending FUSE requests.
+    If the store's daemon dies, the helper aborts all pending FUSE requests.
     """
     argv = [sys.executable, "-I", "-S", abort.__file__, str(place)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:

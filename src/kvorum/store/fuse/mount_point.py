@@ -30,11 +30,14 @@ _IMMUTABLE = 0x10
 _MNT_DETACH = 2
 _MS_RDONLY, _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 1, 2, 4, 8
 _MAX_NAMED = 20
-"""The maximum number of file names in the warning about files found in the bare mount point."""
+"""The maximum number of stray files that a warning lists.
+
+A stray file is one that was written to the mount point while the store was not mounted.
+"""
 
 
 def guard(place: Path, aside: Path) -> None:
-    """Protect the folder ``place``, on which nothing is mounted, against writing.
+    """Protect the mount point ``place`` against writes while the store is not mounted.
 
     Any files in ``place`` are moved to a new folder under ``aside``, and their names are logged.
     """
@@ -109,7 +112,10 @@ def _mount_empty(place: Path) -> None:
 
 
 def free(place: Path) -> None:
-    """Unmount ``place`` and make it an ordinary folder, when the package is removed."""
+    """Unmount ``place`` and make it an ordinary, writable folder.
+
+    This runs when Kvorum's package is uninstalled.
+    """
     libc = ctypes.CDLL(None)
     while libc.umount2(os.fsencode(place), _MNT_DETACH) == 0:
         pass

@@ -87,7 +87,7 @@ class OpenFiles:
         return self._opened(handle)
 
     def create(self, path: str, flags: int, ctx: RequestContext) -> FileInfo:
-        """Open a new file. The other nodes see it when it is closed."""
+        """Create and open a new file. The other nodes see the file only after it is closed."""
         self._inodes.removed(path)
         inode = self._inodes.number(path)
         handle = Handle(
@@ -113,7 +113,7 @@ class OpenFiles:
         return bytes(content[offset : offset + size])
 
     def write(self, number: int, offset: int, data: bytes) -> int:
-        """Keep the data in the handle until it is committed."""
+        """Buffer the written data in the handle, where it stays until the next commit."""
         handle = self._handles.by_number[number]
         if handle.fixed:
             if not self._virtual.write(self._inodes.existing(handle.inode), data):
@@ -256,7 +256,7 @@ class OpenFiles:
 def _only_writes(flags: int) -> bool:
     """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    This matters for ``Handle.alone``, which relies on the kernel dropping its cached attributes at each
-    write. After a write through mmap, the kernel does not always drop them.
+    ``Handle.alone`` needs this guarantee. It assumes that the kernel drops a file's cached attributes at each
+    write, but the kernel does not always do so after a write through mmap.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

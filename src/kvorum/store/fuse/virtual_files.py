@@ -173,7 +173,7 @@ class VirtualFiles:
         return _json({"data": [msgspec.structs.asdict(entry) for entry in cluster_log.merged(told)]})
 
     def _rrd(self) -> bytes:
-        """Returns the lines that each node has published under ``rrd``."""
+        """Returns the content of ``.rrd``: the lines that the nodes have published under the key ``rrd``."""
         values = self._driver.values.current().items()
         return b"".join(
             value.rstrip(b"\n") + b"\n" for (_, key), (value, _) in values if key == "rrd" and value

@@ -43,12 +43,13 @@ _OPEN_SECONDS = 60.0
 _SEND_SECONDS = 10.0
 _RETRY_SECONDS = 1.0
 _COUNT_SECONDS = 1.0
-"""The age in seconds at which the vote count is out of date. The next incoming message then triggers a
-recount.
+"""The maximum age of the vote count, in seconds. If the count is older when a message arrives, the votes are
+recounted.
 
-Recounts are needed because votequorum only reports changes of quorum. While the members have a majority by
-themselves, the QDevice's vote can come or go without a report. A timer would be the wrong trigger, because
-the query blocks if Corosync hangs.
+Recounts are needed because votequorum only reports changes of quorum. As long as the members have a majority
+by themselves, the QDevice's vote can come or go without a report.
+
+Recounts are triggered by messages and not by a timer, because querying the votes blocks if Corosync hangs.
 """
 
 
@@ -95,8 +96,9 @@ class CorosyncGroup:
         self._settling: asyncio.TimerHandle | None = None
         self._settled_file = settled
         self._settled_before = ""
-        """The ring and members for which the QDevice's vote already counted before the store restarted, as
-        returned by ``_membership_key``.
+        """The membership for which the QDevice's vote already counted before the store restarted.
+
+        The value is a string from ``_membership_key``, which names the ring and the members.
         """
         if settled is not None and settled.exists():
             self._settled_before = settled.read_text()
@@ -291,8 +293,8 @@ class CorosyncGroup:
     def _report_members(self) -> None:
         """Report the group's members and the current ring to the replica.
 
-        When a new ring forms, Corosync reports the group's new members first and the new ring afterwards. So
-        the replica gets the same members twice.
+        When a new ring forms, Corosync sends two notifications: first the group's new members, then the new
+        ring. Each one calls this method, so the replica gets the same members twice.
         """
         if self._handler is not None and not self._withdrawn and self._ring is not None and self._members:
             self._restart_settling()

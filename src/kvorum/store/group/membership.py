@@ -19,8 +19,9 @@ node. Its content is shown as the reason why the node is read-only.
 WARNINGS_KEY = "cluster-warnings"
 """The key under which a node publishes its warnings about links and clocks, one per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
-"""The keys in corosync.conf that hold a node's addresses, one per link. A node need not have link 0, so the
-first key that exists gives its address.
+"""The keys in corosync.conf that hold a node's addresses, one per link.
+
+The store uses the first of these keys that a node has, because a node may lack link 0.
 """
 
 

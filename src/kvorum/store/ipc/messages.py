@@ -60,7 +60,10 @@ class ReadHistory(msgspec.Struct, frozen=True, array_like=True, tag=5):
     id: int
     path: str
     number: int = 0
-    """The revision to return with its content, or 0 for the list without contents."""
+    """The number of the requested revision, which is returned with its content.
+
+    0 requests the list of revisions instead, without their contents.
+    """
     most: int = 100
 
 
@@ -95,7 +98,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Changes(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """One applied change. ``mark`` is the tree's checksum after it."""
+    """Reports one applied transaction to a client. ``mark`` is the tree's checksum afterwards."""
 
     version: int
     mark: bytes
@@ -132,7 +135,7 @@ class Revision(msgspec.Struct, frozen=True, array_like=True):
     number: int
     """Identifies the revision on this node."""
     time: float
-    """Unix seconds, by the clock of the node that made the change."""
+    """The time of the change in Unix seconds, by the clock of the node that made it."""
     version: int
     """The store's version after the change."""
     who: str

@@ -42,7 +42,7 @@ class PendingAcks:
         self._by_multicast: int | None = 0
         """The sequence number to acknowledge by multicast, if any."""
         self._by_datagram: dict[int, int] = {}
-        """The awaited sequence number of each member that gets its acknowledgement by datagram."""
+        """The acknowledgements to send by datagram, as {waiting member: sequence number to acknowledge}."""
 
     def waits(self, member: int, place: int) -> None:
         """Note that ``member`` waits for an acknowledgement up to the sequence number ``place``."""

@@ -19,7 +19,7 @@ from kvorum.store.protocol.sequencer import Sequencer
 
 
 class DatagramSequencer(Sequencer):
-    """A ``Sequencer`` that sends datagrams where they get through, and uses multicast otherwise."""
+    """A ``Sequencer`` that prefers datagrams, and falls back to multicast if they don't get through."""
 
     def __init__(
         self,
@@ -29,7 +29,10 @@ class DatagramSequencer(Sequencer):
         apply: Callable[[Append], None],
         stored: Callable[[int], None],
     ) -> None:
-        """``reach`` contains the node ids of the members that can receive datagrams."""
+        """Start ordering the changes of the current view.
+
+        ``reach`` contains the node ids of the members that can receive datagrams.
+        """
         super().__init__(state, members, apply, stored)
         self._others = tuple(node for node in members if node != self.me)
         self._buffer = SequenceBuffer(members)

@@ -110,7 +110,7 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Cancel(msgspec.Struct, frozen=True):
-    """The caller of a request no longer waits for it."""
+    """Reports that a caller has stopped waiting for the answer to the request ``id``."""
 
     id: int
 
@@ -199,8 +199,9 @@ class Record(msgspec.Struct, frozen=True):
     before: tuple[File | None, ...] = ()
     """The previous content of each changed path."""
     origins: dict[str, Origin] | None = None
-    """The new table of applied requests if this record replaces the whole table, else ``None``. A record that
-    updates a single row of the table has that row in ``origin``.
+    """A replacement for the whole table of applied requests, or ``None`` to keep the table.
+
+    To update only one row of the table, use the field ``origin`` instead.
     """
     origin: tuple[str, Origin] | None = None
     who: str = ""
@@ -297,8 +298,7 @@ class Leave(msgspec.Struct, frozen=True):
 class Withdraw(msgspec.Struct, frozen=True):
     """Leave the group temporarily, for the given ``reason``.
 
-    The driver must stop passing the group's events to the replica. It resumes when the replica sends
-    ``Rejoin``.
+    The driver must not pass the group's events to the replica until the replica sends ``Rejoin``.
     """
 
     reason: str

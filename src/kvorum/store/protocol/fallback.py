@@ -13,10 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_LENGTH = 8
-"""The length of the multicast period after a first lost datagram, in sequence numbers."""
+"""How long a member gets multicast instead of datagrams after a first loss, as a number of messages."""
 FALLBACK_MAX = 1024
-"""The maximum length of a multicast period, in sequence numbers. A period grows to this length if datagrams
-never get through.
+"""The longest period in which a member gets multicast instead of datagrams, as a number of messages.
+
+The period grows to this length if datagrams never get through.
 """
 
 
@@ -24,7 +25,7 @@ class MulticastFallback:
     """Tracks for each member of one view whether it gets datagrams or multicast."""
 
     def __init__(self, reached: Iterable[int] = ()) -> None:
-        """``reached`` contains the node ids of the members that can receive datagrams."""
+        """Start by using datagrams for the members in ``reached``, and multicast for all others."""
         self._reached = frozenset(reached)
         self._until: dict[int, tuple[int, int]] = {}
         """Maps a member to its latest multicast period, as (last sequence number, length)."""

@@ -103,7 +103,10 @@ def _content(joined: bytes, flags: int) -> bytes:
 
 
 def _pack(message: bytes) -> bytes | None:
-    """Returns the compressed message, or ``None`` if a sample of it shrinks by less than a quarter."""
+    """Returns the compressed message, or ``None`` if compression is not worthwhile.
+
+    Compression is worthwhile if a sample of the message shrinks by at least 25 %.
+    """
     middle = len(message) // 2
     sample = message[middle : middle + _SAMPLE_BYTES]
     if len(zlib.compress(sample, 1)) > len(sample) * 3 // 4:

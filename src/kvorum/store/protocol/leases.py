@@ -32,7 +32,7 @@ MARGIN_SECONDS = 1.0
 and the fact that ``Clock`` events come only twice a second."""
 SECONDS_MAX = LEASE_SECONDS_MAX
 LEASES_MAX = 1024
-"""The maximum number of leases. An expired lease is kept until a new grant replaces it."""
+"""The maximum number of leases. An expired lease stays in the table until it is granted again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Leases:
     """The leases that this replica knows. All times come from the monotonic clock in ``Clock`` events."""
 
     def __init__(self, seconds_max: float = SECONDS_MAX) -> None:
-        """``seconds_max`` is the longest duration that any owner may ask for."""
+        """Start without leases. ``seconds_max`` is the longest duration that an owner may ask for."""
         self._seconds_max = seconds_max
         self.count = 0
         """The number of the most recent grant. Renewals and releases count as grants, too."""
@@ -67,8 +67,8 @@ class Leases:
     def clock(self, now: float) -> None:
         """Set the current time.
 
-        The first call starts a pause in which no new leases are granted, because leases from before the
-        restart may still be valid.
+        The first call starts a pause in which no new leases are granted. The daemon has just started at that
+        point, and leases from its previous run may still be valid.
         """
         if not self._now:
             self._paused_until += now
@@ -131,7 +131,7 @@ class Leases:
         return max(0.0, self._paused_until - self._now)
 
     def replace_all(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
-        """Replace this replica's leases with the leader's. The duration of each lease starts again now."""
+        """Replace this replica's leases with those of the leader. Each lease counts as renewed just now."""
         self._leases = {lease.name: lease for lease in leases}
         self._renewed_at = dict.fromkeys(self._leases, self._now)
         self.count = count

@@ -54,8 +54,9 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
     seq: int
     version: int
-    """The store's version after the process's last applied request. When there are too many ``Origin``
-    records, the record with the lowest version is dropped.
+    """The store's version after the last applied request of this daemon process.
+
+    When there are too many ``Origin`` records, the record with the lowest version is dropped.
     """
     failed: tuple[int, ...] = ()
 
@@ -88,19 +89,19 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     view: View
     """The newest view that this member has formed or learned of."""
     last_view: int
-    """The number of the view in which the last entry of this member's history was made."""
+    """The number of the view that produced the last entry in the sender's history."""
     version: int
     root: bytes
     """The checksum of the whole tree."""
     direct: bool
-    """Whether this member took part in ``view``, and has had quorum without interruption since then."""
+    """Whether the sender was a member of the view in ``view``, and has had quorum ever since."""
     ballot: Ballot
     applied: dict[str, Origin]
     time: float
     leases: tuple[Lease, ...] = ()
     lease_count: int = 0
     forgotten_for: float = 0.0
-    """The seconds until the sender grants new leases again (``Leases.forgotten_for``)."""
+    """The remaining seconds of the sender's pause in granting leases, or 0 (see ``Leases.pause_grants``)."""
     reach: bytes = b""
     """The sender's address and key for datagrams; empty when it has no datagram transport."""
     speaks: tuple[int, int] = (3, 3)
@@ -116,8 +117,10 @@ class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Lists the checksum of each path in the sender's tree. A member sends this message if its tree differs
-    from the leader's.
+    """Lists the checksum of each path in the sender's tree.
+
+    In a view change, a member whose tree differs from the leader's tree sends this message to request the
+    differences.
     """
 
     tag: Tag
@@ -125,7 +128,7 @@ class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A part of the changes that the member ``to`` needs to make its tree equal to the leader's."""
+    """Carries a part of the differences between the leader's tree and the tree of the member ``to``."""
 
     tag: Tag
     to: int
@@ -136,7 +139,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The sender has the leader's history and the new view on disk."""
+    """Announces that the sender has written the leader's history and the new view to disk."""
 
     tag: Tag
 
@@ -157,7 +160,10 @@ class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
     expect: tuple[Expect, ...]
     who: str
     time: float
-    """Unix seconds by the sender's clock. Becomes the modification time of the files."""
+    """The time of the request in Unix seconds, by the sender's clock.
+
+    The written files get it as their modification time.
+    """
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -206,7 +212,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Confirms to the node ``claimant`` that the sender has received and granted its claim."""
+    """Confirms a claim for a lease: the sender has granted the lease that the node ``claimant`` asked for."""
 
     view: int
     claimant: int

@@ -27,13 +27,17 @@ class Outbox:
     """Collects the effects of the current event in order, and numbers the records and timers."""
 
     def __init__(self, watched: stall.StallDetector, wire: Wire) -> None:
-        """``watched`` is told of every record that goes to the disk. ``wire`` encodes the messages."""
+        """Start with no effects.
+
+        The stall detector ``watched`` is told of every record that goes to the disk. ``wire`` encodes the
+        messages.
+        """
         self.effects: list[Effect] = []
         self.status = Status(False, True, "the store is starting", frozenset())
         self.serial = 0
         """The serial number of the last record."""
         self.timer = 0
-        """The number of the last timer. The expiry of any earlier timer is ignored."""
+        """The number of the most recently started timer. Earlier timers are ignored when they expire."""
         self._stalls = watched
         self._wire = wire
 

@@ -3,9 +3,9 @@
 Invariant: a request is answered with ``DONE`` only when every member of the current view has it on disk. The
 history of every later view also contains the request.
 
-``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. Requests that were
-queued during the view change are sent in the new view. So are interrupted requests that the new history
-lacks.
+``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. Requests that
+arrive during a view change are queued and sent in the new view. A request that the view change has
+interrupted is sent again, unless the new view's history already contains it.
 """
 
 from __future__ import annotations
@@ -64,7 +64,10 @@ class Replica:
         leases: Leases | None = None,
         wire: Wire | None = None,
     ) -> None:
-        """``incarnation`` is a unique id of this run of the daemon. It is never reused."""
+        """Create a replica from the state that was ``stored`` on disk.
+
+        ``incarnation`` is an id for this run of the daemon, and must never be reused.
+        """
         self._state = state = MemberState(me, name, stored, leases or Leases(), wire or Wire())
         self._outbox = state.outbox
         self._requests = Requests(incarnation)
@@ -72,7 +75,9 @@ class Replica:
         self._view_change = ViewChange(state, ballot, self._begin_view, self._end_view)
         self._withdrawal = Withdrawal(state, self._view_change)
         self._replication: Replication | None = None
-        """The replication in the current view; ``None`` unless a writable view is active."""
+        """The object that replicates changes in the current view, or ``None`` if no writable view
+        is active.
+        """
         self._refusing = False
         """Whether new requests are refused at once, because the store has been read-only for too long."""
 
@@ -153,7 +158,10 @@ class Replica:
     # Views
 
     def _begin_view(self, members: frozenset[int], reach: dict[int, bytes]) -> None:
-        """Start replicating in a new view, once all members have the history and the view on disk."""
+        """Start replicating in a new view, and resume the pending requests.
+
+        Called once all members have written the leader's history and the new view to disk.
+        """
         self._refusing = False
         self._replication = Replication(self._state, self._requests, members, reach)
         self._requests.resume(self._state.entries.origins.get(self._requests.origin), self.version)
@@ -164,7 +172,10 @@ class Replica:
         self._claims.give_up()
 
     def _on_membership_lost(self, event: Left | Moved | DiskFailed) -> None:
-        """Handle an event that takes this node out of the group. After ``Moved``, the node rejoins."""
+        """Handle an event that takes this node out of the group.
+
+        If the event is a change of address (``Moved``), the node leaves the group and then rejoins it.
+        """
         if isinstance(event, DiskFailed):
             self._withdrawal.leave_permanently(event.reason)
             return

@@ -25,7 +25,10 @@ class Replication:
     def __init__(
         self, state: MemberState, requests: Requests, members: frozenset[int], reach: Collection[int]
     ) -> None:
-        """``requests`` holds this node's requests. ``reach`` lists the members that can receive datagrams."""
+        """Start replicating among ``members``.
+
+        ``requests`` holds this node's requests. ``reach`` lists the members that can receive datagrams.
+        """
         self._state = state
         self._requests = requests
         self.sequencer = (

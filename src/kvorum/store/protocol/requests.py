@@ -54,7 +54,7 @@ class _Pending:
     all members have the conflicting change on disk.
     """
     errno: int = errno.EEXIST
-    """The errno that the file system returns for the refusal."""
+    """The errno that the file system returns if the request was refused."""
 
 
 @dataclass(slots=True)
@@ -138,9 +138,9 @@ class Requests:
             pending.place, pending.refusal, pending.errno = place, text, number
 
     def mark_sequenced(self, seq: int, place: int) -> None:
-        """Note that one of this node's messages was applied, and that its sequence number is ``place``.
+        """Note that one of this node's messages was applied with the sequence number ``place``.
 
-        ``seq`` identifies the message by the last request number in it.
+        ``seq`` identifies the message. It is the request number of the message's last request.
         """
         for flight in self._in_flight:
             if flight.message.changes[-1].seq == seq:

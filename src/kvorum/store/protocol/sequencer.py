@@ -120,10 +120,13 @@ class Sequencer:
     # Lost messages
 
     def resend_lost(self, requests: Requests) -> None:
-        """Resend messages that may have been lost. Does nothing here, because Corosync loses none."""
+        """Do nothing, because Corosync loses no messages. ``DatagramSequencer`` overrides this method."""
 
     def _on_ack_request(self, member: int, place: int) -> None:
         """Repeat an acknowledgement by multicast. Only ``DatagramSequencer`` implements this."""
 
     def _on_resend(self, member: int, place: int) -> None:
-        """Multicast the messages after sequence number ``place``. Only ``DatagramSequencer`` does this."""
+        """Handle a member's ``Resend``. This does nothing here, because Corosync loses no messages.
+
+        ``DatagramSequencer`` overrides it to multicast the messages after the sequence number ``place``.
+        """

@@ -23,7 +23,10 @@ SLOW_SECONDS = 5.0
 group.
 """
 TRANSFER_SECONDS = 30.0
-"""Like ``SLOW_SECONDS``, but for the data that is fetched in a view change, which may be the whole tree."""
+"""The longest time that writing the data from a view change to disk may take, in seconds.
+
+It is longer than ``SLOW_SECONDS``, because a member may have fetched the whole tree.
+"""
 
 
 @dataclass(slots=True)
@@ -55,9 +58,12 @@ class StallDetector:
         self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
     def mark_message_end(self, place: int) -> bool:
-        """Note that all records of the message with the sequence number ``place`` were passed to the disk.
+        """Note that the last record of a message was passed to the disk.
 
-        Returns whether all records are already on disk. If they are not, ``synced`` reports ``place`` later.
+        ``place`` is the message's sequence number.
+
+        Returns whether all records are already on disk. If they are not, the method ``synced`` returns
+        ``place`` once they are.
         """
         if self._unsynced:
             self._unsynced[-1].place = place

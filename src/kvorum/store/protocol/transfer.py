@@ -44,7 +44,10 @@ def pieces(
 
 
 class Fetched:
-    """Collects the pieces of a transfer. They are applied together after the last piece has arrived."""
+    """Collects the pieces in which the leader sends a member the differences between their trees.
+
+    The pieces are applied together after the last one has arrived.
+    """
 
     def __init__(self) -> None:
         self._files: list[File] = []
@@ -59,7 +62,7 @@ class Fetched:
         return piece.last
 
     def patch(self, tree: Tree, version: int) -> tuple[tuple[Change, ...], tuple[File | None, ...]]:
-        """Apply the difference to ``tree``; returns the changes and the previous contents."""
+        """Apply the collected pieces to ``tree``. Returns the changes, and the previous file at each path."""
         replaced = [path for path in (file.path for file in self._files) if tree.is_directory(path)] + [
             path for path in self._directories if tree.read(path) is not None
         ]

@@ -32,15 +32,17 @@ from kvorum.store.protocol.messages import Ballot, Tag, View
 from kvorum.store.protocol.view_change_round import ViewChangeRound
 
 REFUSE_AFTER = 2.0
-"""The seconds for which requests wait after a loss of quorum, because short interruptions end by themselves.
-After this time, requests are refused.
+"""How long requests wait after a loss of quorum before they are refused, in seconds.
+
+The wait lets requests survive a short interruption.
 """
 REJOIN_AFTER = 10.0
-"""The seconds for which requests wait for this node to rejoin the group, for example while Corosync is not
-running. After this time, requests are refused.
+"""How long requests wait while this node is out of the group, in seconds. After this time, they are refused.
+
+A node is out of the group while Corosync is not running, for example.
 """
 PERSIST_CONNECTED_EVERY = 3600.0
-"""How often a node records on disk that the view's members are still connected, in seconds."""
+"""The interval in seconds at which a node notes on disk that all members of its view are still connected."""
 VIEW_CHANGE_TIMEOUT = 10.0
 """How long a view change may take, in seconds. After this time, the node refuses requests and reports which
 members have not answered.
@@ -48,7 +50,7 @@ members have not answered.
 
 
 class Phase(enum.Enum):
-    """The phases of a view change. The diagram above shows their order."""
+    """The phases of a view change. The diagram in the module's docstring shows their order."""
 
     ALONE = "alone"
     GATHERING = "gathering"
@@ -283,7 +285,10 @@ class ViewChange:
                 self._outbox.stop_timer()  # the QDevice's vote will count soon, so requests wait for it
 
     def _begin(self) -> None:
-        """Begin the new view with an empty entry. All members have the history and the view on disk."""
+        """Begin the new view by adding an empty entry to the history.
+
+        Called once all members have written the leader's history and the new view to disk.
+        """
         entries, leases, lead = self._entries, self._state.leases, self._round.lead
         self.phase = Phase.ACTIVE
         self._direct = True

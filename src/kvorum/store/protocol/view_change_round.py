@@ -26,15 +26,16 @@ class ViewChangeRound:
     verdict: views.Verdict | None = None
     """Whether this partition may write; ``None`` until all states have arrived."""
     forming: View | None = None
-    """The new view, or ``None`` if this partition may not write. It is reset to ``None`` when this member
-    stores the view.
+    """The view that is being formed, until this member has stored it.
+
+    ``None`` afterwards, and also if this partition may not write.
     """
     fetched: transfer.Fetched | None = None
     """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
     ready_at: int | None = None
     """The serial number of the record that must be on disk before this member sends ``Ready``."""
     unknown: dict[int, int] = field(default_factory=dict)
-    """Maps a member's node id to the unsupported protocol version in which it sent a message."""
+    """The members that have sent a message in an unsupported protocol version, as {node id: version}."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
 
     @property
@@ -49,7 +50,7 @@ class ViewChangeRound:
 
     @property
     def all_ready(self) -> bool:
-        """Whether all members have the history and the view on disk."""
+        """Whether all members have written the leader's history and the new view to disk."""
         return self.ready == self.ids
 
     @property
@@ -58,7 +59,10 @@ class ViewChangeRound:
         return {node: state.reach for node, state in self.states.items() if state.reach}
 
     def again(self) -> ViewChangeRound:
-        """Returns a fresh attempt with the same members and the next attempt number."""
+        """Returns the next attempt at this view change.
+
+        It has the same members and a higher attempt number.
+        """
         return ViewChangeRound(Tag(self.tag.ring, self.tag.members, self.tag.attempt + 1), self.ids)
 
     def judge(self, ballots: Mapping[int, Ballot]) -> tuple[views.Verdict, str]:
@@ -83,9 +87,10 @@ class ViewChangeRound:
         self.fetched = transfer.Fetched()
 
     def first_piece(self, entries: Entries, sender: int, index: messages.Index) -> messages.Piece:
-        """Start a transfer to the member ``sender``; returns the first piece.
+        """Start sending a member the differences from the leader's tree. Returns the first piece.
 
-        Only the leader calls this. ``index`` contains the member's checksums.
+        Only the leader calls this. ``sender`` is the member that asked for the differences, and ``index``
+        contains that member's checksums.
         """
         self._sending[sender] = transfer.pieces(
             entries.tree, entries.checksums.entries, index.entries, self.tag, sender

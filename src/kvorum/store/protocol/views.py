@@ -93,13 +93,14 @@ def leader(states: Mapping[int, State]) -> int:
 
 
 def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Returns an error message for each member that has another cluster's configuration, by node id.
+    """Finds the members whose data comes from another cluster. Returns their error messages by node id.
 
-    The members are grouped by the name of their history. The group with the most votes counts as this
-    cluster, and all other members are foreign. On a tie, the group with the lowest node id wins.
+    Each cluster gives its history a unique name, and the members are grouped by that name. The group with the
+    most votes counts as this cluster, and all other members are foreign. On a tie, the group with the lowest
+    node id wins.
 
-    A member with an empty history is never foreign, because its history name may be obsolete. This happens if
-    the member stored the name for a first view that never began, and the cluster then chose a new name.
+    A member with an empty history is never foreign, because it may have stored an obsolete name. This happens
+    if the cluster's first view fails before it begins, and the next attempt chooses a new name.
     """
     sides: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
@@ -119,7 +120,7 @@ def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ba
 
 
 def history(states: Mapping[int, State], newest: View) -> str:
-    """Returns the name of the history that the new view continues, or "" if no name was chosen yet."""
+    """Returns the unique name of the cluster's history (``View.history``), or "" if it has no name yet."""
     lead = states[leader(states)]
     if lead.last_view:
         return lead.view.history

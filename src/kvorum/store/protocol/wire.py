@@ -51,7 +51,10 @@ class Wire:
     """Encodes and decodes the messages of one member."""
 
     def __init__(self, package: str = "", formats: Mapping[int, Format] = FORMATS) -> None:
-        """``package`` is this node's package version. Error messages on other nodes may show it."""
+        """Start with the oldest protocol version in ``formats``.
+
+        ``package`` is this node's version of Kvorum. Error messages on other nodes may show it.
+        """
         self.package = package
         self.speaks = min(formats), max(formats)
         self._formats = {HANDSHAKE_VERSION: _HANDSHAKE_FORMAT, **formats}
@@ -106,7 +109,10 @@ def common_version(states: Mapping[int, State]) -> int:
 
 
 def incompatible_message(states: Mapping[int, State]) -> str:
-    """Returns the error message for members without a common version. It names the nodes to upgrade."""
+    """Returns the error message for members that share no protocol version.
+
+    The message names the nodes to upgrade.
+    """
     latest = max(states.values(), key=lambda state: (state.speaks, state.name))
     old = [state for _, state in sorted(states.items()) if state.speaks[1] < latest.speaks[0]]
     names = ", ".join(f"{state.name} (now {state.package or '0.1.0'})" for state in old)

@@ -45,7 +45,7 @@ class Withdrawal:
             self._view_change.persist_connected()
 
     def leave(self, reason: str, *, patience: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group until all pending records are on disk."""
+        """Leave the group temporarily. This member may rejoin once all pending records are on disk."""
         if self._permanent:
             return
         self._view_change.leave_group(reason, changing=changing, patience=patience)

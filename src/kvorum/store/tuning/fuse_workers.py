@@ -34,7 +34,7 @@ _Worker = Coroutine[Any, None, None]
 
 @dataclass(frozen=True, slots=True)
 class _Name:
-    """A stand-in for the current task, whose name pyfuse3 logs."""
+    """A stand-in for the current task. It has only a name, which pyfuse3 needs for its log messages."""
 
     name: str = "store-fuse"
 
@@ -58,7 +58,7 @@ class FuseWorkers:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._idle: list[_Worker] = []
-        """The workers that wait for a request. The last one gets the next request."""
+        """The workers that wait for a request. The next request goes to the worker at the end of the list."""
         self._count = 0
         self._ended = self._loop.create_future()
         self._failure: BaseException | None = None
@@ -127,7 +127,10 @@ class FuseWorkers:
 
     @types.coroutine
     def wait_readable(self, fd: int) -> Generator[object, None, None]:
-        """Wait for a request to read. Raises ``ClosedResourceError`` when the file system closes."""
+        """Wait until the kernel has a request for this worker.
+
+        Raises ``ClosedResourceError`` when the file system closes.
+        """
         self._fd = fd
         if not self._closing:
             yield _REQUEST

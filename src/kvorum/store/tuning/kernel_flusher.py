@@ -63,7 +63,10 @@ def flusher() -> Flusher:
 
 
 class KernelFlusher(Flusher):
-    """Uses Linux's asynchronous I/O. Raises ``OSError`` if it is not supported."""
+    """Syncs files with Linux's asynchronous I/O.
+
+    The constructor raises ``OSError`` if that is unsupported.
+    """
 
     def __init__(self) -> None:
         numbers = _SETUP_SUBMIT_GETEVENTS.get(platform.machine())
