@@ -47,9 +47,11 @@ def config_to_adopt(
 def replacement_for_refused(runs: Configuration, refused: Configuration) -> Configuration | None:
     """Returns the configuration to use instead of ``refused``, which Corosync would not load.
 
-    Returns ``None`` if ``refused`` removes nodes and changes nothing else in the node list. In all other
-    cases, the replacement is the running configuration ``runs`` with a higher version number. Nodes that
-    ``refused`` removes stay removed, so that the cluster does not wait for their votes.
+    The replacement is the running configuration ``runs`` with a higher version number. If ``refused`` removes
+    nodes, the replacement removes them too, so that the cluster does not wait for their votes.
+
+    Returns ``None`` if removing nodes is the only change that ``refused`` makes to the node list. Such a
+    version is not replaced.
     """
     gone = [node.name for node in runs.nodes if refused.node(node.name) is None]
     kept = without(runs, gone).with_version(refused.config_version + 1)

@@ -68,7 +68,7 @@ class CatchingUp:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._changing, self._followed = changing, followed
         self._starts = (0, 0)
-        """The unconfirmed config_version that Corosync was last started with, and the number of starts."""
+        """A pair: an unconfirmed config_version, and how often Corosync has been started with it."""
         self._quorate_at = time.monotonic()
 
     def aside(self) -> bool:
@@ -163,7 +163,10 @@ class CatchingUp:
         return best
 
     def _may_retry_start(self, own: Configuration) -> bool:
-        """Returns whether ``own`` is unconfirmed and has had fewer than ``MAX_STARTS`` start attempts."""
+        """Returns whether to try again to start Corosync with the configuration ``own``.
+
+        Only an unconfirmed configuration is retried, and it gets at most ``MAX_STARTS`` attempts.
+        """
         return self._followed.on_trial(own) and self._start_count(own) < MAX_STARTS
 
     def _start_count(self, own: Configuration) -> int:

@@ -27,9 +27,10 @@ JOIN_S = 90.0
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
 SETTLE_S = 5.0
-"""The minimum time between a reload and the confirmation of the new version, in seconds.
+"""The minimum time from Corosync's reload until a new corosync.conf is confirmed, in seconds.
 
-The confirmation requires quorum. The delay gives Corosync time to notice a node that died during the reload.
+A version is only confirmed if the cluster has quorum. The delay gives Corosync time to notice a node that
+died during the reload.
 """
 
 
@@ -60,7 +61,7 @@ class CorosyncState:
 
 
 class Verdict(Enum):
-    """The decision about a version on trial: keep it, roll it back, or wait longer."""
+    """The decision about a new, unconfirmed corosync.conf: keep it, roll it back, or wait longer."""
 
     WAIT = "wait"
     KEEP = "keep"
@@ -68,9 +69,9 @@ class Verdict(Enum):
 
 
 def decide(trial: Trial, seen: CorosyncState, waited_s: float) -> Verdict:
-    """Returns whether to keep the version on trial, roll it back, or wait.
+    """Returns whether to confirm a new version of corosync.conf, roll it back, or wait longer.
 
-    ``waited_s`` is the time since the reload, or since the daemon's restart if that was later.
+    ``waited_s`` is the time since Corosync's reload, or since the daemon's restart if that was later.
     """
     if trial.taken_back or seen.version is None or seen.version < trial.version:
         return Verdict.WAIT
@@ -84,9 +85,10 @@ def decide(trial: Trial, seen: CorosyncState, waited_s: float) -> Verdict:
 
 
 def had_majority(text: str, present: frozenset[int]) -> bool:
-    """Returns whether the nodes with the ids ``present`` have a majority under the corosync.conf ``text``.
+    """Returns whether a set of nodes has a majority according to the corosync.conf in ``text``.
 
-    The QDevice's vote counts towards the total, but the nodes must reach the majority without it.
+    ``present`` contains the ids of these nodes. The QDevice's vote counts towards the total, but the nodes
+    must reach the majority without it.
     """
     configuration = Configuration.read(text)
     here = sum(node.votes for node in configuration.nodes if node.nodeid in present)
@@ -94,7 +96,10 @@ def had_majority(text: str, present: frozenset[int]) -> bool:
 
 
 def prepare_rollback(trial: Trial) -> tuple[str, Trial]:
-    """Returns the old corosync.conf with a new version number, and the trial marked as rolled back."""
+    """Returns the corosync.conf to restore, and the updated ``trial``.
+
+    The text to restore is the old text with a new version number. The updated trial has ``taken_back`` set.
+    """
     version = trial.version + 1
     return Configuration.read(trial.before).with_version(version).text, replace(
         trial, version=version, taken_back=True

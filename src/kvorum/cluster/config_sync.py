@@ -46,7 +46,10 @@ _logger = logging.getLogger(__name__)
 
 
 class AddressMoved(KvorumError):
-    """The store's corosync.conf changes a node's address on an existing link. Corosync refuses this."""
+    """Raised if the store's corosync.conf changes a node's address on an existing link.
+
+    Corosync would refuse such a change.
+    """
 
     def __init__(self, version: Configuration) -> None:
         super().__init__(
@@ -138,10 +141,10 @@ class CorosyncConfiguration:
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
 
-        Corosync must not reload earlier, because the client that wrote the file may still be waiting for the
-        store's answer. If the new file adds a node, the reload can cost the cluster its quorum, and the store
-        could then no longer answer that client. The wait is needed because the store shows a write before all
-        nodes have saved it.
+        The store shows a write before all nodes have saved it, and the client that wrote the file may still
+        be waiting for the store's answer. Corosync must not reload during this time. If the new file adds a
+        node, the reload can cost the cluster its quorum, and the store could then no longer answer the
+        client.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")
@@ -208,14 +211,17 @@ class CorosyncConfiguration:
         return new.config_version
 
     async def _wait_until_staged(self, version: int) -> None:
-        """Wait until every online node has the version on disk, so that one reload applies it everywhere."""
+        """Wait until every online node has this version of corosync.conf on disk.
+
+        A single reload can then apply the version on all nodes.
+        """
         await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * PUBLISH_EVERY_S)
         until = time.monotonic() + STAGE_S
         while self._lacking(version) and time.monotonic() < until:  # noqa: ASYNC110
             await asyncio.sleep(0.02)  # the store has no event for published values
 
     def _lacking(self, version: int) -> list[str]:
-        """Returns the other online nodes that have not written the version to disk yet."""
+        """Returns the other online nodes that don't have this version of corosync.conf on disk yet."""
         staged, running = self._store.published(STAGED_KEY), self._store.published(VERSION_KEY)
         return [
             member.name
@@ -313,8 +319,8 @@ class CorosyncConfiguration:
     async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
         """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
 
-        This node's file then has the same version number as the store's file, but different content. This
-        happens if an admin edits the local file while the cluster also writes a new version.
+        In this situation, the local file and the store's file have the same version number but different
+        content. This happens if an admin edits the local file while the cluster also writes a new version.
         """
         theirs = Running.of(stored)
         if runs == theirs or not all(self._runs_too(node, theirs) for node in others):

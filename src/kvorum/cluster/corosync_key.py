@@ -85,7 +85,7 @@ async def _on_all(store: Store, peers: Peers, step: str) -> None:
 
 
 async def _write(store: Store, followed: WaitUntilApplied, keyfile: str | None, who: str) -> None:
-    """Write a corosync.conf with this ``keyfile`` (or without one), and wait until all nodes run it."""
+    """Set ``keyfile`` in corosync.conf, and wait for all nodes to apply it. ``None`` removes the option."""
     file = store.read(CONFIGURATION)
     assert file is not None, "the callers have read it"
     new = Configuration.read(file.text).with_keyfile(keyfile).bumped()

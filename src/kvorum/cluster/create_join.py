@@ -332,7 +332,10 @@ def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:
 
 
 async def _wait_quorate(store: Store, *, cluster: bool) -> None:
-    """Wait until the store is writable, in cluster mode if ``cluster`` is set and in local mode if not."""
+    """Wait until the store is writable and in the expected mode.
+
+    The expected mode is cluster mode if ``cluster`` is true, and local mode otherwise.
+    """
     try:
         async with asyncio.timeout(QUORUM_WAIT_S):
             async for membership in store.watch_membership():

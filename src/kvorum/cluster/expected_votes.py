@@ -1,4 +1,4 @@
-"""Changes the votes that Corosync expects, and waits for the quorum that results."""
+"""Changes the number of votes that Corosync expects, and then waits for quorum."""
 
 from __future__ import annotations
 

@@ -106,10 +106,10 @@ def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, l
 
 
 def lost_storage_warnings(cluster: str, own: str, node: str) -> list[str]:
-    """Returns a message for each of the node's storages that the cluster lacks after the join.
+    """Returns a warning for each storage that the node loses by joining, because the cluster lacks it.
 
-    Each message includes the command that adds the storage again. ``cluster`` is the text of the cluster's
-    storage.cfg, and ``own`` is the text of the node's.
+    Each warning includes the command that adds the storage again. ``cluster`` is the text of the cluster's
+    storage.cfg, and ``own`` is the text of the node's storage.cfg.
     """
     known = {entry.id for entry in StorageConfig.parse(cluster).entries}
     return [
@@ -124,7 +124,7 @@ def lost_storage_warnings(cluster: str, own: str, node: str) -> list[str]:
 
 
 def lost_settings_warnings(store: Store) -> list[str]:
-    """Returns messages that list this node's backup jobs, HA resources and pools, which a join discards."""
+    """Returns warnings that list the backup jobs, HA resources and pools that this node loses by joining."""
 
     def entries(path: str) -> tuple[sections.Section, ...]:
         file = store.read(path)

@@ -1,4 +1,4 @@
-"""Changes this node's files and systemd units when it creates, joins or leaves a cluster."""
+"""Changes this node's files and systemd units when the node creates, joins or leaves a cluster."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Host:
         """The marker file that exists if the cluster removed this node. It contains the explanation."""
 
     async def facts(self) -> HostFacts:
-        """Returns the state of the node that the admission checks need."""
+        """Returns the facts that decide whether this node may create or join a cluster."""
         guests = []
         for kind, word in (("qemu-server", "VM"), ("lxc", "CT")):
             for name in self._store.names(f"nodes/{self._store.node}/{kind}"):
@@ -151,10 +151,10 @@ class Host:
                 shutil.rmtree(old)
 
     def bring_database_back(self, backup: str) -> None:
-        """Undo ``set_database_aside``, and delete what the store has written since then.
+        """Move the store's database back from ``backup``, replacing any database that was created since.
 
-        Does nothing if nothing was moved. An interrupted call can be repeated, because SQLite's main file
-        comes last, both when the new files are deleted and when the old files are moved back.
+        This undoes ``set_database_aside``, and does nothing if nothing was moved. An interrupted call can be
+        repeated, because SQLite's main file is always the last file to be deleted or moved.
         """
         database = self._paths.database
         kept = {file.name: file for file in Path(backup).glob(database.name + "*")}

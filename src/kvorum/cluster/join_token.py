@@ -40,7 +40,7 @@ class JoinToken:
     address: str
     fingerprint: str
     links: Mapping[int, str]
-    """The addresses of the node that made the token, by link."""
+    """Maps each link number to the address of the node that made the token."""
     secret: str
 
     def text(self) -> str:
@@ -121,7 +121,7 @@ class Tokens:
         return Tokens(tuple(row for row in self.rows if row.id != id))
 
     def without_node(self, node: str) -> Tokens:
-        """Returns the list without the tokens that ``node`` used to join. Called when the node leaves."""
+        """Returns the list without the join tokens of ``node``. Called when the node leaves the cluster."""
         return Tokens(tuple(row for row in self.rows if row.node != node))
 
     def check(self, secret: str, now: float, node: str = "") -> TokenRecord:
@@ -148,9 +148,9 @@ class Tokens:
         return found
 
     def check_allowing_used(self, secret: str, now: float) -> TokenRecord:
-        """Returns the token with this secret. Unlike ``check``, this also accepts a token that was used.
+        """Returns the token with this secret. Unlike ``check``, this accepts a token that any node has used.
 
-        It serves the first requests of a join, which don't contain the node's name.
+        The first requests of a join need this method, because they don't say which node is joining.
         """
         used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
         return self.check(secret, now, used)

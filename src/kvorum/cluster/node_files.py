@@ -1,4 +1,4 @@
-"""Creates the keys, certificates and first configuration files that a node needs in the store."""
+"""Creates the keys, certificates and default configuration files that a node needs in the store."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ async def ensure_node_files(
     fqdn: str | None = None,
     new_certificate: bool = False,
 ) -> bool:
-    """Create missing files, and renew this node's certificate if necessary. Returns whether anything changed.
+    """Create the keys, certificates and default files that this node needs and the store lacks.
+
+    Also renew this node's certificate if necessary. Returns whether anything changed.
 
     The call is idempotent, except that ``new_certificate`` forces a renewal. If two nodes call this at the
     same time, only one CA is created, because the second transaction fails. Raises ``NoQuorum`` if the store
@@ -60,7 +62,7 @@ async def ensure_node_files(
 
 
 def new_node_certificate(store: Store, node: str, addresses: Sequence[str], fqdn: str) -> Pair | None:
-    """Returns a certificate and key for a node's new name, or ``None`` if the cluster has no CA."""
+    """Returns a new certificate and key for a renamed node, or ``None`` if the cluster has no CA."""
     certificate, key = store.read(CA), store.read(CA_KEY)
     if certificate is None or key is None:
         return None

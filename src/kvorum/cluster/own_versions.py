@@ -1,7 +1,7 @@
-"""Writes the versions of corosync.conf that Kvorum makes automatically, such as rollbacks, to the store.
+"""Writes corosync.conf to the store when Kvorum changes the file automatically, as in a rollback.
 
-The module also reports why a version was refused. Kvorum writes only a limited number of automatic versions
-in a row (``config_adoption.AutoVersionRecord``).
+The module also reports why a version of the file was refused. Kvorum writes only a limited number of
+automatic versions in a row (``config_adoption.AutoVersionRecord``).
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from kvorum.store import Expect, File, Store, Write
 from kvorum.store.fuse.corosync_conf import REFUSED, REFUSED_SECONDS
 
 WRITTEN_KEY = "corosync-config-written"
-"""The key under which each node publishes the last version that it wrote automatically."""
+"""The key under which each node publishes a record of its last automatic change to corosync.conf."""
 WRITTEN_S = 86_400.0
 _logger = logging.getLogger(__name__)
 
 
 class OwnVersions:
-    """Writes automatic versions of corosync.conf, and publishes the reason for them."""
+    """Writes automatic changes to corosync.conf, such as rollbacks, and publishes the reason for each."""
 
     def __init__(self, store: Store, note: Callable[[str], None]) -> None:
         """Set up the writer. ``note`` is a function that writes a sentence to the cluster's log."""
@@ -32,7 +32,7 @@ class OwnVersions:
         """The last refusal written to the cluster's log, and the store's corosync.conf at that time."""
 
     async def replace(self, file: File, new: Configuration, why: str) -> None:
-        """Replace a refused or rolled-back version in the store, and tell all nodes why."""
+        """Replace the store's corosync.conf after it was refused or rolled back, and publish the reason."""
         if await self.write(file, new, why):
             await self._store.publish(REFUSED, why.encode(), REFUSED_SECONDS)
 
@@ -65,8 +65,8 @@ class OwnVersions:
     async def note_refusals(self) -> None:
         """Write to the cluster's log why this node refused or rolled back a version of corosync.conf.
 
-        This node has published the reason under ``REFUSED``. Each reason is logged only once. The published
-        reason is cleared when the store's corosync.conf changes again.
+        The reason is read from the value that this node has published under ``REFUSED``. Each reason is
+        logged only once. The published value is cleared when the store's corosync.conf changes again.
         """
         why, file = self._store.published(REFUSED).get(self._store.node, b""), self._store.read(CONFIGURATION)
         data = file.data if file is not None else b""

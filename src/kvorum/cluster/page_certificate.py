@@ -27,7 +27,7 @@ def active_certificate_name(store: Store, node: str) -> str:
 
 
 def page_certificate(store: Store) -> dict[str, str]:
-    """Returns the web interface's certificate and key as entries for the join's journal."""
+    """Returns the web interface's certificate and key, to be saved in the journal during a join."""
     name = active_certificate_name(store, store.node)
     files = [store.read(f"nodes/{store.node}/{name}.{end}") for end in ("pem", "key")]
     if files[0] is None or files[1] is None:
@@ -37,7 +37,7 @@ def page_certificate(store: Store) -> dict[str, str]:
 
 
 async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
-    """Write the certificate from the join's journal to this node's folder.
+    """Restore the web interface's certificate after a join, from the copy in the join's journal.
 
     Raises the errors of ``Store.transact``.
     """

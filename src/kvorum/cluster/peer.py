@@ -124,7 +124,7 @@ class RemotePeer:
         return noted | ({"secret": self._secret} if self._secret else {})
 
     async def withdraw(self) -> None:
-        """Make the peer remove this node from its list again."""
+        """Ask the peer to remove this node from its node list, because the join has failed."""
         if self._secret:
             form = {"node": self._node, "secret": self._secret}
             await self._remote.call("POST", WITHDRAW, form)
@@ -139,7 +139,10 @@ class JournaledPeer:
         self._node, self._notes, self._port = node, notes, port
 
     async def admit(self) -> dict[str, str]:
-        """Raise ``KvorumError``. A join that was interrupted before the peer answered can only be undone."""
+        """Always raise ``KvorumError``, so that the join is undone.
+
+        A join can't be resumed if it was interrupted before the peer answered.
+        """
         raise KvorumError("the join was interrupted before the other node answered")
 
     async def withdraw(self) -> None:

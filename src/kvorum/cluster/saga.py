@@ -45,14 +45,14 @@ class Step(Generic[C]):
 class Plan(Generic[C]):
     """A sequence of steps whose actions take an object of type ``C``.
 
-    The field ``commit`` names one of the steps. Once all steps before that one have finished, nothing is
-    undone any more.
+    The commit point lies just before the step named in ``commit``. Once a plan has reached that point, it can
+    no longer be undone.
     """
 
     kind: str
     actions: tuple[Step[C], ...]
     commit: str
-    """The name of the first step after the commit point."""
+    """The name of the first step after the commit point. A plan that reaches this step can't be undone."""
 
     @property
     def steps(self) -> tuple[str, ...]:
@@ -123,7 +123,10 @@ def interrupted(plan: Plan[C], state: State, reason: str) -> State:
 
 
 class Change(msgspec.Struct, frozen=True):
-    """The record of a plan on disk. Never remove or rename a field: later Kvorum versions read the record."""
+    """The journal's record of a running plan.
+
+    Never remove or rename a field, because later versions of Kvorum must be able to read the record.
+    """
 
     kind: str
     """The kind of the plan, such as ``create`` or ``join``."""

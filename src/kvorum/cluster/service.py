@@ -97,9 +97,9 @@ def _warn(line: str) -> None:
 
 
 async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
-    """Finish or undo an interrupted create, join, leave or rename, and withdraw failed joins at their peers.
+    """Finish or undo an interrupted create, join, leave or rename. Returns whether another attempt is needed.
 
-    Returns whether another attempt is needed.
+    If an earlier join has failed, also ask the admitting node to remove this node from its node list.
     """
     async with cluster.changing:
         try:
@@ -117,10 +117,10 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
 
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Send the pending withdrawals of failed joins. Returns whether any are still pending.
+    """Tell the admitting nodes to undo this node's failed joins. Returns whether any remain to be told.
 
-    Sending stops as soon as this node begins a create, join, leave or rename, because an old withdrawal must
-    not cancel a new join.
+    Sending stops as soon as this node begins a create, join, leave or rename, because the withdrawal of an
+    old join must not cancel a new one.
     """
     cluster.begun.clear()
     said = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))

@@ -76,7 +76,7 @@ class ClusterView:
     others: tuple[tuple[int, str], ...] = ()
     """The ids and names of the other configured nodes."""
     links: tuple[int, ...] = ()
-    """The numbers of the links on which nodes have addresses."""
+    """The link numbers (0, 1, …) for which any node has an address."""
 
 
 def status_text() -> str:
@@ -245,7 +245,10 @@ def _noted_versions(etc_pve: Path) -> NodeVersions:
 
 
 def status_block(view: ClusterView, now: float) -> str:
-    """Returns the text of ``pvecm status`` in the format that scripts parse. ``now`` is in Unix seconds."""
+    """Returns the text of ``pvecm status``. Scripts parse this text, so its format is fixed.
+
+    ``now`` is in Unix seconds.
+    """
     info = view.local
     lines = [
         *_title("Cluster information"),
@@ -275,16 +278,16 @@ def status_block(view: ClusterView, now: float) -> str:
 
 
 def nodes_block(view: ClusterView) -> str:
-    """Returns the text of ``pvecm nodes`` in the format that scripts parse."""
+    """Returns the text of ``pvecm nodes``. Scripts parse this text, so its format is fixed."""
     return "\n" + "\n".join(_membership(view, decimal=True)) + "\n"
 
 
 def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
     """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    ``more`` contains sentences to append. ``first`` is a message about a fault of this node that has cost it
-    the quorum, such as a lost address. If given, ``first`` replaces the usual advice to start other nodes,
-    because starting them would not help.
+    ``more`` contains sentences to append. Pass a message in ``first`` if this node lacks quorum because of a
+    local fault, such as a lost address. The message replaces the usual advice to start other nodes, because
+    starting them would not help.
     """
     said = [*explanation.sentences, *more]
     if first:
@@ -379,7 +382,7 @@ def _expected(local: VoteInfo, voters: tuple[Voter, ...], device: Device | None)
 
 
 def _links(keys: dict[str, int | float | str | bytes]) -> tuple[int, ...]:
-    """Returns the numbers of the links on which nodes have addresses."""
+    """Returns the link numbers (0, 1, …) for which any node has an address."""
     return tuple(sorted({int(found[1]) for key in keys if (found := _LINK.search(key))}))
 
 

@@ -14,7 +14,7 @@ _NOTE = "storage_secrets"
 
 
 def storage_secrets(store: Store) -> dict[str, str]:
-    """Returns the secrets of this node's storages as an entry for the join's journal."""
+    """Returns the secrets of this node's storages, to be saved in the journal during a join."""
     rows = [
         [entry.id, {**entry.options, "nodes": store.node}, setting, secret]
         for entry in _entries(store)

@@ -93,8 +93,8 @@ async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[st
     ``own`` maps the guests' ids to their configurations. An id is not chosen if a storage already has a
     volume for it.
 
-    Raises ``Conflict`` with all reasons why the guests can't be renumbered. A guest may be a template, or its
-    disks may be on a storage that does not answer or can't rename volumes.
+    Raises ``Conflict`` with all reasons why the guests can't be renumbered. For example, a guest is a
+    template, or has a disk on a storage that does not answer or can't rename volumes.
     """
     clashing = [vmid for vmid in own if vmid in taken]
     if not clashing:

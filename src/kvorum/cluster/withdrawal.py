@@ -19,9 +19,12 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 KEPT_S = 86_400.0
-"""Seconds for which a withdrawal is retried. The peer keeps the join's secret at least this long."""
+"""How long the withdrawal of a failed join is retried, in seconds.
+
+The admitting node keeps the join's secret at least this long.
+"""
 LATE_S = 150.0
-"""Seconds for which a join request may still be queued at the peer, behind the joins of other nodes."""
+"""How long a join request may stay queued at the admitting node behind other joins, in seconds."""
 
 
 class Withdraw(Protocol):
@@ -32,7 +35,10 @@ class Withdraw(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A request to the peer to undo a failed join of this node. ``since`` is in Unix seconds."""
+    """A request that asks the admitting node (the peer) to undo this node's failed join.
+
+    ``since`` is when the request was created, in Unix seconds.
+    """
 
     node: str
     host: str
@@ -44,7 +50,10 @@ class Withdrawal:
 
     @classmethod
     def of(cls, node: str, notes: Mapping[str, str]) -> Withdrawal | None:
-        """Returns the withdrawal for a join, or ``None`` if a value in its journal is missing or invalid."""
+        """Returns the request that withdraws a failed join, built from the join's journal (``notes``).
+
+        Returns ``None`` if a needed value is missing or invalid.
+        """
         try:
             name = Configuration.read(notes["configuration"]).cluster_name if "configuration" in notes else ""
             return cls(node, notes["host"], notes["fingerprint"], notes["secret"], name, time.time())
@@ -53,7 +62,7 @@ class Withdrawal:
 
 
 class Withdrawals:
-    """The file with the withdrawals that still have to be sent."""
+    """The file that lists this node's failed joins whose withdrawal has yet to reach the admitting node."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -70,10 +79,11 @@ class Withdrawals:
         self._write([*(one for one in self.read() if one.host != withdrawal.host), withdrawal])
 
     def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
-        """Remove the withdrawals for ``cluster``, because this node has now joined it.
+        """Drop the pending withdrawals of failed joins to ``cluster``, because this node has now joined it.
 
-        A withdrawal has no cluster name if its peer never answered. Such a withdrawal is removed if its peer
-        is in ``hosts`` or ``fingerprints`` (in upper case), which identify the nodes of ``cluster``.
+        If the admitting node never answered, a withdrawal has no cluster name. Such a withdrawal is dropped
+        if it is addressed to a node of ``cluster``. ``hosts`` and ``fingerprints`` (in upper case) identify
+        those nodes.
         """
 
         def obsolete(one: Withdrawal) -> bool:

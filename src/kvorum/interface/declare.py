@@ -110,9 +110,9 @@ class Identity:
         return f"{self.user}!{self.token}" if self.token else self.user
 
     def owns(self, name: str) -> bool:
-        """Returns whether the caller owns a task that the user or token ``name`` has started.
+        """Returns whether the caller owns the tasks of ``name``, which is a user or an API token.
 
-        A user also owns the tasks of their API tokens.
+        Callers own their own tasks. A user also owns the tasks of their API tokens.
         """
         return self.name in (name, name.partition("!")[0])
 
@@ -217,7 +217,7 @@ class Context:
             raise PermissionDenied(f"Permission check failed ({path}, {'|'.join(privileges)})")
 
     def rights(self) -> Callable[[str, str], bool]:
-        """Returns a function like ``allowed``, for checking thousands of paths within one request."""
+        """Returns a faster version of ``allowed``, for checking thousands of paths within one request."""
         return self.authority.rights(self.identity)
 
 
@@ -250,7 +250,10 @@ class Work:
     asked: Callable[[Identity], None] | None = None
     """Called whenever somebody reads the status or the log of the running task."""
     skipped: Callable[[], None] | None = None
-    """Called instead of ``run`` if the task is stopped before it begins. It frees what ``run`` would free."""
+    """A cleanup function, which is called instead of ``run`` if the task is stopped before it begins.
+
+    It must free the resources that ``run`` would have freed.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,9 +35,9 @@ ALLOCATES: Mapping[str, str] = {
     "vms": "VM.Allocate",
     "pool": "Pool.Allocate",
 }
-"""Maps the first segment of an ACL path to the privilege for creating such objects.
+"""Maps the first segment of an ACL path, such as ``vms``, to the privilege for creating that kind of object.
 
-This privilege also allows granting permissions on the object, like Permissions.Modify.
+Like Permissions.Modify, this privilege also allows granting permissions on the object.
 """
 
 

@@ -52,7 +52,7 @@ class Privilege(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class OwnUser(Requirement):
-    """Requires that the parameter ``userid`` names the caller. The API tokens of that user are refused."""
+    """Requires that the parameter ``userid`` names the caller. A call with an API token is refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +67,14 @@ class GroupsGiven(enum.Enum):
 
     IGNORED = "ignored"
     CREATE = "create"
-    """``groups`` lists the groups of a new user. The caller needs the privilege on each of them."""
-    UPDATE = "update"
-    """``groups`` lists the new groups of an existing user.
+    """The parameter ``groups`` lists the groups of a new user.
 
-    The caller needs the privilege on each of them, and on one of the user's current groups.
+    The caller must have the required privilege on each of these groups.
+    """
+    UPDATE = "update"
+    """The parameter ``groups`` lists the new groups of an existing user.
+
+    The caller must have the required privilege on each new group, and on one of the user's current groups.
     """
 
 
@@ -96,8 +99,11 @@ class RightsOn(Requirement):
     """Requires the right to change the permissions on an ACL path.
 
     ``parameter`` names the method's parameter that holds the path. The caller needs Permissions.Modify on
-    that path, or the privilege for creating such objects (for example VM.Allocate). Callers without
-    Permissions.Modify may only grant privileges that they have themselves. The method must check this limit.
+    that path, or the privilege to create the kind of object that the path names (VM.Allocate for
+    ``/vms/100``).
+
+    Callers without Permissions.Modify may only grant privileges that they have themselves. The method must
+    check this limit.
     """
 
     parameter: str = "path"

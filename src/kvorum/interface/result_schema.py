@@ -70,7 +70,10 @@ def is_download(result: Any) -> bool:
 
 
 def is_picture(result: Any) -> bool:
-    """Returns whether the result may be an image. Requests for JSON get ``Download.shown`` in its place."""
+    """Returns whether a method's result may be an image.
+
+    A client that asks for JSON gets ``Download.shown`` instead of the image.
+    """
     return any(
         typing.get_origin(part) is Download and typing.get_args(part) != (types.NoneType,)
         for part in _alternatives(result)

@@ -117,8 +117,8 @@ def _span(
 def _seek_last(reader: Reader, until: float | None, before: str | None, count: int) -> Mapping[str, object]:
     """Move the reader back by ``count`` entries, and return the entry that it reaches.
 
-    The reader starts at the cursor ``before``, at the time ``until``, or else at the end of the journal. The
-    result is empty if the journal is empty.
+    The reader starts at the cursor ``before`` if that is given, or else at the time ``until``. Without
+    either, it starts at the end of the journal. The result is empty if the journal is empty.
     """
     if before is not None:
         reader.seek_cursor(before)

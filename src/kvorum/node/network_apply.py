@@ -198,7 +198,10 @@ class NetworkChange:
 
 
 async def _pause(heard: asyncio.Event) -> None:
-    """Wait until the next reachability check is due. The client's first confirmation ends the wait early."""
+    """Wait until the next reachability check is due.
+
+    The wait ends early at the moment when the client first confirms the network change (``heard``).
+    """
     if heard.is_set():
         await asyncio.sleep(POLL_INTERVAL_S)
         return
@@ -268,7 +271,7 @@ async def _run_once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
 
 
 class _DaemonLog:
-    """A stand-in for a task log that writes to the daemon's log.
+    """Stands in for a task's log, and writes the lines to the daemon's log.
 
     The recovery at the daemon's start needs it, because the recovery does not run as a task.
     """

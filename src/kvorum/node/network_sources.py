@@ -16,7 +16,7 @@ from kvorum.node.interfaces import Interfaces
 FILES_MAX = 200
 DEPTH_MAX = 5
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9_-]+")
-"""The file names that a ``source-directory`` line includes, according to interfaces(5)."""
+"""The pattern that a file's name must match to be included by ``source-directory`` (interfaces(5))."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +38,9 @@ def sourced(files: HostFiles, main: Interfaces) -> list[Sourced]:
 
 
 def refuse_sourced(included: list[Sourced], name: str) -> None:
-    """Refuse to change an interface in an included file.
+    """Refuse to change an interface that is defined in a file included by /etc/network/interfaces.
 
-    Raises ``ParameterError`` with the path of that file.
+    Raises ``ParameterError`` with the path of the included file.
     """
     for each in included:
         if name in each.file.names():

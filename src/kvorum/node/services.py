@@ -34,7 +34,7 @@ UNITS = {
 ESSENTIAL = frozenset({"pve-cluster", "pvedaemon", "pveproxy"})
 """The services that the API refuses to stop.
 
-The API depends on them, so it could not start them again.
+Without them the API would not work, so nobody could use it to start them again.
 """
 STATE_DEADLINE_S = 5.0
 

@@ -371,10 +371,10 @@ def _is_public(match: Match) -> bool:
 
 
 def _is_non_browser_upload(request: web.BaseRequest, match: Match) -> bool:
-    """Returns whether this is an upload from a client other than a browser. It needs no CSRF token.
+    """Returns whether the request is an upload from a client other than a browser.
 
-    Existing clients send no CSRF token with an upload. That is safe to accept, because CSRF only affects
-    browsers. A browser is recognised by its ``Origin`` header.
+    Such an upload is accepted without a CSRF token, because existing clients send none. This is safe, since
+    CSRF only affects browsers. A browser is recognised by its ``Origin`` header.
     """
     route = match.target
     return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers

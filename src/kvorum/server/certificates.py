@@ -18,7 +18,10 @@ from kvorum.store import File, Store
 log = logging.getLogger(__name__)
 
 PAGE = ("pveproxy-ssl", "former-ssl")
-"""The certificate names for the web page, in order of preference. The fallback is the node certificate."""
+"""The base names of the web page's certificate files, in order of preference.
+
+If neither file is usable, the page is served with the node's own certificate.
+"""
 
 
 class Certificates:

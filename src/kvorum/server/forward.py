@@ -41,7 +41,7 @@ after 1.3 s. aiohttp may then retry once, which fails after another 1.5 s (``CON
 limit, the client would wait two minutes for the response to time out.
 """
 IDLE_TIMEOUT_S = 2.0
-"""Seconds for which an idle connection to another node is kept. This must be shorter than a reboot.
+"""Seconds for which an idle connection to another node is kept. This must be less than a reboot takes.
 
 Suppose that node A has an idle connection to node B, and B loses power, so the connection is never closed. If
 A sent a request on that connection after B's reboot, B would reset the connection. A could not tell whether

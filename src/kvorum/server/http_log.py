@@ -30,9 +30,9 @@ class RateLimit:
         self._count = 0
 
     def admit(self) -> str | None:
-        """Count one line. Returns ``None`` if the line must be omitted, and otherwise a text to append to it.
+        """Count one log line. Returns a suffix for the line, or ``None`` if the line must not be logged.
 
-        The text reports the omitted lines, and is empty if there were none.
+        The suffix says how many earlier lines were omitted. It is empty if none were.
         """
         now = self._clock_s()
         untold = 0
@@ -45,7 +45,10 @@ class RateLimit:
 
 
 class Malformed(logging.Filter):
-    """Replaces the traceback of a malformed request by one line. Other records are not changed."""
+    """A log filter that shortens the traceback of a malformed request to one line.
+
+    Other records pass as is.
+    """
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         super().__init__()

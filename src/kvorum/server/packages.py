@@ -20,7 +20,7 @@ METHODS = (
 """The packages that declare methods."""
 
 SERVICES = ("tasks", "storage", "guests", "notifications", "replication", "backup", "cluster", "ha", "node")
-"""The packages with services in pvedaemon, in the order of their start. They stop in the reverse order."""
+"""The packages that run services in pvedaemon. They start in this order, and stop in the reverse order."""
 
 Running = Callable[[Services, Store, Paths], AbstractAsyncContextManager[None]]
 

@@ -36,7 +36,7 @@ class RedirectingContext(ssl.SSLContext):
 
 
 class Connection(ssl.SSLObject):
-    """A connection that is either TLS or a redirected HTTP request."""
+    """A client's connection, which either speaks TLS or is plain HTTP and gets a redirect to HTTPS."""
 
     lines: tuple[ssl.MemoryBIO, ssl.MemoryBIO] | None = None
     refused: ssl.SSLError | None = None
@@ -46,8 +46,8 @@ class Connection(ssl.SSLObject):
     def do_handshake(self) -> None:
         """Do the TLS handshake, or answer a plain HTTP request with a redirect.
 
-        The redirect is written as if it were handshake data. The handshake then fails as soon as the client
-        sends more data or disconnects.
+        The redirect goes into the outgoing TLS buffer, so it is sent like handshake data. After a redirect,
+        the handshake fails as soon as the client sends more data or disconnects.
         """
         if self.refused is None:
             try:

@@ -56,8 +56,8 @@ class StoredCluster:
     def context(self) -> ssl.SSLContext:
         """Returns the TLS context with the node's own certificate.
 
-        The viewer's settings file names this certificate's subject, so no other certificate would be
-        accepted. Raises ``KvorumError`` if the certificate is missing.
+        A SPICE viewer would accept no other certificate, because its settings file contains the subject of
+        this one. Raises ``KvorumError`` if the certificate is missing.
         """
         return self._certificates.node()
 

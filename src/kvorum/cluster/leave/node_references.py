@@ -28,7 +28,7 @@ class Names:
 
 
 def cleaned(path: str, text: str, names: Names) -> tuple[str, Notes]:
-    """Returns a file's text without references to the node, and messages for admins about the changes."""
+    """Remove the references to the node from a file's text. Returns the new text and messages for admins."""
     cleaner = _CLEANERS.get(path)
     return cleaner(text, names) if cleaner else (text, [])
 

@@ -1,4 +1,4 @@
-"""Checks whether others may remove a node, and whether a node may leave by itself. Pure.
+"""Checks whether a node may be removed by another node, and whether it may leave by itself. Pure.
 
 Each function returns all reasons for a refusal at once, as sentences. An empty list means that the checks
 have passed.
@@ -15,7 +15,7 @@ from kvorum.corosync import Configuration
 
 @dataclass(frozen=True, slots=True)
 class Leaver:
-    """The node that leaves or is removed, as the checking node sees it."""
+    """The facts that the checks need about a node that is about to leave or be removed."""
 
     node: str
     online: bool

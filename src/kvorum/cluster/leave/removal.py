@@ -83,8 +83,8 @@ async def remove(store: Store, node: str, who: str, guests: tuple[str, ...] = ()
     """Remove a node from the store, and retry after a concurrent change.
 
     Returns ``None`` if corosync.conf does not list the node. ``guests`` are the guests that are removed with
-    the node. Raises ``Conflict`` if the node has gained other guests in the meantime, and the errors of
-    ``Store.transact``.
+    the node. Raises ``Conflict`` if the node has gained other guests in the meantime. Also raises the errors
+    of ``Store.transact``.
     """
     for attempt in range(_ATTEMPTS):
         if more := [vmid for vmid in guests_of(store, node) if vmid not in guests]:
@@ -179,11 +179,10 @@ def _record_removal(store: Store, node: str, who: str, now: float, expect: list[
 
 
 def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
-    """Returns the operations that delete the tokens with which the node joined.
+    """Returns the operations that delete the node's join tokens.
 
-    The tokens must go, because another node may later join under the same name, and an old token could
-    withdraw that node's join. No token is deleted if the node's join never finished, so that the node can try
-    again.
+    Another node may later join under the same name, and the holder of an old token could then withdraw that
+    join. If the node's own join never finished, its tokens are kept, so that it can try again.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):

@@ -48,7 +48,10 @@ class Change:
 
     @property
     def aside(self) -> str:
-        """The node that is temporarily removed from corosync.conf, or "". Only ``Readdress`` removes one."""
+        """The node that this change temporarily removes from corosync.conf, or "" if there is none.
+
+        Only the subclass ``Readdress`` removes a node.
+        """
         return ""
 
     def reached(self, now: Configuration) -> bool:

@@ -1,7 +1,8 @@
 """Carries out a change of a Corosync link, and undoes the change if it fails.
 
-The module checks the change, writes each new version of corosync.conf, and waits until the link connects the
-nodes. The transaction that writes the first version also records the pending change in the store.
+A change takes one or two new versions of corosync.conf. The module checks the change, writes these versions,
+and waits until the link connects the nodes. Together with the first version, it writes a record of the
+pending change to the store.
 
 The node that began a change finishes it, if necessary after a restart of its daemon. If that node is offline,
 another node finishes the change.
@@ -29,7 +30,10 @@ from kvorum.store import Delete, Expect, File, Operation, Store, Write
 CONNECT_S = 15.0
 """Seconds in which all nodes have to connect over the new addresses."""
 READDRESS_TIMEOUT_FACTOR = 3
-"""The multiplier for ``CONNECT_S`` when an address on link 0 changes, which restarts a node's Corosync."""
+"""The factor by which ``CONNECT_S`` is extended when a node's address on link 0 changes.
+
+Such a change takes longer, because it restarts the node's Corosync.
+"""
 _POLL_S = 0.3
 _ATTEMPTS = 10
 CHECK = "/kvorum/nodes/{node}/links/check"
@@ -104,9 +108,9 @@ class Relinker:
     async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
         """Test all connections from and to the new addresses, and return the errors.
 
-        Each online node is asked over the API to test its own connections. ``there`` names the nodes that
-        already answer at their new address. If the API request to such a node fails, that is no error: the
-        request goes to the node's old address, which may be gone.
+        Each online node is asked over the API to test its own connections. These requests go to the nodes'
+        old addresses, which may be gone. So a failed request is ignored for the nodes in ``there``, which
+        already answer at their new address.
         """
 
         async def ask(node: str) -> list[str]:
@@ -163,8 +167,9 @@ class Relinker:
         await self._end(who)
 
     async def _undo(self, change: Change, who: str, log: Log, error: BaseException) -> None:
-        """Undo a failed change. If the cluster has no quorum now, ``run_recovery`` finishes or undoes it
-        later.
+        """Undo a failed link change.
+
+        Without quorum this is impossible, and ``run_recovery`` finishes or undoes the change later.
         """
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
@@ -251,10 +256,10 @@ class Relinker:
     async def _apply_versions(
         self, change: Change, who: str, log: Log, *, begins: bool = False, back: bool = False
     ) -> None:
-        """Write each version of corosync.conf for the change, and wait until all online nodes run it.
+        """Write each new version of corosync.conf that the change needs, and wait for the nodes to apply it.
 
-        Raises ``KvorumError`` if a node does not run a version in time. During an undo or a recovery
-        (``back``), such a delay is only logged.
+        Raises ``KvorumError`` if an online node does not apply a version in time. During an undo or a
+        recovery (``back``), such a delay is only logged.
         """
         for _ in range(_ATTEMPTS):
             file, now = self._configured()

@@ -19,7 +19,7 @@ FILE = "link-change.json"
 
 @dataclass(frozen=True, slots=True)
 class PendingLinkChange:
-    """A change in progress, and the node that began it. That node also finishes it, even after a crash."""
+    """A link change in progress, and the node that began it and must finish it, even after a crash."""
 
     change: Change
     node: str
@@ -41,9 +41,7 @@ class PendingLinkChange:
 
 
 class _Record(msgspec.Struct):
-    """The fields of the stored record that ``PendingLinkChange.read`` needs before it can decode the change
-    itself.
-    """
+    """The part of a stored link change that is decoded first, to tell a ``Change`` from a ``Readdress``."""
 
     node: str
     listed: object = None

@@ -58,8 +58,8 @@ class Readdress(Change):
     def next_version(self, now: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
-        The first version omits the node, and the second lists it with the new address. Raises
-        ``DocumentError`` if another node uses that address.
+        The change has two steps: one version removes the node, and the next adds it again with the new
+        address. Raises ``DocumentError`` if another node uses that address.
         """
         if self.reached(now):
             return None
@@ -120,10 +120,10 @@ def is_temporarily_removed(change: Change, node: str, now: Configuration) -> boo
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
-    """Returns the ids of the nodes that ``judge`` should count as online for the version ``new``.
+    """Returns the ids of the nodes that count as online when ``judge`` checks the corosync.conf ``new``.
 
-    The node whose address changes is a special case. If ``new`` lists it, it counts as online, because it is
-    expected to return. If ``new`` omits it, it does not count.
+    The node whose address changes is expected to return, so it counts as online whenever ``new`` lists it.
+    Otherwise it does not count.
     """
     ids = {nodeid for name, nodeid in online.items() if name != change.aside}
     listed = new.node(change.aside) if change.aside else None

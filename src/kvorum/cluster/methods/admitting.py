@@ -28,7 +28,7 @@ from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 TURN_WAIT_S = 75.0
 """The maximum time in seconds that a join request waits for earlier joins to end.
 
-It is longer than the 60 s for which an earlier joining node may wait for quorum.
+This must exceed 60 s, because an earlier join may spend that long waiting for quorum.
 """
 WITHDRAW_MINUTES = 60
 _ATTEMPTS = 20

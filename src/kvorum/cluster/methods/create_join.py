@@ -146,10 +146,10 @@ async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
 
 
 async def _credentials(p: Join) -> tuple[str, str | None]:
-    """Returns the certificate fingerprint of the cluster member to contact, and the join token's secret.
+    """Returns a pair for a join: the fingerprint of the peer's certificate, and the join token's secret.
 
-    The secret is ``None`` for a join with a password. Raises ``ParameterError`` if neither a password nor a
-    token is given, or if the fingerprint is unknown.
+    The peer is the cluster node that admits this node. The secret is ``None`` for a join with a password.
+    Raises ``ParameterError`` if neither a password nor a token is given, or if no fingerprint is given.
     """
     if p.token is None and p.password is None:
         raise ParameterError(

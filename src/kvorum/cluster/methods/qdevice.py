@@ -321,7 +321,7 @@ class _SshQnetdHost:
 
 
 def _options(p: Setup) -> list[str]:
-    """Returns the command-line options that the second half of a manual setup needs again."""
+    """Returns the options that the admin must repeat in ``pvecm qdevice setup --answer`` (manual setup)."""
     options: list[str] = []
     if p.algorithm:
         options += ["--algorithm", p.algorithm]
@@ -406,7 +406,7 @@ async def _pinned(store: Store, p: Setup) -> str:
 
 
 def _server(p: SshHost) -> str:
-    """Returns the SSH server's name in the form of known_hosts(5)."""
+    """Returns the SSH server's name as known_hosts(5) writes it: ``HOST`` or ``[HOST]:PORT``."""
     return p.address if p.ssh_port == PORT else f"[{p.address}]:{p.ssh_port}"
 
 

@@ -1,7 +1,7 @@
 """API methods that create and revoke join tokens, and the three calls that a node makes with a token.
 
-These three calls (information, admit, withdraw) need no login. A token is valid only for them. Attempts with
-a wrong token are throttled like failed logins.
+These three calls (information, admit, withdraw) need no login. No other call accepts a join token. Attempts
+with a wrong token are throttled like failed logins.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ from kvorum.store import Expect, File, Store, Write
 _SECRET = Field(pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$", description="The join token's secret.")
 _THROTTLED = "join token"
 _WITHDRAWN = "withdrawal"
-"""The throttle's key for withdrawals. It is separate, so that repeated withdrawals can't block a join."""
+"""The key under which attempts to withdraw a join are throttled.
+
+Withdrawals have their own key, so that repeated attempts can't block a join.
+"""
 _ATTEMPTS = 5
 
 

@@ -27,7 +27,7 @@ class HostByHand:
         self.request, self._signed = request, signed
 
     async def prepare(self) -> None:
-        """Do nothing, because the commands have installed and started QNetd."""
+        """Do nothing, because the admin has already installed and started QNetd by hand."""
 
     async def sign(self, request: Request) -> Signed:
         """Returns the signed certificate from the commands' output."""
@@ -35,7 +35,10 @@ class HostByHand:
 
 
 def instructions(address: str, request: Request, options: Sequence[str]) -> Iterator[str]:
-    """Yields the lines that tell an administrator what to run. The last command repeats ``options``."""
+    """Yields the instructions for setting up QNetd's host by hand, line by line.
+
+    The instructions end with a ``pvecm qdevice setup`` command that includes ``options``.
+    """
     yield f"run these commands as root on {address}:"
     for command in commands_by_hand(request):
         yield ""

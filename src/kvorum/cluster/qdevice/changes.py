@@ -296,7 +296,7 @@ class _Setup:
         await self.changer.vote.wait_for_version(version)
 
     def _is_ours(self) -> bool:
-        """Returns whether the store has the certificates of this setup, and not those of another one."""
+        """Returns whether the QDevice certificates in the store are the ones that this setup has made."""
         now = bundle_in(self.changer.store)
         return now is not None and self.notes.get("new") == _packed(now)
 

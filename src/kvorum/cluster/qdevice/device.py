@@ -13,7 +13,7 @@ Algorithm = Literal["ffsplit", "lms"]
 HeuristicsMode = Literal["on", "sync"]
 """The mode that decides when a node runs the heuristics command.
 
-Both modes run the command at each membership change. ``on`` also runs it at regular intervals.
+With ``sync``, the command runs at each membership change. With ``on``, it also runs at regular intervals.
 """
 
 QNETD_PORT = 5403

@@ -32,7 +32,7 @@ class LocalDevice:
         self._folder = paths.corosync / "qdevice" / "net"
         self._certutil = certutil
         self._replaced = self._folder / "kvorum.replaced"
-        """The file that holds the new name of the database that ``import_bundle`` has replaced."""
+        """The file that records the name under which ``import_bundle`` has set aside an earlier database."""
 
     @property
     def database(self) -> Path:
@@ -114,11 +114,14 @@ class LocalDevice:
         (self.database / _MARK).write_text(bundle.digest)
 
     def replaced(self) -> bool:
-        """Returns whether ``import_bundle`` has replaced another database since the last ``forget``."""
+        """Returns whether ``import_bundle`` has set aside a certificate database that Kvorum did not create.
+
+        ``forget`` resets the answer to false.
+        """
         return self._replaced.exists()
 
     def _former(self) -> Path | None:
-        """Returns the database that ``import_bundle`` has replaced, or ``None`` if none awaits restoring."""
+        """Returns the path of the certificate database that ``import_bundle`` has set aside, or ``None``."""
         name = self._replaced.read_text() if self.replaced() else ""
         return self._folder / name if name and (self._folder / name).is_dir() else None
 
@@ -132,7 +135,10 @@ class LocalDevice:
         former.rename(self.database)
 
     def forget(self) -> None:
-        """Remove the database if ``import_bundle`` made it. A replaced database is no longer restored."""
+        """Remove the certificate database if ``import_bundle`` made it.
+
+        If ``import_bundle`` has set aside an earlier database, ``restore`` will no longer put it back.
+        """
         self._remove_imported()
         durable.remove(self._replaced)
 

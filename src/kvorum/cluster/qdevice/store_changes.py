@@ -22,7 +22,7 @@ async def wait_quorate(store: Store) -> None:
 async def until_written(
     store: Store, log: Callable[[str], None], change: Callable[[], Awaitable[None]]
 ) -> None:
-    """Call ``change`` until it succeeds. If there is no quorum, log a line and wait indefinitely for it.
+    """Call ``change`` until it succeeds. Without quorum, log a line and wait as long as quorum is missing.
 
     ``change`` must read the current state each time, because it may be called several times. Raises
     ``Conflict`` after repeated conflicts with other changes.
@@ -89,5 +89,5 @@ async def transact(store: Store, operations: Sequence[Operation]) -> None:
 
 
 def deletions(store: Store, paths: Sequence[str]) -> list[Operation]:
-    """Returns a delete operation for each of the paths that exists."""
+    """Returns the operations that delete these paths. Paths that don't exist are skipped."""
     return [Delete(path) for path in paths if store.read(path) is not None]

@@ -124,7 +124,7 @@ def _head(
 
 
 def no_quorum(present: int, needed: int) -> str:
-    """Returns the message that says how many votes are present and needed, without advice."""
+    """Returns the "No quorum" message, which compares the available votes with the needed votes."""
     return (
         f"No quorum: {present} of the {needed} votes needed are here. Nothing can be changed, but "
         "running guests keep running."

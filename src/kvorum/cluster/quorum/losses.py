@@ -33,7 +33,7 @@ Sets: TypeAlias = tuple[tuple[Choice, ...], ...]
 
 
 def losses(shape: Shape) -> Sets:
-    """Returns the smallest sets of present voters whose simultaneous failure ends quorum.
+    """Returns the smallest sets of online voters whose simultaneous failure ends quorum.
 
     The result is empty if the cluster has no quorum now.
     """
@@ -61,9 +61,10 @@ def restoring_sets(shape: Shape) -> Sets:
 
 
 def _kinds(shape: Shape, *, present: bool) -> list[tuple[str, ...]]:
-    """Returns groups of interchangeable voters. ``present`` selects the present or the missing voters.
+    """Returns groups of interchangeable voters, such as nodes with the same number of votes.
 
-    The nodes with the most votes come first. The QDevice is a group of its own, and comes last.
+    If ``present`` is true, the online voters are grouped. If it is false, the missing voters are grouped. The
+    nodes with the most votes come first. The QDevice is a group of its own, and comes last.
     """
     nodes = [node for node in shape.nodes if node.present is present]
     kinds: dict[tuple[int, bool], list[str]] = {}
@@ -105,9 +106,9 @@ def _to_sets(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]])
 
 
 def _heaviest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> tuple[int, ...]:
-    """Returns how many voters to take from each group so that ``hit`` is true for the chosen voters.
+    """Pick voters one by one until ``hit`` returns true for the picked set. Returns a count per group.
 
-    The choice is greedy: it starts with the first group, whose nodes have the most votes.
+    The choice is greedy. It starts with the first group, whose nodes have the most votes.
     """
     counts = [0] * len(kinds)
     taken: set[str] = set()

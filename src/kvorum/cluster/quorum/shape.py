@@ -41,7 +41,7 @@ class Rules:
 
     @classmethod
     def of(cls, options: Mapping[str, object]) -> Rules:
-        """Returns the rules that the options in the section ``quorum`` of corosync.conf set."""
+        """Build the rules from the options in the ``quorum`` section of corosync.conf."""
 
         def chosen(name: str) -> bool:
             return str(options.get(name, "0")) in ("1", "yes")
@@ -110,7 +110,7 @@ def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
     """Returns whether a partition of these nodes has quorum, once its membership is stable.
 
     ``device`` says whether the nodes reach the QDevice. Rules that depend on the cluster's history are
-    ignored. For example, wait_for_all makes Corosync deny quorum after a start until all nodes have been
+    ignored. One such rule is wait_for_all, which denies quorum after a start until all nodes have been
     online.
     """
     if not nodes:

@@ -46,7 +46,7 @@ def read_former(text: str) -> tuple[FormerName, ...]:
 def with_former(text: str, former: FormerName) -> str:
     """Returns the text of ``renamed-nodes.json`` with the entry ``former`` added.
 
-    If the node's new name is listed as a former name, that entry is dropped.
+    If the node takes a name that the file lists as a former name, the older entry is dropped.
     """
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
     return json.dumps([asdict(row) for row in [*rows, former][-MAX_FORMER_NAMES:]], indent=1) + "\n"
@@ -149,7 +149,7 @@ def _authorized_keys(text: str, old: str, new: str) -> str:
 
 
 def _json(text: str, old: str, new: str) -> str:
-    """Rename the node in HA's state, in the record of a failover, or in the join tokens."""
+    """Rename the node in a JSON file, such as HA's state, a failover record or the list of join tokens."""
     try:
         value = json.loads(text)
     except ValueError:

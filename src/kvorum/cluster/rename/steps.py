@@ -180,7 +180,7 @@ async def _fetch_config(what: Renaming, node: str) -> str:
 
 
 def _newest(texts: Sequence[str], notes: dict[str, str]) -> str:
-    """Returns the newest corosync.conf in ``texts`` in which this node has its new name, or "" if none."""
+    """Returns the newest corosync.conf in ``texts`` that lists this node under its new name, or else ""."""
     found = []
     for text in texts:
         try:

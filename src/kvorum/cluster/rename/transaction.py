@@ -83,7 +83,7 @@ async def rename(store: Store, old: str, new: str, who: str, addresses: Sequence
 def _moved(
     store: Store, source: str, target: str, replaced: dict[str, bytes], expect: list[Expect]
 ) -> list[Operation]:
-    """Returns the operations that move a folder's content. The files keep their content and time."""
+    """Returns the operations that move a folder's content. The files keep their modification times."""
     operations: list[Operation] = [MakeDirectory(target)]
     for name in store.names(source):
         file = store.read(f"{source}/{name}")

@@ -12,15 +12,14 @@ from kvorum.tasks.record import kind, record_of
 TASK = "noderename"
 """The task type of a rename. In the task's UPID, ``node`` is the old name and ``id`` is the new name."""
 LONGEST_S = 300
-"""The maximum age, in seconds, at which a rename task with an unknown result still counts as running."""
+"""If the result of a rename task is unknown, the task counts as running until it is this many seconds old."""
 
 
 def running_rename(store: Store) -> Upid | None:
     """Returns the task of a running rename, or ``None``.
 
-    The task list can have two rows for one rename. The row under the node's old name keeps an unknown result,
-    because that name goes offline during the rename. The node publishes the real result in a second row under
-    its new name.
+    The task list can have two rows for one rename. The node publishes the first row under its old name, and
+    the result in that row stays unknown. It publishes the real result in a second row, under its new name.
     """
     tasks = [record_of(row) for row in cluster_rows(store) if row["type"] == TASK]
     ended = {task.upid for task in tasks if kind(task) not in ("running", "unknown")}

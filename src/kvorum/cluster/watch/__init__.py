@@ -1,1 +1,1 @@
-"""Watches the links (state, latency, loss) and the nodes' clocks, because their faults often go unnoticed."""
+"""Watches Corosync's links (state, latency, loss) and the nodes' clocks, where faults often go unnoticed."""

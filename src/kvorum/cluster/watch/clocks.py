@@ -22,8 +22,8 @@ clocks within milliseconds of each other.
 class Answer:
     """One reading of another node's clock.
 
-    ``theirs_s`` is the time that the other node reported. ``asked_s`` is when the request was sent, and
-    ``answered_s`` is when the answer arrived. Both are measured on this node's clock.
+    ``theirs_s`` is the time that the other node reported. ``asked_s`` and ``answered_s`` are the times on
+    this node's clock when the request was sent and when the answer arrived.
     """
 
     asked_s: float

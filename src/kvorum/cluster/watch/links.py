@@ -118,11 +118,13 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
 def troubles(
     states: Collection[LinkState], members: Collection[int], had: Collection[Trouble]
 ) -> frozenset[Trouble]:
-    """Returns the faults of the links to the nodes in ``members``.
+    """Returns the faults of the links between this node and the online nodes (``members``).
 
-    Links to offline nodes are ignored, because ``cluster.quorum`` already reports those nodes. ``had``
-    contains the faults of the last check. Such a fault lasts until the loss drops below
-    ``LOSS_CLEAR_PERCENT``, or the latency below ``SLOW_CLEAR_US`` (hysteresis).
+    Links to offline nodes are ignored, because ``cluster.quorum`` already reports those nodes.
+
+    ``had`` contains the faults that the previous check found. A lossy link stays faulty until its loss drops
+    below ``LOSS_CLEAR_PERCENT``, and a slow link until its latency drops below ``SLOW_CLEAR_US``
+    (hysteresis).
     """
     found = set()
     for state in states:

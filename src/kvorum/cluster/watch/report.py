@@ -65,7 +65,7 @@ def decode(published: Mapping[str, bytes]) -> dict[str, Report]:
 
 
 def warnings(reports: Mapping[str, Report]) -> tuple[Warning, ...]:
-    """Returns the warnings of all nodes. A fault that both ends of a link report appears only once."""
+    """Returns the warnings of all nodes. If both ends of a link report the same fault, it is listed once."""
     found: dict[tuple[str, tuple[str, ...], int | None], Warning] = {}
     for report in reports.values():
         for warning in report.warnings:

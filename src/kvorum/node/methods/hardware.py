@@ -1,4 +1,4 @@
-"""The API methods for the devices of a node that can be passed to guests."""
+"""The API methods that list a node's devices for passthrough to guests."""
 
 from __future__ import annotations
 

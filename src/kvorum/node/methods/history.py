@@ -69,7 +69,10 @@ class StoragePicture(StorageRrdQuery):
 
 
 class Picture(TypedDict):
-    """The path of the graph's file on its node. With the format ``png``, the API sends the image instead."""
+    """The JSON answer to a request for a graph: the path of the image file on the node.
+
+    A request under ``/api2/png`` gets the image itself.
+    """
 
     filename: str
 

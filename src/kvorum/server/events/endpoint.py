@@ -66,7 +66,7 @@ class Events:
         self._listeners = 0
         """The number of streams of the cluster's changes."""
         self._by_user: Counter[str] = Counter()
-        """The number of streams of each user, including those of task logs."""
+        """How many streams each user has open. Streams of task logs count too."""
         self._wakeup = asyncio.Event()
         self._wake_timer: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()

@@ -58,7 +58,10 @@ class Ring:
 
     @property
     def end(self) -> int:
-        """The number of the next event. A client that has read all events has its cursor here."""
+        """The number that the next event will get.
+
+        This is the cursor of a client that has read all events.
+        """
         return self._first + len(self._entries)
 
     def add(self, name: str, data: bytes, right: Right) -> None:
