@@ -132,7 +132,7 @@ def _is_option(method: MethodEntry, word: str) -> bool:
 
 
 def _is_known(method: MethodEntry, word: str) -> bool:
-    """Returns whether a word is a known option, either of this method or of all commands."""
+    """Returns whether a word is one of this method's options, or an option that every command accepts."""
     name = word.lstrip("-").partition("=")[0]
     return word.startswith("-") and (name in _COMMON or method.parameter(name) is not None)
 

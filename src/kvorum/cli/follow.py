@@ -98,7 +98,7 @@ class _TaskFollower:
         self._client.call("DELETE", self._path)
 
     def run(self, bar: Bar, quiet: bool) -> str:
-        """Print lines until the task has ended; returns its status."""
+        """Print the task's log until the task has ended, and return the task's status."""
         pause_s = FIRST_PAUSE_S
         while True:
             if (ended := self._listen(bar, quiet)) is not None:

@@ -77,7 +77,7 @@ def local_node() -> str:
 
 
 def _usage_after(program: str, about: str) -> str:
-    """Returns the help that follows an error in the command line."""
+    """Returns the usage text to print after the message about an invalid command line."""
     if program in small_programs.USAGE:
         return small_programs.USAGE[program]
     if program == "pvesh":

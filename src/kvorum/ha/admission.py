@@ -52,7 +52,7 @@ class Outlook:
 
     node: str
     moves: Mapping[str, str]
-    """Maps the id of each resource on the failed node to its new node, if it would get one."""
+    """Maps the failed node's resources to their new nodes. A resource without a new node is left out."""
     shortages: Mapping[str, Shortage]
     """The resources that would fit on no other node. Maps each resource id to the reason."""
 

@@ -31,7 +31,7 @@ class Policy(StrEnum):
     FREEZE = "freeze"
     """The guests stay off until their node is back."""
     FAILOVER = "failover"
-    """The guests are recovered on other nodes unless their node returns first."""
+    """HA restarts the guests on other nodes, unless their own node is back before that happens."""
     MIGRATE = "migrate"
     """The guests move away before the node shuts down, and return when the node is back."""
 
@@ -196,10 +196,11 @@ def may_disarm(running: Collection[str], *, final: bool) -> bool:
     """Returns whether a node that no longer needs a lease may disarm its watchdog.
 
     A node without running guests may disarm at once. A node with running guests must wait until the store has
-    confirmed the manager's record (``final``), because that record is what says that no lease is needed.
+    confirmed the manager's record (``final``).
 
-    An unconfirmed record can still be rolled back. The manager would then rely on the watchdog again, and
-    could start the running guests a second time on other nodes.
+    The node learns from this record that it needs no lease, but an unconfirmed record can still be rolled
+    back. The manager would then rely on the watchdog again, and could start the running guests a second time
+    on other nodes.
     """
     return final or not running
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 
 class Ballot(NamedTuple):
-    """The votes of all nodes, as in one version of corosync.conf."""
+    """The number of votes that each node has, according to one version of corosync.conf."""
 
     version: int
     """The ``config_version`` in corosync.conf."""
@@ -29,7 +29,7 @@ class Ballot(NamedTuple):
 
 
 class Ballots:
-    """The ballots that some node may still use, the newest last."""
+    """The ballots (distributions of votes) that may still be in use on some node, oldest first."""
 
     def __init__(self, ballots: Sequence[Ballot]) -> None:
         """Begin with ``ballots``: the current ballot, plus any older ones saved before a daemon restart."""
@@ -67,9 +67,9 @@ class Ballots:
             self.kept = self.kept[1:]
 
     def majority(self, nodes: Collection[str], *, device: bool = False) -> bool:
-        """Returns whether ``nodes`` have a majority of the votes under every ballot in use.
+        """Returns whether ``nodes`` have a majority under every ballot (distribution of votes) in use.
 
-        ``device`` adds the quorum device's vote.
+        If ``device`` is true, the quorum device's vote is added to their votes.
         """
         for ballot in self.kept:
             votes = ballot.device_votes if device else 0

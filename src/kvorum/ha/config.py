@@ -137,7 +137,7 @@ def groups(file: HaFile) -> Found[Group]:
 
 
 def fence_devices(file: HaFile) -> Found[FenceDevice]:
-    """Returns the fence devices in ha/fence.cfg, which can switch nodes off."""
+    """Returns the fence devices (devices that switch nodes off) that are configured in ha/fence.cfg."""
     return _read(file, _fence_device)
 
 
@@ -147,7 +147,7 @@ def problems(path: str, text: str) -> tuple[Problem, ...]:
 
 
 def members(section: Section) -> list[str]:
-    """Returns the resources of a rule. A bare number means a VM."""
+    """Returns the resource ids that a rule lists. A bare number such as ``100`` becomes ``vm:100``."""
     return [f"vm:{word}" if word.isdigit() else word for word in _words(section, "resources")]
 
 
@@ -211,7 +211,7 @@ class _SectionReader:
         return found
 
     def sids(self) -> frozenset[str]:
-        """Returns the resources of a rule. A bare number means a VM."""
+        """Returns the resource ids that a rule lists. A bare number such as ``100`` becomes ``vm:100``."""
         self.names("resources")
         return frozenset(members(self._section))
 

@@ -24,7 +24,10 @@ NEVER = 1 << 62
 
 
 class Record(NamedTuple):
-    """A lost node's fencing record. While it exists, no other node echoes the lost node's new heartbeats."""
+    """A fencing record, which marks a node as lost.
+
+    While the record exists, the other nodes don't echo (confirm) the lost node's new heartbeats.
+    """
 
     version: int
     boot: int
@@ -60,7 +63,7 @@ class Transaction:
     release: frozenset[str] = frozenset()
     """The nodes whose fencing record is deleted."""
     move: Mapping[str, str] = field(default_factory=dict)
-    """Maps the id of each resource that is taken over to the node that gets its configuration."""
+    """The resources that are taken over from lost nodes. Maps each resource id to its new node."""
     status_version: int | None = None
     record_versions: Mapping[str, int | None] = field(default_factory=dict)
     """The expected version of each node's fencing record. ``None`` means that the record must not exist."""

@@ -45,7 +45,10 @@ class Judge:
             self._latest[beat.node] = (now, beat)
 
     def life(self, node: str) -> Incarnation | None:
-        """Returns the newest incarnation of ``node`` that appears in any heartbeat, or ``None``."""
+        """Returns the newest known run of ``node``'s HA daemon, or ``None``.
+
+        Looks at heartbeats and echoes.
+        """
         known = self._latest.get(node)
         lives = [known[1].life] if known else []
         lives += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
@@ -114,8 +117,9 @@ class Judge:
         The countdown begins when a majority has seen the node's fencing record and has stopped echoing the
         node's heartbeats. Before that, the result is ``None``. ``record`` is the fencing record's version.
 
-        If that majority needs the quorum device's vote, pass the time when this partition got the vote as
-        ``vote_since``. The countdown begins no earlier, because the lost node may have had the vote before.
+        If that majority depends on the quorum device's vote, ``vote_since`` must be the time when this
+        partition got the vote. Until then, the lost node may have used the vote to renew its lease, so the
+        countdown can't begin earlier.
         """
         reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
         usual = self._timing.fenced

@@ -31,7 +31,7 @@ class Report(NamedTuple):
     """What one node (the reporter) knows about another node (the peer)."""
 
     heard: float
-    """Seconds since the reporter received a heartbeat of the peer."""
+    """Seconds since the reporting node last received a heartbeat from the peer."""
     confirmed: float
     """Seconds since the reporter last echoed a new heartbeat of the peer."""
     record: int
@@ -40,7 +40,7 @@ class Report(NamedTuple):
     While this is not 0, the reporter echoes no new heartbeats of the peer.
     """
     idle: float = 0.0
-    """For how many seconds the peer's heartbeats have been saying that it runs no HA guest."""
+    """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
     certain: float | None = None
     """Seconds until the peer is certain to be reset by its watchdog, if the peer gets no further echoes.
 
@@ -78,8 +78,10 @@ class Echoes:
         """Begin tracking the heartbeats of the nodes in ``others``.
 
         ``records`` maps nodes to the versions of their fencing records. The caller must read the records from
-        the store before it sends the first heartbeat. ``usual`` is the default of ``Timing.fenced``, which
-        applies if a heartbeat carries no value of its own.
+        the store before it sends the first heartbeat.
+
+        ``usual`` is the default time from a node's last echoed heartbeat to its reset (``Timing.fenced``). It
+        applies to nodes whose heartbeats don't announce this time.
         """
         self._usual = usual
         self._reset_deadlines = dict.fromkeys(others, now + usual)

@@ -14,10 +14,10 @@ from collections import deque
 MINUTES = 10
 """The number of minutes for which a delay is remembered."""
 MAX_S = 0.7
-"""The longest acceptable delay of an echo, in seconds.
+"""The longest acceptable delay of a heartbeat's echo, in seconds.
 
-The short lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the next echo
-arrives in time, after at most 1.7 s.
+The short lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the lease is
+renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
 """Delays above this many seconds are ignored. They are outages, which would end a default lease too."""

@@ -58,7 +58,10 @@ class Lease:
         """The longest allowed timeout of the watchdog while this lease runs, in seconds."""
         self._node, self._life, self._ballots, self._timing = node, life, ballots, timing
         self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_KEPT)
-        """A tuple for each recent heartbeat: number, send time, lease end if confirmed, watchdog timeout."""
+        """The recently sent heartbeats, each as (number, send time, lease end, watchdog timeout).
+
+        The lease end applies only once a majority has confirmed the heartbeat.
+        """
         self.number = 0
         """The number of the newest heartbeat."""
         self._echoes: dict[str, int] = {}
@@ -77,7 +80,10 @@ class Lease:
         return self.number
 
     def receive_beat(self, beat: Beat) -> None:
-        """Record the echo in another node's heartbeat, and extend the lease if a majority has now echoed."""
+        """Process another node's heartbeat, which may echo (confirm) one of this node's heartbeats.
+
+        The lease is extended if a majority has now sent such an echo.
+        """
         life, number = beat.echoes.get(self._node, (None, 0))
         if life == self._life and number > self._echoes.get(beat.node, 0):
             self._echoes[beat.node] = number

@@ -30,20 +30,21 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """A request to send an empty transaction to the store.
+    """A request that the LRM send an empty transaction to the store.
 
-    The fields say what the LRM will know for certain once the store has acknowledged the transaction.
+    The store's acknowledgement proves that all earlier changes are final. The fields say what the LRM needs
+    this proof for.
     """
 
     gaps: int
-    """How many gaps (daemon pauses, or periods without a lease) had occurred when the request was made.
+    """The number of gaps before this request. In a gap, the daemon was paused or the node had no lease.
 
-    The acknowledgement proves that the local store has caught up with all changes made during these gaps.
+    The store's acknowledgement proves that this node has received all changes made during these gaps.
     """
     version: int
-    """The version of the store's data on which the LRM wants to act. The acknowledgement makes it final."""
+    """The store version on which the LRM wants to act, once it knows that this version is final."""
     records: Mapping[str, int]
-    """The version of each deleted fencing record, by node. The acknowledgement makes the deletions final."""
+    """The deleted fencing records whose deletion may not be final yet. Maps node to record version."""
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
@@ -53,7 +54,10 @@ class Question(NamedTuple):
 
 
 class Liveness:
-    """Combines a node's echoes, lease and fencing decisions. It reads no clock and sends nothing."""
+    """Combines a node's heartbeat echoes, its lease and its fencing decisions. Does no I/O.
+
+    The class reads no clock, so the caller passes the time.
+    """
 
     def __init__(
         self,
@@ -127,7 +131,10 @@ class Liveness:
         self.judge.receive_beat(beat, now)
 
     def _note_new_lease(self, held: bool, now: float) -> None:
-        """Record a gap if the node has a lease now but had none just before (``held`` is false)."""
+        """Count a gap (a period without a lease) if the node has just got a lease.
+
+        ``held`` is whether the node had a lease before.
+        """
         if not held and self.lease.holds(now):
             self._gaps += 1
 
@@ -141,7 +148,7 @@ class Liveness:
 
     @property
     def question(self) -> Question | None:
-        """The request for an empty transaction that the LRM must send now, or ``None`` if none is needed."""
+        """A ``Question`` if the LRM must send an empty transaction to the store now, or else ``None``."""
         doubtful = self._echoes.unconfirmed_deletions
         proven = self._proven_gaps == self._gaps and self._proven_version >= self._version
         beat = self.lease.number if self.lease.needs_device and self._echoes.confirms(self._node) else 0
@@ -164,9 +171,13 @@ class Liveness:
     def may_act(self, now: float, version: int) -> bool:
         """Returns whether the LRM may act on the data that it has read from the store at ``version``.
 
-        The node must hold a lease. The store must also have acknowledged a transaction since the last gap, at
-        this version or a later one. If such an acknowledgement is missing, the property ``question`` asks for
-        an empty transaction.
+        Three conditions must hold:
+
+        - The node has a lease.
+        - The store has acknowledged a transaction at ``version`` or later, so the data is final.
+        - The store has acknowledged a transaction since the daemon was last paused or without a lease.
+
+        If an acknowledgement is missing, the property ``question`` asks for an empty transaction.
         """
         if version > self._proven_version:
             self._version = version

@@ -81,7 +81,10 @@ class ManagedGuests(HighAvailability):
         return {"managed": 0} if state is None else {"managed": 1, "state": state}
 
     def armed(self) -> bool:
-        """See ``HighAvailability``. HA counts as armed if the manager's record can't be read."""
+        """Returns whether HA has resources and is armed, or is about to be armed.
+
+        HA counts as armed until a disarming is complete, and also if the manager's record can't be read.
+        """
         if not read_file(self._store, RESOURCES).file.sections:
             return False
         try:
@@ -91,13 +94,13 @@ class ManagedGuests(HighAvailability):
         return disarm is None or not disarm.complete or is_arm_pending(self._store)
 
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
-        """Returns the ids among ``vmids`` of the guests that the host must leave to HA when it boots.
+        """Returns the guests in ``vmids`` that this node must not start at boot, because HA manages them.
 
         These are the guests that appear both in ha/resources.cfg and in the manager's record. HA may be about
         to start them on another node.
 
-        The result is empty if no HA daemon runs in the cluster. A daemon's report can take a while to arrive
-        after a boot, so this method waits up to ``TTL_S`` seconds for one.
+        The result is empty if no HA daemon runs in the cluster. After a boot, the daemons' reports take a
+        while to arrive, so this method waits up to ``TTL_S`` seconds for the first report.
         """
         try:
             known = read_status(self._store).resources

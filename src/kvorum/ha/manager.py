@@ -25,7 +25,7 @@ from kvorum.ha.waits import Cause
 MAX_PASSES = 50
 """The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""
 IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
-"""HA is not disarmed until every resource has left these states."""
+"""The states that delay the disarming of HA. Every resource must leave them first."""
 
 
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
@@ -272,7 +272,7 @@ def _disarmed(round: Round) -> list[str]:
 
 
 def _arm(round: Round) -> None:
-    """Arm HA again, and find the guests that were moved by hand in the meantime."""
+    """Arm HA again, and record the new nodes of guests that were moved by hand while HA was disarmed."""
     assert round.disarm is not None
     if not round.disarm.freeze:
         for sid, status in round.statuses.items():

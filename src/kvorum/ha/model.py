@@ -28,7 +28,7 @@ class Request(StrEnum):
 
     STARTED = "started"
     STOPPED = "stopped"
-    """The guest is kept off, but is still recovered when its node fails."""
+    """The guest is kept off. If its node fails, HA still moves the guest to another node."""
     DISABLED = "disabled"
     """The guest is kept off and stays where it is."""
     IGNORED = "ignored"
@@ -94,7 +94,10 @@ class Result(StrEnum):
     WRONG_NODE = "wrong_node"
     """The reporting node neither has the guest's configuration nor runs the guest."""
     IGNORED = "ignored"
-    """The LRM skipped a move, for example because the move was meant for a stopped guest that now runs."""
+    """The LRM skipped a move.
+
+    For example, the order was to move a stopped guest, but the guest is running.
+    """
 
 
 class Usage(NamedTuple):
@@ -119,7 +122,7 @@ class Resource:
     max_relocate: int = 1
     """How many other nodes HA tries if the guest fails to start."""
     failback: bool = True
-    """Whether the resource returns to a node that its rules prefer."""
+    """Whether the resource moves back to a node that its rules prefer, once that node is available."""
     group: str = ""
     node: str = ""
     """The node that has the guest's configuration."""
@@ -194,7 +197,10 @@ class Disarm:
     """The state of HA while it is disarmed in the whole cluster."""
 
     freeze: bool
-    """Whether resources are frozen. If not, administrators may start, stop and move guests directly."""
+    """Whether resources are frozen while HA is disarmed.
+
+    If they are not frozen, administrators may start, stop and move guests directly.
+    """
     complete: bool = False
     """Whether every LRM has disarmed its watchdog."""
 

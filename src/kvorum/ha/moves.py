@@ -18,7 +18,7 @@ class Affected:
     sid: str
     target: str
     blocking: tuple[str, ...]
-    """The resources on the target that must not share a node with ``sid``. They prevent the move."""
+    """The resources on the target node that block the move. A rule keeps them apart from ``sid``."""
     along: tuple[str, ...]
     """The resources that move too, because a rule keeps them together with ``sid``."""
 

@@ -85,7 +85,7 @@ class Loss:
 
     node: str
     quorate: bool
-    """Whether the other nodes have a majority of the votes."""
+    """Whether the remaining nodes would have a majority of the votes without the lost node."""
     guests: tuple[Consequence, ...]
     shutdown: OnShutdown
     reboot: OnShutdown

@@ -35,7 +35,7 @@ class MaintenanceOrder:
 
 @dataclass(frozen=True, slots=True)
 class ArmOrder:
-    """An order to disarm HA in the whole cluster, or to arm it again if ``disarm`` is ``None``."""
+    """An order to disarm or arm HA in the whole cluster. ``disarm=None`` is the order to arm it."""
 
     disarm: Disarm | None
 

@@ -55,7 +55,7 @@ class Scheduler:
     hold: int = 3
     """The number of rounds for which the load must be uneven before a resource is moved."""
     margin: float = 0.1
-    """The minimum fraction by which a move must reduce the imbalance."""
+    """A resource is moved for balance only if this reduces the load's imbalance by at least this fraction."""
 
     @classmethod
     def read(cls, options: Mapping[str, object]) -> Scheduler:
@@ -224,9 +224,9 @@ class Board:
         return found
 
     def _partner_stays(self, sid: str, node: str) -> bool:
-        """Returns whether ``node`` has a keep-together partner of ``sid`` whose failback is disabled.
+        """Returns whether a partner of ``sid`` stays on ``node`` because the partner's failback is disabled.
 
-        Without failback, the partner stays on ``node``.
+        Partners are resources that a rule keeps together.
         """
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
         staying = [each for each in partners if not self._resources[each].failback]
@@ -240,9 +240,9 @@ class Board:
         return frozenset(node for other in others for node in self._places.get(other, ()))
 
     def _conflicts_are_leaving(self, sid: str, node: str) -> bool:
-        """Returns whether ``node`` will soon be free of the resources that a rule keeps apart from ``sid``.
+        """Returns whether all resources that block ``sid`` on ``node`` are moving away or being stopped.
 
-        This is the case if all of them are moving away or being stopped.
+        A resource blocks ``sid`` if a rule keeps the two apart.
         """
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
         staying = [each for each in others if self._resources[each].request is Request.STARTED]

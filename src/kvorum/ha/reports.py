@@ -102,7 +102,7 @@ def daemons_run(store: Store) -> bool:
 
 
 def require_daemons(store: Store) -> None:
-    """Raise ``KvorumError`` if no HA daemon is running, because an order would have no effect."""
+    """Raise ``KvorumError`` if no HA daemon is running to carry out an administrator's order."""
     if not daemons_run(store):
         raise KvorumError("No HA daemon runs in the cluster, so no node would follow the order.")
 

@@ -47,7 +47,7 @@ class Lock(StrEnum):
 
     NONE = "none"
     REMOVE = "remove"
-    """The lock is removed. The operation that held it died with the node, and left nothing to repair."""
+    """The lock is removed, because the interrupted operation that held it has left nothing to repair."""
     SETTLE = "settle"
     """The lock stays. The new node completes or undoes the interrupted operation, then starts the guest."""
     KEEP = "keep"
@@ -93,7 +93,7 @@ class Takeover:
 
 @dataclass(frozen=True, slots=True)
 class Decisions:
-    """The decisions of a round. The caller writes all of them in one transaction, or none."""
+    """The decisions of a round. The caller writes them atomically, in one transaction."""
 
     status: ManagerStatus
     takeovers: tuple[Takeover, ...] = ()

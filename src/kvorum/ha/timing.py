@@ -26,8 +26,8 @@ class Timing:
     qdevice: float = 3.6
     """How long a node may take to notice that the QDevice has given its vote to another partition.
 
-    The store waits out this delay before it counts a newly granted vote. The real store computes its waiting
-    time from corosync.conf, and the simulated store uses this value.
+    A partition that receives the vote must wait this long before it counts the vote. Only the simulated store
+    takes its waiting time from this value. The real store computes it from corosync.conf.
     """
 
     def __post_init__(self) -> None:

@@ -37,7 +37,7 @@ class LostNodes:
         return {name for name, since in self._since.items() if name in told or now - since >= LOST_AFTER_S}
 
     def forget_online(self, membership: Membership) -> None:
-        """Reset the waiting time of the nodes that are online."""
+        """Reset the offline timer of each node that is online now."""
         for member in membership.members:
             if member.online:
                 self._since.pop(member.name, None)

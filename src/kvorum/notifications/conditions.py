@@ -74,10 +74,11 @@ class Conditions:
     def add(
         self, name: str, look: FindAffected, make: MakeEvent, node_of: Callable[[str], str] = lambda each: ""
     ) -> None:
-        """Register a condition.
+        """Register a condition to check periodically, such as "a storage is nearly full".
 
-        ``node_of`` returns the node that an object belongs to. Each node's objects get an event of their own,
-        so that a matcher can choose by ``hostname``.
+        ``look`` finds the affected objects (here, the storages), and ``make`` builds an event from them.
+        ``node_of`` returns the node that an object belongs to. There is a separate event for each node, so
+        that a matcher can choose by ``hostname``.
         """
         self._conditions[name] = _Condition(look, make, node_of)
 

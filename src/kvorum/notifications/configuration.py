@@ -95,14 +95,20 @@ BUILT_IN: Mapping[str, Entry] = {
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The content of both configuration files. It is immutable: an edit returns a new object."""
+    """The content of notifications.cfg and priv/notifications.cfg.
+
+    Immutable: an edit returns a new object.
+    """
 
     file: SectionFile
     private: SectionFile
 
     @classmethod
     def parse(cls, text: str, private: str = "") -> Configuration:
-        """Parse the texts. Never fails: sections that can't be read are ignored."""
+        """Parse notifications.cfg and the file with the secrets. Unreadable sections are ignored.
+
+        This never fails.
+        """
         return cls(SectionFile.parse(text), SectionFile.parse(private))
 
     @property

@@ -65,8 +65,8 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
 async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
     """Reset a node's offline timer in ``lost`` whenever that node comes back online.
 
-    This runs on every node. The periodic checks are not enough, because only one node runs them, and the
-    returning node may take over that role.
+    This runs on every node. The periodic checks could miss a node's return, because only the online node with
+    the lowest id runs them, and that may now be the returning node itself.
     """
     async for membership in store.watch_membership():
         lost.forget_online(membership)

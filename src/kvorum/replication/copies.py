@@ -1,6 +1,6 @@
 """Lets a migration reuse the guest's replica on the destination node, so that only changes are sent.
 
-After the migration, the disks that the guest has left on its old node become the new replica.
+After the migration, the guest's disks on its old node become the new replica.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ FEW_BYTES = 16 * MIB
 If more than this is left after a replication run, the job runs again, up to ``RUNS`` times in total.
 """
 MAX_BYTES = 64 * MIB
-"""The maximum amount of changed data that may be left to send while the guest is paused."""
+"""The limit for the changes that a migration sends to the replica while the guest is paused.
+
+If the guest is expected to write more than this during the migration, its disks are copied completely.
+"""
 MEMORY_MIB_S = 100
 """The assumed speed at which a migration copies memory, in MiB/s.
 
@@ -39,7 +42,7 @@ It is used to estimate how much the guest will write to its disks during the mig
 """
 
 Run = Callable[[str, Callable[[str], None]], Awaitable[None]]
-"""A function that runs a job, given its id, and waits for the end. It passes each log line to a callback."""
+"""A function that runs a job and waits until it ends. It takes the job's id and a callback for log lines."""
 
 
 class ReplicaCopies(Copies):

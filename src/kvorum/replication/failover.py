@@ -34,7 +34,10 @@ LOCK = "rollback"
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
-    """The newest restore point of a job, as its target publishes it. Fields may only be added."""
+    """The newest restore point of a job, in the form that the job's target publishes in the store.
+
+    Other versions of Kvorum read it, so fields may only be added.
+    """
 
     job: str
     vmid: int
@@ -49,7 +52,10 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a guest's failover to a replica. Other versions read it, so fields may only be added."""
+    """The record of a guest's failover to a replica.
+
+    Other versions of Kvorum read it, so fields may only be added.
+    """
 
     vmid: int
     job: str

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
-"""The minimum time between two publications of this node's replicas. Each causes work on all nodes."""
+"""This node publishes its list of replicas at most this often, because each update makes all nodes work."""
 RETRY_S = 5.0
 
 
@@ -127,7 +127,10 @@ class Failovers:
                 await self._remove_replica(record, said)
 
     async def _finish(self, record: Failover) -> bool:
-        """Remove a replica that ``settle`` has left behind. Returns ``False`` if this must be retried."""
+        """Remove the rest of a replica after a failover, if ``settle`` could not remove it.
+
+        Returns ``False`` if this must be retried.
+        """
         replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
         if record.target != self._store.node or (job is not None and job.target == record.target):
             return True  # the runner removes the replica when it reverses the job's direction
@@ -196,9 +199,10 @@ class Failovers:
         said.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
 
     async def _commit(self, record: Failover, point: Point, file: File, after: GuestConfig) -> None:
-        """Write the guest's new configuration, with the replica's disks, to the store.
+        """Write the guest's new configuration, which uses the replica's disks, to the store.
 
-        The same transaction marks the failover as settled and reverses the job's direction.
+        The same transaction marks the failover as completed (``settled``), and reverses the direction of the
+        replication job.
         """
         store, path = self._store, failover.path(record.vmid)
         guest = failover.identity(after)
@@ -233,7 +237,10 @@ class Failovers:
 def with_earlier_points(
     config: GuestConfig, replica: Replica, newest: Point, local: Callable[[Disk], bool]
 ) -> GuestConfig:
-    """Returns the configuration with a snapshot entry for each restore point except ``newest``. Pure."""
+    """Returns the guest's configuration with the restore points before ``newest`` added as snapshots.
+
+    Pure.
+    """
     for point in replica.points:
         if point is newest:
             continue

@@ -38,9 +38,9 @@ class Job:
     event: CalendarEvent | None
     disabled: bool = False
     removing: bool = False
-    """Whether the job is marked for removal. Its target removes the replica first, and then the job."""
+    """Whether the job is marked for removal. The target node removes the replica and then deletes the job."""
     keeps_replica: bool = False
-    """Whether the job is marked for removal, but its replica stays on the target (``remove_job local``)."""
+    """Whether the job is to be removed without removing its replica (``remove_job local``)."""
     rate_bytes_s: float = 0.0
     """The speed limit; 0 means no limit."""
     points: int = 1

@@ -1,4 +1,4 @@
-"""Keeps the disks that a VM left on this node in a failover, and reuses them as the VM's replica.
+"""Keeps a VM's old disks after the VM has failed over from this node, and reuses them as its replica.
 
 When a failed node comes back, it still has the VM's old disks. Their content is called the VM's "last state",
 and may include data that was never replicated.
@@ -54,7 +54,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LastStates(Keeper):
-    """Manages the disks that VMs have left on this node when they failed over to other nodes."""
+    """Manages the old disks of VMs that have failed over from this node to another node."""
 
     def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder

@@ -150,8 +150,8 @@ def find_point(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Estimate how many bytes the removal of each restore point would free. Returns the sizes by point id.
 
-    The estimate for a restore point is the number of bytes sent by the next run, because the point's snapshot
-    preserves the data that this run overwrote. The estimate for the newest point is 0, because it shares all
+    A restore point's snapshot preserves the data that the following run overwrote. So the estimate is the
+    number of bytes that the following run sent. The estimate for the newest point is 0, because it shares all
     data with the volumes.
     """
     later = [each.sent for each in replica.points[1:]]

@@ -130,7 +130,10 @@ class Replicas:
             ) from error
 
     async def current(self, job: str) -> Replica | None:
-        """Returns the record of a job like ``read``, without blocking."""
+        """Returns a job's replica record, or ``None``.
+
+        Unlike ``read``, this does not block the event loop.
+        """
         return self._written.get(job) or await asyncio.to_thread(self.read, job)
 
     def all(self) -> list[Replica]:
@@ -150,8 +153,8 @@ class Replicas:
     async def begin(self, guest: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
         """Prepare a job's volumes for writing.
 
-        ``guest`` is a record without volumes that identifies the job and its guest. It becomes the replica's
-        record if the guest has no replica yet.
+        ``guest`` is an empty replica record, which only identifies the job and its guest. It is used as the
+        initial record if there is no replica yet.
 
         Returns the replica's updated record, and the keys of the disks whose volumes are new and empty.
         Raises ``KvorumError``.
@@ -246,9 +249,9 @@ class Replicas:
         return after
 
     async def clean_up(self, job: str, inside: OpenVolumes | None = None) -> None:
-        """Remove the snapshots and volumes made obsolete by the last ``complete``. Raises ``KvorumError``.
+        """Remove the snapshots and volumes that became obsolete when the last restore point was made.
 
-        If this is interrupted, the next ``begin`` finishes the clean-up.
+        If this is interrupted, the next call of ``begin`` finishes the clean-up. Raises ``KvorumError``.
         """
         now, expired = await self.current(job), self._expired.pop(job, None)
         if now is None or expired is None:
@@ -280,11 +283,11 @@ class Replicas:
         volumes: Mapping[str, tuple[str, int]],
         renamed: Callable[[str, str], None] = lambda old, new: None,
     ) -> None:
-        """Turn the volumes that a guest has left on this node into a new replica.
+        """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
 
         ``volumes`` maps each disk's key to its volume id and size. ``renamed`` is called with each volume's
-        old and new name, and may block. The next run compares the volumes with the guest's disks. Raises
-        ``KvorumError``.
+        old and new name, and may block. The next run compares the volumes with the guest's current disks.
+        Raises ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")

@@ -70,7 +70,7 @@ class Runner:
     """Runs the replication jobs of this node."""
 
     arrived: Callable[[Job], Awaitable[None]] | None = None
-    """The callback that cleans up after a guest has moved to this node, which was its job's target.
+    """The callback that cleans up after a guest has moved to this node, where its replica was kept.
 
     Without this callback, the runner just removes the replica.
     """
@@ -191,8 +191,8 @@ class Runner:
     def _look_for_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.
 
-        A node counts as back when it is online in the cluster and its daemons publish their node record
-        again.
+        A node counts as back when it is online in the cluster and has published its node record again, which
+        shows that its daemons are running.
         """
         online = set(self._store.membership.online)
         present = frozenset(online & self._store.published(NODE_RECORD_KEY).keys())

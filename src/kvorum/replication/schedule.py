@@ -70,7 +70,7 @@ class Configured:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """An event that only makes ``step`` check which jobs are due."""
+    """An event without data. It makes the function ``step`` check which jobs are due."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Serves a replica's volumes to the source of its job (NBD with TLS), and makes snapshots of open volumes."""
+"""Serves a replica's volumes to the source node by NBD with TLS, and snapshots them while they are open."""
 
 from __future__ import annotations
 

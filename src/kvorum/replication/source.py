@@ -192,7 +192,7 @@ def bitmap_prefix(id: str) -> str:
 
 
 def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
-    """Returns the disks of a guest that a job sends: local ones without ``replicate=0``."""
+    """Returns the guest's disks that are replicated: all local disks, except those with ``replicate=0``."""
     found = {}
     for key, disk in config.disks.items():
         if disk.volume is None or disk.is_cdrom or not disk.flag("replicate", True):
@@ -203,7 +203,7 @@ def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
 
 
 def differing(ours: bytes, theirs: bytes, offset: int, end: int) -> Iterable[Extent]:
-    """Yield the blocks whose digests differ. Adjacent blocks are joined. Pure."""
+    """Yield the disk ranges in which two lists of block digests differ. Joins adjacent blocks. Pure."""
     last: Extent | None = None
     for number in range(len(ours) // DIGEST_BYTES):
         at = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)

@@ -78,7 +78,7 @@ class StorageVolumes(Volumes):
         await self._of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
-        """Remove the restore points' snapshots from a volume that a guest has taken over from its replica.
+        """Remove the replication snapshots from a replica's volume that has become a guest's disk.
 
         Snapshots listed in the guest's configuration are kept. If the volume is in use, nothing is removed.
         """

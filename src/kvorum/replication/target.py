@@ -1,4 +1,7 @@
-"""Receives replication runs: serves the volumes to the source (NBD, TLS), then makes a restore point."""
+"""Receives replication runs: lets the source write to the replica, then makes a restore point.
+
+The replica's volumes are served by NBD with TLS.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,7 @@ class Receiver:
         self._storages = storages
         self._run = run
         self._held = held
-        """Returns whether an operation on this node is using a guest."""
+        """A function that returns whether an operation on this node is using a given guest."""
         self._serving: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
@@ -83,9 +86,10 @@ class Receiver:
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self.before_run: Callable[[Request], Awaitable[None]] | None = None
-        """A callback that is called before each run, and may raise ``KvorumError``.
+        """A callback that is called before each replication run, and may raise ``KvorumError``.
 
-        If the guest has failed over from this node, the callback turns its old disks into the replica.
+        If the guest has failed over from this node to another, the callback turns the guest's old disks into
+        the replica.
         """
         self.renamed: Callable[[str, str], None] = lambda old, new: None
         """Called with the old and new name of a disk that has become a replica's volume. It may block."""
@@ -192,8 +196,9 @@ class Receiver:
     ) -> Replica:
         """Make a restore point from the received data. Raises ``KvorumError``.
 
-        Expired restore points are then removed in the background, and other operations on the replica wait
-        for this. The restore point with the id ``beside`` is kept even if it is due to expire.
+        Expired restore points are then removed in the background. Other operations on the replica wait until
+        the removal is done. ``beside`` is the id of a restore point that must be kept, even if it is due to
+        expire.
         """
         lock = self._lock(job)
         await lock.acquire()
@@ -228,7 +233,7 @@ class Receiver:
     async def adopt(
         self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
     ) -> None:
-        """Turn the volumes that a migrated guest has left here into its replica. Raises ``KvorumError``."""
+        """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``."""
         async with self.exclusive(job):
             await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.renamed)
 
@@ -279,7 +284,10 @@ class Receiver:
             await self._end(job)
 
     def _transport(self) -> dict[str, str]:
-        """Returns the cluster's option ``replication``, with defaults taken from the option ``migration``."""
+        """Returns the transport settings from the cluster-wide option ``replication``.
+
+        Settings that are missing there are taken from the option ``migration``.
+        """
         return cluster_transport(self._store) | cluster_transport(self._store, "replication")
 
     def _tls(self, job: str) -> Path | None:

@@ -7,7 +7,7 @@ from kvorum.cli.output.boxes import draw, table
 
 
 def permissions(value: object, shown: Presentation) -> str:
-    """Returns the paths of ``GET /access/permissions`` with their privileges, one per line."""
+    """Formats the answer of ``GET /access/permissions`` as a table of ACL paths and their privileges."""
     if not isinstance(value, dict) or not value:
         return ""
     rows = [

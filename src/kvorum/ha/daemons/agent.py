@@ -201,8 +201,8 @@ class GuestAgent:
     def _granted(self) -> bool:
         """Returns whether the LRM's grant allows actions on guests now.
 
-        The grant must not have expired. Its store version must also be at least as high as the version that
-        ``_step`` has read. This proves that the store can no longer roll back what ``_step`` acts on.
+        The grant must not have expired. It must also confirm the store version that ``_step`` has read, or a
+        later one. The store can't roll back a confirmed version.
         """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
@@ -332,10 +332,10 @@ class GuestAgent:
 
 
 def _extended(before: Grant, now: Grant) -> Grant:
-    """Returns the previous grant ``before`` with the expiry time of the new grant ``now``.
+    """Returns a copy of the previous grant ``before`` that expires at the same time as the new grant ``now``.
 
-    The caller compares the result with ``now`` to find out whether anything besides the expiry time has
-    changed. If either grant is a denial, ``before`` is returned unchanged.
+    If the copy equals ``now``, the two grants differ only in their expiry time. If either grant is a denial,
+    ``before`` is returned unchanged.
     """
     return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
 

@@ -23,7 +23,7 @@ class Cluster:
 
     ballot: Ballot
     links: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
-    """Maps each node's name to its addresses, by the number of the Corosync link."""
+    """The nodes' Corosync addresses, such as ``{"n1": {0: "192.0.2.1"}}`` for link 0 of node n1."""
 
     def routes(self, own: str) -> list[tuple[str, str]]:
         """Returns a (local address, remote address) pair for each link from node ``own`` to another node."""

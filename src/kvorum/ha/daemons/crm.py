@@ -64,7 +64,7 @@ class Crm:
         say: Callable[[Event], None] = lambda event: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Create the manager. ``say`` is called with each event of a round, once the round is written."""
+        """Create the manager. After a round's decisions are stored, ``say`` is called with each event."""
         self._store, self._socket, self._say, self._clock = store, socket, say, clock
         self._timing = timing or Timing()
         self._facts = GuestFacts(store)
@@ -304,9 +304,9 @@ class Crm:
 
 
 def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:
-    """Map each lost node to whether the time of its reset is known.
+    """Returns, for each lost node, whether the CRM knows when the watchdog will have reset the node.
 
-    When this mapping changes, the CRM publishes its report at once.
+    When the result changes, the CRM publishes its report at once.
     """
     return {node: each.certain is not None for node, each in lost.items()}
 

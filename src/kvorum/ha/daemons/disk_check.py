@@ -42,7 +42,10 @@ class DiskCheck:
             self._task = asyncio.create_task(self._write(), name="disk check")
 
     def pause(self) -> None:
-        """Pause the check, so that the time without a write does not count as a failure."""
+        """Pause the check.
+
+        No test writes happen during the pause, and this does not count as a disk failure.
+        """
         self._begun, self._succeeded = None, self._clock()
 
     async def close(self) -> None:

@@ -45,7 +45,7 @@ class Run(msgspec.Struct, frozen=True):
     lease_until: float = 0.0
     """The end of the lease, in seconds of CLOCK_MONOTONIC."""
     needed: bool = False
-    """Whether the node needed its lease and watchdog for HA guests."""
+    """Whether the node needed a lease and a watchdog for HA guests when this state was saved."""
     watchdog: float = 0.0
     """The longest watchdog timeout that the lease allows, in seconds (``Lease.watchdog``)."""
 

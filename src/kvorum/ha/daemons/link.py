@@ -41,11 +41,11 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     frozen: bool = False
     """Whether the LRM may exit, because this node's resources are frozen, stopped or moved away."""
     final: bool = True
-    """Whether the watchdog may be disarmed if no lease is needed (``agent.may_disarm``)."""
+    """Whether the LRM may disarm the watchdog (``agent.may_disarm``). Matters only if no lease is needed."""
 
 
 class Subscribe(msgspec.Struct, frozen=True, tag="subscribe"):
-    """pve-ha-crm's request that the LRM forward all heartbeats to it."""
+    """A message with which pve-ha-crm asks the LRM to forward all heartbeats."""
 
 
 class Grant(msgspec.Struct, frozen=True, tag="grant"):

@@ -88,7 +88,7 @@ class Lrm:
         self._liveness: Liveness | None = None
         self._datagrams = Datagrams(self._receive)
         self._addresses: dict[str, str] = {}
-        """The IP address of each host name in ``_cluster``. Empty if the lookup has failed so far."""
+        """Maps each host name in ``_cluster`` to its IP address, or to "" until a lookup succeeds."""
         self._routes: list[tuple[str, str]] = []
         self._links: set[Link] = set()
         self._managers: set[Link] = set()
@@ -261,7 +261,7 @@ class Lrm:
         return self._liveness
 
     async def _connect(self, cluster: Cluster) -> None:
-        """Look up the addresses and open the sockets that are still missing."""
+        """Resolve the nodes' host names and open the heartbeat sockets, where this is not done yet."""
         named = cluster.routes(self._store.node)
         for host in {host for route in named for host in route}:
             self._addresses[host] = self._addresses.get(host) or await _numeric(host)

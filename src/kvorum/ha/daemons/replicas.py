@@ -23,7 +23,7 @@ from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
 Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
-"""The replicas in the cluster, each as a tuple of node, replication job, guest and copied volumes."""
+"""The replicas in the cluster. Each is a tuple (node, job id, guest's identity hash, source volume ids)."""
 
 
 class _Read(NamedTuple):
@@ -71,7 +71,7 @@ class ReplicaFacts:
         return self._needs.of(vmid, _Read(file, shared))
 
     def coverage(self) -> Coverage:
-        """Returns which replicas exist on which nodes. A newer restore point does not change the result."""
+        """Returns which replicas exist on which nodes. The times of their restore points are left out."""
         return frozenset(
             (node, copy.job, copy.guest, tuple(copy.disks.values()))
             for copies in self._read().values()
@@ -82,7 +82,7 @@ class ReplicaFacts:
     def takeover(
         self, file: File, what: Takeover, last_sign: float
     ) -> tuple[list[Operation], Failover | None]:
-        """Returns the store operations that move a guest with local disks, paired with a failover record.
+        """Returns the store operations and the failover record for taking over a guest with local disks.
 
         If the guest goes back to the node that has its original disks, no replica is used, and the record is
         ``None``. ``last_sign`` is the time of the lost node's last heartbeat, in Unix seconds.

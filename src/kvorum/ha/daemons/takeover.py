@@ -10,11 +10,11 @@ from kvorum.store import File, Operation, Rename, Write
 
 
 def operations(file: File, what: Takeover) -> list[Operation]:
-    """Returns the store operations that move a guest's configuration ``file`` to the takeover's target.
+    """Returns the store operations that move a guest's configuration ``file`` to the guest's new node.
 
-    The guest may still be locked by an operation that the node's failure has interrupted. If the operation
-    leaves nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, the
-    lock of a snapshot makes the new node complete or undo the snapshot before it starts the guest.
+    The guest may still be locked, because its node failed in the middle of a task. If that task leaves
+    nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, the lock of a
+    snapshot makes the new node complete or undo the snapshot before it starts the guest.
     """
     target = config_path(what.target, vmid_of(what.sid))
     found: list[Operation] = [Rename(file.path, target)]

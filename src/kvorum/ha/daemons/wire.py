@@ -16,13 +16,19 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     life: tuple[int, int]
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
-    """Each peer's latest confirmed heartbeat, as (boot number, start number, heartbeat number)."""
+    """For each peer, the latest heartbeat that the sender confirms.
+
+    A heartbeat is identified by (boot number, start number, heartbeat number).
+    """
     reports: Mapping[str, tuple[float, float, int, float]]
     ballot: int = 0
     idle: bool = False
     fenced: float = 0.0
     certain: Mapping[str, float] = {}
-    """The seconds until each other node is certain to be reset (``Report.certain``)."""
+    """For each peer, the seconds until it is certainly reset if it gets no more echoes.
+
+    See ``Report.certain``.
+    """
 
 
 def packed(beat: Beat) -> WireBeat:

@@ -138,7 +138,7 @@ def check_nodes(store: Store, settings: Mapping[str, str]) -> None:
 
 
 def check_guests(store: Store, sids: Collection[str], parameter: str) -> None:
-    """Raise ``ParameterError`` if a resource id names a container or a VM that does not exist."""
+    """Raise ``ParameterError`` unless each resource id names an existing VM. Containers are refused."""
     known = owners(store.guests())
     for sid in sids:
         type, _, vmid = sid.partition(":")

@@ -187,7 +187,11 @@ def _refuse_group(files: Draft, rule: str, instead: str) -> None:
 
 
 def _check(ctx: Context, type: str, given: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` for an unknown node or guest, or a setting that this rule type lacks."""
+    """Check a rule's settings.
+
+    Raises ``ParameterError`` for an unknown node or guest, or for a setting that belongs to another type of
+    rule.
+    """
     for other, names in _OF_TYPE.items():
         if other != type and (foreign := sorted(given.keys() & set(names))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))

@@ -82,7 +82,7 @@ class NodeOutlook(TypedDict):
 
     node: str
     quorate: bool
-    """Whether the other nodes have a majority of the votes."""
+    """Whether the remaining nodes would have a majority of the votes without this node."""
     guests: list[GuestFate]
     """The outcome for each guest that is running on the node or that HA is about to start there."""
     shutdown: OnShutdown

@@ -59,7 +59,7 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Map each working node that has a usable replica of the guest to the time of that replica."""
+        """Returns the working nodes that have a usable replica of the guest, each with the replica's time."""
         needs, found = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
@@ -84,10 +84,10 @@ class Disks:
     def check_choices(
         self, takeovers: Iterable[Takeover], members: frozenset[str], in_maintenance: set[str]
     ) -> None:
-        """Raise ``Violation`` if a takeover uses a replica although an eligible node has newer data.
+        """Raise ``Violation`` if HA restarts a guest from a replica although another node has newer data.
 
-        The eligible nodes are the members that are not in maintenance. The guest's current node is eligible
-        even in maintenance, if it has the guest's disks.
+        Only members of the quorate partition are compared. A node in maintenance is left out, except if it is
+        the guest's current node and has the guest's disks.
         """
         for each in takeovers:
             place = self.volume_nodes[self.volumes[each.sid]]
@@ -130,6 +130,6 @@ class Disks:
         return copy is not None and copy.disks == {"scsi0": self.volumes[sid]}
 
     def _reverse_job(self, sid: str, source: str, target: str) -> None:
-        """If the guest moves to the target of its replication job, make the job copy to ``source``."""
+        """Reverse the direction of a guest's replication job, if the guest moves to the job's target."""
         if target in self._targets[sid]:
             self._targets[sid] = (self._targets[sid] - {target}) | {source}

@@ -15,8 +15,8 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-``World.check`` expects the guests to run ``RECOVERY_DEADLINE_SECONDS`` after a failure. Only the longest
-pause is long enough for that check.
+``World.check`` tests the recovery only when ``RECOVERY_DEADLINE_SECONDS`` have passed without a new failure.
+Only the longest pause allows that.
 """
 
 
@@ -89,9 +89,9 @@ def pause_daemons(world: World, host: Host) -> None:
 
 
 def _about_to_feed(world: World, host: Host) -> bool:
-    """Returns whether the LRM freezes just between checking its lease and feeding the watchdog.
+    """Decide at random whether the LRM freezes after checking its lease but before feeding the watchdog.
 
-    The answer is random if the watchdog is armed and the lease is valid, and ``False`` in all other cases.
+    The result can be true only if the watchdog is armed and the lease is valid.
     """
     holds = host.liveness is not None and host.liveness.lease.holds(host.clock())
     return host.armed and holds and world.chance.random() < 0.5

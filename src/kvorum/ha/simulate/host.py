@@ -65,7 +65,7 @@ class Host:
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
     """The LRM's last report: its mode, and the results of the manager's orders."""
     _lease: tuple[float, float] = (0.0, 0.0)
-    """The lease's expiry time and the watchdog's timeout, which the real LRM saves in /run."""
+    """The pair (end of the lease, watchdog timeout). A real LRM saves both values in /run."""
     _final: object = None
     """The latest manager status that the store has confirmed to this node as committed."""
     _status: object = None
@@ -240,7 +240,7 @@ class Host:
         self._send(Transaction(status_version=self.files().status_version), answered)
 
     def feed(self) -> None:
-        """Feed the watchdog, and reset the node if its lease has ended in the meantime."""
+        """Feed the watchdog. Then reset the node if its lease has ended since the LRM last checked it."""
         if not self.armed and self.liveness is not None:
             self.timeout = self.liveness.lease.watchdog
         self.armed = True

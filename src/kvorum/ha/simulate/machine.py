@@ -21,7 +21,7 @@ class Machine:
     agent: Agent | None = None
     running: set[str] = field(default_factory=set)
     member_until: float = 0.0
-    """The time at which the node last belonged to the majority."""
+    """The last time at which the node was in the partition that has the majority."""
     left: bool = False
     """Whether the node's LRM has exited cleanly, with no guest still running."""
     restarted: bool = False

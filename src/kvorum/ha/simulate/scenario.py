@@ -42,7 +42,7 @@ class Scenario:
     status: ManagerStatus
     batches: tuple[tuple[Mapping[str, Any], ...], ...]
     sizes: Mapping[str, Usage] = field(default_factory=dict)
-    """The configured sizes of guests, including guests that are added later."""
+    """Each guest's configured CPUs and memory. This includes guests that a command adds later."""
     usages: Mapping[str, Usage] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
     """Warnings about the scenario, such as unknown fields that were ignored."""

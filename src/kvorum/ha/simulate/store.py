@@ -91,10 +91,11 @@ class Store:
     def send(
         self, node: str, life: int, change: Transaction, on_answer: Answer, reached: Collection[str] = ()
     ) -> None:
-        """Send a change. ``on_answer`` is called with whether it was committed.
+        """Send a change to the store. ``on_answer`` is told whether the change was committed.
 
-        If the sender's view has no quorum or has lost a member, the change stays pending. In that case, only
-        the members in ``reached`` receive the change, and their copies show it before it is committed.
+        If the sender has no quorum or has lost contact with a member, the change stays pending. Only the
+        members in ``reached`` then receive it. Their copies of the store show the change although it is not
+        committed yet.
         """
         view = self.views[node]
         if view is not None and view.quorate and node not in self.broken:

@@ -270,9 +270,10 @@ class World:
             self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
-        """Returns whether a node still believes that ``members`` have quorum through the device's vote.
+        """Returns whether the node ``name`` still believes that ``members`` have the quorum device's vote.
 
-        This requires that the node's view consists of exactly these members, and has lost none of them.
+        The node's view of the membership must consist of exactly these members, and must depend on that vote.
+        The node must also still be in contact with all of them.
         """
         view = self.store.views[name]
         return (

@@ -144,7 +144,10 @@ def with_digest(ctx: Context, found: Row) -> Row:
 async def write(
     ctx: Context, edit: Callable[[Configuration], Configuration], digest: str | None = None
 ) -> None:
-    """Apply ``edit`` to both configuration files. Raises ``Conflict`` after a concurrent change."""
+    """Apply ``edit`` to notifications.cfg and to the file with the targets' secrets.
+
+    Raises ``Conflict`` if somebody else has changed one of the files meanwhile.
+    """
     files = {path: ctx.store.read(path) for path in (FILE, PRIVATE_FILE)}
     expect = [Expect.as_read(path, file) for path, file in files.items()]
     if digest:
