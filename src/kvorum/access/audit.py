@@ -40,9 +40,9 @@ LONGEST_LINE = 4096
 MAX_PARAMETERS = 64
 ANONYMOUS_LOG_INTERVAL_S = 60.0
 MAX_ANONYMOUS_NETWORKS = 1000
-"""The maximum number of addresses whose unauthenticated failures are counted separately.
+"""The maximum number of client networks that each have a counter for failed, unauthenticated calls.
 
-Further addresses share one counter.
+All further networks share one counter.
 """
 
 LOGGED_PARAMETERS = frozenset(

@@ -77,9 +77,9 @@ class Authentication:
         self._generation = (b"", b"")
         self._former_keys: tuple[tuple[rsa.RSAPublicKey, ...], float] = ((), 0.0)
         self._former_logout = 0
-        """The Unix time of root's last logout, as ``keep_root_tickets`` found it.
+        """The Unix time of root's last logout before this node joined or left a cluster.
 
-        The time is copied here because joining a cluster replaces the file that records logouts.
+        ``keep_root_tickets`` saves the time here, because a join replaces the file that records logouts.
         """
         self._seen_nonces: dict[str, float] = {}
         """The nonces of recently accepted calls from other nodes, each with its time.
@@ -220,7 +220,7 @@ class Authentication:
         return csrf_valid(self._keys.csrf_secret, f"webauthn:{random}:{user}", token, self._clock())
 
     def console_ticket(self, user: str, path: str) -> str:
-        """Returns a ticket for the console of the object at ``path``."""
+        """Returns a ticket for the console of the guest or node with the ACL path ``path``."""
         return console_ticket(self._keys.private, user, path, self._clock())
 
     def console_ticket_valid(self, ticket: str, user: str, path: str) -> bool:

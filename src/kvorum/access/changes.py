@@ -24,14 +24,17 @@ from kvorum.core.errors import Conflict
 from kvorum.store import Expect, Operation, Store, Write, expect_digest, transact_with_retry
 
 ATTEMPTS = 8
-"""The maximum number of attempts. An attempt fails if someone else changes the files in the meantime."""
+"""How many times an edit is tried if others keep changing the access control files at the same time."""
 
 T = TypeVar("T")
 
 
 @dataclass(slots=True)
 class Draft:
-    """The parsed access control files during an edit. To change a file, assign to its attribute."""
+    """The parsed access control files during an edit.
+
+    Each attribute holds one file. To change a file, assign a new value, as in ``draft.users = …``.
+    """
 
     users: UserConfig
     realms: RealmConfig
@@ -149,7 +152,7 @@ async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
 async def remove_with_rights(
     store: Store, operation: Operation, expected: Expect, vmid: int, *, who: str
 ) -> None:
-    """Remove a guest, its permissions and its membership in a pool in one transaction.
+    """Remove a guest together with its permissions and pool membership, all in one transaction.
 
     ``operation`` removes the guest's configuration file, and ``expected`` is the version that this file must
     still have. Raises the same errors as ``Store.transact``.

@@ -86,7 +86,10 @@ class Keys:
         return self._ended.of(self._store.read(sessions.FILE))
 
     def may_call(self, node: str, call: NodeCall) -> bool:
-        """Returns whether the signature of ``node`` is accepted for this call."""
+        """Returns whether ``node`` may make this call.
+
+        In general, only cluster members may (see ``listed``).
+        """
         return may_call(self._store, node, call)
 
     @property

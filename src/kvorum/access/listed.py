@@ -1,4 +1,7 @@
-"""Checks that a calling node belongs to the cluster, because a removed node may still have the keys."""
+"""Checks that a calling node belongs to the cluster.
+
+A valid signature is not enough, because a removed node may still have the cluster's signing key.
+"""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class Realm(ABC):
 
 
 class PamRealm(Realm):
-    """The realm of the node's Linux users, whose passwords PAM checks (pam(7)).
+    """The realm of the node's Linux users. Their passwords are checked with PAM (pam(7)).
 
     Only a process that runs as root can check the passwords of other users.
     """

@@ -30,7 +30,7 @@ def read(file: File | None) -> Mapping[str, int]:
 
 
 async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_clock) -> None:
-    """Invalidate all previous tickets of the users. Raises the same errors as ``Store.transact``."""
+    """Invalidate all tickets issued to ``users`` so far. Raises the same errors as ``Store.transact``."""
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file, now = store.read(FILE), int(clock())

@@ -104,5 +104,5 @@ def age_s(hexadecimal: str, now: float) -> float | None:
 
 
 def stamp(now: float) -> str:
-    """Format a Unix time as the hexadecimal timestamp that statements contain."""
+    """Format a Unix time as a hexadecimal timestamp, for use in tickets and CSRF tokens."""
     return f"{int(now):08X}"

@@ -29,7 +29,7 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""The divisor that is applied to a user's failures from all addresses when the delay is calculated.
+"""How many of a user's failed logins from any address count as one failure from the client's address.
 
 For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
 """
@@ -108,7 +108,7 @@ class Throttle:
         return entry
 
     def _forget_one(self) -> None:
-        """Drop the least recently used entry for which no attempt is waiting."""
+        """Drop the least recently used failure counter. Counters with waiting login attempts are skipped."""
         for key, entry in self._entries.items():
             if not entry.waiting:
                 del self._entries[key]

@@ -102,7 +102,7 @@ def challenge_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, now: 
 
 
 def console_ticket(key: rsa.RSAPrivateKey, user: str, path: str, now: float) -> str:
-    """Returns a ticket for the console of the object at ``path``."""
+    """Returns a ticket for the console of a guest or node. ``path`` is its ACL path, such as ``/vms/100``."""
     return sign(key, f"PVEVNC:{stamp(now)}", f"{user}:{path}")
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 DEFAULT = Path("/var/cache/kvorum/lab")
 
 _held: dict[Path, int] = {}
-"""Descriptors of the folders that this process holds until it ends."""
+"""The descriptors of the folders that this process has locked against removal until it ends."""
 
 
 def cache_dir() -> Path:

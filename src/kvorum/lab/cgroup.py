@@ -14,11 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _FAST_FREEZE_S = 1.0
-"""Seconds within which the kernel freezes all processes that can be frozen."""
+"""How many seconds to wait for a freeze before checking whether a process is stuck in the kernel."""
 
 
 def hierarchy(mountinfo: str) -> Path | None:
-    """Returns the mount point of the version 2 hierarchy from the text of /proc/self/mountinfo, if any."""
+    """Returns the mount point of cgroup v2, or ``None``.
+
+    ``mountinfo`` is the text of /proc/self/mountinfo.
+    """
     for line in mountinfo.splitlines():
         fields = line.split()
         kind = fields[fields.index("-") + 1]

@@ -45,7 +45,7 @@ class Lab:
     # --- the whole lab -------------------------------------------------------------------------------------
 
     def up(self, lab: plan.Plan, roots: Mapping[str, Path], page_port: int | None = 8006) -> None:
-        """Create and boot the machines that the plan ``lab`` describes, and wait until all are up.
+        """Create and boot the machines that are defined in ``lab``, and wait until all are up.
 
         ``roots`` maps each kind of machine ("node" and "plain") to its root file system. ``page_port`` is a
         port on the host's 127.0.0.1, which is forwarded to the web page of the first node (port 8006). If it
@@ -222,7 +222,7 @@ class Lab:
         return self.places.password.read_text().strip()
 
     def states(self) -> dict[str, str]:
-        """Returns the state of each machine by its name: booting, running, frozen, cut or off."""
+        """Returns the state of each machine by name: booting, running, frozen, off, or cut (a power cut)."""
         machines = self.status()["machines"]
         assert isinstance(machines, list)
         return {machine["name"]: machine["state"] for machine in machines}
@@ -284,7 +284,10 @@ class Lab:
 
     @contextmanager
     def _init_of(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
-        """Yields a pidfd of the machine's init, and the control group to join (None for ``switch``)."""
+        """Yields a pidfd of the machine's init, and the machine's control group.
+
+        The pseudo-machine ``switch`` has ``None`` as its control group.
+        """
         answer, (init,) = self._request("enter", machine=machine)
         group = answer["cgroup"]
         try:
@@ -313,7 +316,7 @@ class Lab:
         self._request("cut", machine=machine)
 
     def power(self, machine: str) -> None:
-        """Switch on a machine that was cut or shut down, and wait until it is up."""
+        """Switch on a machine after a power cut or a shutdown, and wait until it is up."""
         self._request("power", machine=machine)
 
     def freeze(self, machine: str) -> None:

@@ -106,7 +106,7 @@ def find_deb(choice: str) -> Path | None:
 
 
 def cached_roots(wanted: plan.Plan, deb: Path | None) -> dict[str, Path]:
-    """Returns the root file systems that ``wanted`` needs, and builds those that the cache lacks."""
+    """Returns a root file system for each kind of machine in ``wanted``, and builds it if it isn't cached."""
     from kvorum.lab.rootfs import cached_root
 
     roots = {}
@@ -153,7 +153,7 @@ def _print_status(told: dict[str, object]) -> None:
 
 
 _COMMAND_FOLLOWS = {"allow_interspersed_args": False}
-"""Click settings that leave all words after the machine's name unparsed, even ``-h``.
+"""The settings that stop Click from parsing the words after the machine's name, even ``-h``.
 
 Those words are meant for another program.
 """

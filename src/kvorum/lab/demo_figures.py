@@ -66,13 +66,16 @@ class Leg:
 
 
 def counts(chunks: Iterable[Chunk]) -> list[int]:
-    """Returns the numbers counted on the serial console, in their order. Incomplete lines are skipped."""
+    """Returns the numbers that the guest has printed on its serial console, in order.
+
+    Incomplete lines are skipped.
+    """
     stream = b"".join(chunk.content for chunk in sorted(chunks))
     return [int(match[1]) for match in _COUNT.finditer(stream)]
 
 
 def audit(numbers: Sequence[int]) -> Audit:
-    """Find missing, repeated and disordered numbers. Raises ``ValueError`` if there is no number at all."""
+    """Check the numbers for gaps, repeats and wrong order. Raises ``ValueError`` if ``numbers`` is empty."""
     if not numbers:
         raise ValueError(
             "the guest's serial console showed no count: was it connected, and did the guest boot?"

@@ -52,7 +52,7 @@ UNUSED = (
     "libssl",
     "perl",
 )
-"""Dependencies that only an installed system needs. They are not unpacked."""
+"""Dependencies that are not unpacked, because they are needed only in an installed system."""
 MODULES = (
     "virtio_pci", "virtio_console", "virtio_blk", "virtio_scsi", "sd_mod", "ata_piix",
     "virtio_net", "virtio_rng", "virtio_balloon", "evdev", "button",
@@ -110,7 +110,7 @@ def _own_key() -> str:
 
 
 def _make_current(say: Say) -> Path:
-    """Build an image from the latest packages in the Debian archive, unless it is cached already."""
+    """Returns an image with the latest packages from the Debian archive, and builds it if it isn't cached."""
     images = _images()
     apt = Apt(images / f"apt-{SUITE}", suite=SUITE)
     say("asking the Debian archive for packages")
@@ -128,7 +128,10 @@ def _make_current(say: Say) -> Path:
 
 
 def _make(apt: Apt, packages: Sequence[str], scratch: Path, say: Say) -> Path:
-    """Build the image in ``scratch``: unpack packages, compile, pack the root, write the disk."""
+    """Build the image in ``scratch``.
+
+    This unpacks the packages, compiles pulse.c, creates the initramfs and writes the disk.
+    """
     root = scratch / "root"
     say(f"unpacking {len(packages)} packages")
     apt.unpack(packages, root)

@@ -19,11 +19,11 @@ from kvorum.lab import cache
 
 DEVICE = "/dev/kvm"
 _RESULT_FILE = Path("run/kvorum/accelerator.json")
-"""The file with a node's test result, relative to the node's root."""
+"""The file with the result of a node's KVM test, relative to the node's root directory."""
 
 
 class _Node(msgspec.Struct, frozen=True):
-    """A node's result file, reduced to the field that the lab needs.
+    """The result of a node's KVM test, as read from ``_RESULT_FILE``.
 
     The file's boot id is ignored, because a node's boot id differs from the host's.
     """
@@ -37,7 +37,10 @@ class _CachedResult(msgspec.Struct, frozen=True):
 
 
 def runs_guests() -> bool:
-    """Returns whether KVM can run guests here: True unless a node's test failed since the host booted."""
+    """Returns whether KVM can run guests on this host.
+
+    KVM is assumed to work, unless a node's KVM test has failed since the host booted.
+    """
     try:
         kept = msgspec.json.decode(_cache_file().read_bytes(), type=_CachedResult)
     except (FileNotFoundError, msgspec.MsgspecError):

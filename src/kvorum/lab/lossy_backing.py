@@ -38,7 +38,10 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
 
 
 def persist(folder: Path, change: Change) -> None:
-    """Make a change durable. Write the file's content first, then replace the file ``names`` atomically."""
+    """Save the data of one sync in ``folder``.
+
+    The synced file's content is written first. Then the metadata file ``names`` is replaced atomically.
+    """
     if change.is_file:
         descriptor = os.open(folder / str(change.ino), os.O_WRONLY | os.O_CREAT, 0o600)
         try:

@@ -122,7 +122,7 @@ class LossyDisk:
         return len(inode.target.encode()) or len(self._contents.get(ino, Content()).data)
 
     def links(self, ino: int) -> int:
-        """Returns an inode's link count. For a directory it is always 2, which programs accept."""
+        """Returns an inode's link count. For a directory it is always 2, which is good enough in practice."""
         if self.inode(ino).is_directory:
             return 2
         return sum(list(i.entries.values()).count(ino) for i in self._inodes.values())

@@ -31,7 +31,10 @@ _TOOL_TIMEOUT_S = 60.0
 
 
 class MachineRuntime:
-    """A machine's processes, mounts and ports. ``state`` is booting, running, frozen, off or cut."""
+    """A lab machine's processes, mounts and switch ports.
+
+    ``state`` is booting, running, frozen, off, or cut (after a power cut).
+    """
 
     def __init__(
         self,

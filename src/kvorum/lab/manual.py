@@ -1,4 +1,4 @@
-"""Describes the commands of ``kvorum`` for its man page, from their own declarations."""
+"""Generates the entries of the man page of ``kvorum`` from the commands' Click and argparse definitions."""
 
 from __future__ import annotations
 

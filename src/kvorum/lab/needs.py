@@ -1,7 +1,7 @@
 """Checks whether this host can run a lab, and describes the first obstacle in one sentence.
 
-``main`` checks only for obstacles that installing a package can't fix. It needs nothing but Python's standard
-library, so that ``make lab`` can call it before anything is installed.
+``make lab`` calls ``main`` before anything is installed. So ``main`` needs nothing but Python's standard
+library, and does not report missing packages.
 """
 
 from __future__ import annotations
@@ -95,7 +95,10 @@ def missing(host: Host) -> str | None:
 
 
 def fatal_obstacle(host: Host) -> str | None:
-    """Returns a message about the first obstacle that installing a package can't fix, or ``None``."""
+    """Returns a message that says why this host can't run a lab, or ``None``.
+
+    Missing packages are not reported here, because they can be installed.
+    """
     if host.uid != 0:
         return "The lab needs root. Run it with sudo."
     if lacking := [name for bit, name in _CAPABILITIES.items() if not host.capabilities >> bit & 1]:
@@ -131,9 +134,9 @@ def fatal_obstacle(host: Host) -> str | None:
 
 
 def main() -> int:
-    """Check for obstacles that installing a package can't fix.
+    """Check whether this host can run a lab, apart from missing packages.
 
-    If there is one, print it and return 1. Otherwise return 0.
+    If it can't, print the reason and return 1. Otherwise return 0.
     """
     if lack := fatal_obstacle(inspect_host()):
         print(lack, file=sys.stderr)

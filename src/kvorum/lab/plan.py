@@ -17,7 +17,7 @@ GUEST_NETWORK = 2
 """The guests' network. Each node connects it to its bridge vmbr0."""
 NETWORKS = (*LINKS, GUEST_NETWORK)
 LAB_HOST = 254
-"""The last octet of the lab's own address in each network."""
+"""The last octet of the switch's address in each network. The host reaches the machines from this address."""
 NODES_MAX = 32
 PLAIN_MAX = 8
 PLAIN_FIRST = 201
@@ -32,7 +32,7 @@ CLOCKED_UNITS = (
     "pve-ha-crm.service",
     "pve-ha-lrm.service",
 )
-"""The units of Kvorum's daemons, whose clock ``kvorum lab clock`` shifts."""
+"""The systemd units of Kvorum's daemons. ``kvorum lab clock`` shifts the time for these units."""
 PACKAGES = (
     "systemd",
     "systemd-sysv",

@@ -32,7 +32,7 @@ REPOSITORY = "usr/share/kvorum-lab/packages"
 MAX_CACHED = 2
 """The number of roots that stay in the cache, for each variant and layer."""
 FORMAT = 1
-"""A part of every key. It must be increased when this module builds roots differently."""
+"""A version number in every cache key. Increase it when this module builds roots differently."""
 BUILD_S = 1800
 """The longest time for one step of a build, including downloads, in seconds."""
 BUILD_PACKAGES = (
@@ -56,7 +56,7 @@ BUILD_PACKAGES = (
     "python3-dev",
     "python3-venv",
 )
-"""The packages of the variant ``build``, which compiles Kvorum's dependencies for Debian 13's Python."""
+"""The packages of the ``build`` root, in which Kvorum's dependencies are compiled for Debian 13's Python."""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -191,7 +191,7 @@ def _check_host() -> None:
 
 
 def _build_atomically(root: Path, build: Callable[[Path], None]) -> Path:
-    """Build ``root`` in a temporary directory and rename it when complete, unless it exists already."""
+    """Build ``root`` if it does not exist yet. It is built in a temporary directory and then renamed."""
     if root.is_dir():
         os.utime(root)
         return root

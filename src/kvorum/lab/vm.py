@@ -109,7 +109,7 @@ class Vm:
         return done
 
     def shell(self, script: str, **options: Any) -> str:
-        """Run a shell script up to the first command that fails, and return its output."""
+        """Run a shell script and return its output. The script stops at the first command that fails."""
         return self.run("sh", "-euc", script, **options).stdout
 
     def python(self, script: str, *arguments: str, **options: Any) -> str:

@@ -33,7 +33,7 @@ from kvorum.storage.kind import StorageKind
 T = TypeVar("T")
 ALGORITHMS = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 BATCH_BYTES = 1 << 20
-"""The maximum number of bytes that are buffered in memory."""
+"""The number of incoming bytes that are collected in memory before they are written to the file."""
 
 _PREFIX = ".arriving-"
 _STALE_AFTER_S = 86400.0

@@ -17,7 +17,10 @@ MAX_BYTES = 64 << 20
 
 
 def names(path: Path) -> frozenset[str]:
-    """Returns the names of a volume's snapshots. Raises ``StorageError`` if the volume is too large."""
+    """Returns the names of a volume's snapshots.
+
+    Raises ``StorageError`` if the volume is too large to have snapshots (over ``MAX_BYTES``).
+    """
     if (size := path.stat().st_size) > MAX_BYTES:
         raise StorageError(
             f"'{path.name}' can't have snapshots, because it is raw and has {size >> 20} MiB, more than "
@@ -45,7 +48,7 @@ def take(path: Path, name: str) -> None:
 
 
 def roll_back(path: Path, name: str) -> None:
-    """Copy a snapshot back into the volume's file, which keeps its owner.
+    """Copy a snapshot back into the volume's file. The file's owner does not change.
 
     An interrupted call can be repeated.
     """

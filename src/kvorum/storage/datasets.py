@@ -76,7 +76,7 @@ class Datasets:
             self._mount(new)
 
     def roll_back(self, dataset: str, snapshot: str) -> None:
-        """Roll back a disk that is not in use to its latest snapshot."""
+        """Roll back a disk to its latest snapshot. The disk must not be in use."""
         with _MOUNT_LOCK:
             self._unmount(dataset)  # removes old content from the kernel's cache
             try:
@@ -137,5 +137,8 @@ def destroy_read_clone(pool: str, name: str) -> None:
 
 
 def _depends_on(origin: str, dataset: str) -> bool:
-    """Returns whether a clone with this ``origin`` depends on ``dataset``, which is a disk or a snapshot."""
+    """Returns whether a ZFS clone was made from ``dataset``, which is a disk or a snapshot.
+
+    ``origin`` is the clone's ZFS property of that name, such as ``POOL/DISK@SNAPSHOT``.
+    """
     return dataset in (origin, origin.partition("@")[0])

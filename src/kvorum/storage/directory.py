@@ -51,7 +51,7 @@ FOLDER_KEYS = (
     "path", "format", "preallocation", "mkdir", "create-base-path", "create-subdirs", "is_mountpoint",
     "content-dirs", "prune-backups", "maxfiles", "max-protected-backups",
 )  # fmt: skip
-"""The settings of every kind that stores its content in a directory."""
+"""The settings that all directory-based storages have (``dir``, ``btrfs``, ``nfs`` and ``cifs``)."""
 
 _FORMATS = ("raw", "qcow2")
 _VMDK = re.compile(r"\d+/[A-Za-z0-9_.-]+\.vmdk")
@@ -311,7 +311,7 @@ class DirectoryStorage(DiskStorage):
         return disk
 
     def _find_linked_clones(self, base: DiskName) -> list[VolumeId]:
-        """Returns the linked clones of a base, by checking which backing file each qcow2 header names."""
+        """Returns the linked clones of a base: the qcow2 images that have the base as their backing file."""
         found = []
         for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")

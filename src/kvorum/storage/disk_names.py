@@ -24,7 +24,7 @@ class DiskName:
     """The parts of a disk's name."""
 
     folder: int
-    """The id of the guest whose folder contains the file."""
+    """The name of the file's folder, which is a guest id."""
     vmid: int
     """The guest id in the file name. It may differ from ``folder`` if a user chose the name."""
     rest: str
@@ -76,15 +76,15 @@ class DiskName:
         return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)
 
     def with_backing_file(self, backing_file: str) -> DiskName:
-        """Returns a copy of this name whose ``parent`` is the base that ``backing_file`` refers to.
+        """Returns a copy of this name, with ``parent`` set according to the image's backing file.
 
-        ``backing_file`` comes from the image's qcow2 header. If it is not a base on the same storage,
-        ``parent`` is empty.
+        ``backing_file`` comes from the image's qcow2 header. If it is a base on the same storage, ``parent``
+        is that base. Otherwise ``parent`` is empty.
         """
         match = _BACKING.fullmatch(backing_file)
         return replace(self, parent=match["base"] if match else "")
 
     @property
     def backing_file(self) -> str:
-        """The backing file that a linked clone's qcow2 header must name, or "" for other disks."""
+        """The expected backing file in a linked clone's qcow2 header, or "" for other disks."""
         return f"../{self.parent}" if self.parent else ""

@@ -29,7 +29,10 @@ _NUMBER = re.compile(r"(?:vm|base)-\d+-disk-(\d+)")
 
 
 class DiskStorage(StorageKind):
-    """The base class of storages that hold guests' disks. A new disk gets the guest's first free number."""
+    """The base class of storages that hold guests' disks.
+
+    By default, a new disk is named ``vm-VMID-disk-N``, with the lowest N that is free.
+    """
 
     # Hooks for the kinds of storage
 
@@ -52,7 +55,7 @@ class DiskStorage(StorageKind):
         """
 
     async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
-        """Initialize the disk that ``_claim`` has created as an empty image of ``size_bytes``."""
+        """Write an empty image of ``size_bytes`` to a disk that ``_claim`` has just created."""
         format = self.format(volume)
         await images.create(self.path(volume), format, size_bytes, self._preallocation(format))
 
@@ -155,7 +158,7 @@ class DiskStorage(StorageKind):
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
     ) -> VolumeId:
-        """Create an empty disk and return its id. Without a ``name``, the disk gets the first free number.
+        """Create an empty disk and return its id. Without a ``name``, it is the first free ``disk-N``.
 
         For a linked clone, ``base`` is the name of the template's disk. ``claim`` is an optional function
         that creates the disk in place of ``_claim``. It must raise the same errors as ``_claim``.
@@ -212,7 +215,7 @@ class DiskStorage(StorageKind):
 
 
 def numbers(names: Iterable[str]) -> frozenset[int]:
-    """Returns the numbers in names of the form ``vm-VMID-disk-N`` or ``base-VMID-disk-N``."""
+    """Returns the number N of each name that has the form ``vm-VMID-disk-N`` or ``base-VMID-disk-N``."""
     matches = (_NUMBER.match(name) for name in names)
     return frozenset(int(match[1]) for match in matches if match)
 

@@ -154,7 +154,7 @@ async def _request(
 async def _addresses(host: str) -> list[str]:
     """Returns the IP addresses of a host, or an empty list if this node can't resolve its name.
 
-    That is no error, because in some networks only the proxy can resolve external names.
+    A failed lookup is not an error, because in some networks only the proxy can resolve external names.
     """
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):

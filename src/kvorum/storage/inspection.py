@@ -24,9 +24,10 @@ FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
 _READ_ERRORS = tuple(
     map(os.strerror, (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE))
 )
-"""The texts that end qemu-img's error message when it can't read a file, such as "Input/output error".
+"""The error texts that mean that a file can't be read, such as "Input/output error".
 
-qemu-img has the same exit status for a read error and for an invalid image, so the message must be checked.
+qemu-img has the same exit status for a read error and for an invalid image. Only the end of its error message
+tells them apart.
 """
 
 

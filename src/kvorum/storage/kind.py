@@ -76,7 +76,7 @@ class Capabilities:
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
     owners: bool = True
-    """Whether a guest's uid can be made the owner of a file. If not, only root can open the files."""
+    """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
         """Returns who takes the snapshots of a running guest's volume in ``format``: QEMU or the storage.
@@ -96,7 +96,7 @@ class Source:
     path: Path
     format: str
     snapshot: str = ""
-    """The snapshot inside the image, or "" for the current content."""
+    """The name of the internal snapshot to copy, or "" to copy the image's current content."""
 
 
 _SNAPSHOT_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]{1,39}")
@@ -121,7 +121,7 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, directory: Path) -> StorageStatus:
-        """Returns the space of a directory's file system. Blocks. Raises ``OSError``."""
+        """Returns the free and used space of a directory's file system. Blocks. Raises ``OSError``."""
         info = os.statvfs(directory)
         total, free, avail = (count * info.f_frsize for count in (info.f_blocks, info.f_bfree, info.f_bavail))
         return cls(total=total, used=total - free, avail=avail)
@@ -172,7 +172,7 @@ class StorageKind(ABC):
     type: ClassVar[str]
     """The name of the kind in storage.cfg."""
     keys: ClassVar[tuple[str, ...]]
-    """The kind's settings in storage.cfg, in addition to the common ones."""
+    """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     holds: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
 
@@ -227,7 +227,7 @@ class StorageKind(ABC):
 
     @abstractmethod
     def path(self, volume: VolumeId) -> Path:
-        """Returns the path of a volume for QEMU, without accessing it.
+        """Returns the path at which QEMU opens a volume. Does no I/O.
 
         Raises ``StorageError`` for an invalid name.
         """

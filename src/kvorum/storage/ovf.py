@@ -308,7 +308,7 @@ def _host_name(text: str) -> str:
 
 
 def settings(machine: Appliance) -> dict[str, object]:
-    """Returns the guest settings for a machine, without disks and network cards."""
+    """Returns the guest settings for an imported appliance, except for its disks and network cards."""
     found: dict[str, object] = {"cores": machine.cores, "memory": machine.memory_mib}
     if machine.sockets > 1:
         found["sockets"] = machine.sockets

@@ -26,7 +26,7 @@ _TYPES: Mapping[str, str] = {
 
 
 def ostype(names: Iterable[str]) -> str:
-    """Returns the ``ostype`` for a system with these names, or "" if none is known."""
+    """Returns the ``ostype`` for the first known operating system in ``names``, or "" if there is none."""
     for name in names:
         for pattern, found in _TYPES.items():
             if re.search(pattern, name.lower().replace("_", " ")):

@@ -22,8 +22,8 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
     The password is read from its file in priv/storage. For the setting ``password``, the older file
     priv/NAME.cred serves as a fallback.
 
-    In either file, the line ``password=…`` counts, and other lines such as ``username=…`` are ignored. If
-    there is no line ``password=…``, the first line is taken as the password.
+    In either file, the password is taken from the line ``password=…``. Other lines, such as ``username=…``,
+    are ignored. If there is no line ``password=…``, the whole first line is the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:
@@ -39,7 +39,7 @@ def put_password(storage: str, password: str, setting: str = "password") -> list
 
 
 def drop_passwords(store: Store, storage: str, *secrets: str) -> list[Operation]:
-    """Returns the store operations that remove these secrets of a storage, if it has them."""
+    """Returns the store operations that remove the storage's passwords named in ``secrets``, if set."""
     paths = (path for setting in secrets for path in _paths(storage, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
 

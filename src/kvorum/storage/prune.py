@@ -40,7 +40,11 @@ _MAX_KEEP = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """One backup. ``mark`` is ``keep``, ``remove``, ``protected``, or ``renamed`` (which is kept too)."""
+    """A backup, with the decision whether to prune it.
+
+    ``mark`` is ``keep``, ``remove``, ``protected`` or ``renamed``. A backup counts as renamed if it has a
+    non-standard name. Protected and renamed backups are kept.
+    """
 
     volid: str
     type: str
@@ -95,7 +99,7 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
 
 
 def _kept(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
-    """Returns the indexes of the times to keep. The times are sorted, newest first."""
+    """Returns the indexes of the backups to keep. ``times`` has the backups' times, newest first."""
     counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
     if not counts:
         return set(range(len(times)))

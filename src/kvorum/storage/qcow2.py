@@ -13,7 +13,10 @@ _MAX_NAME_BYTES = 1023
 
 
 def virtual_size(path: Path) -> int | None:
-    """Returns an image's virtual size in bytes; ``None`` if it is not qcow2. Blocks. Raises ``OSError``."""
+    """Returns the virtual size of a qcow2 image in bytes, or ``None`` if the file is not qcow2.
+
+    This function blocks, and raises ``OSError``.
+    """
     with path.open("rb") as file:
         header = file.read(32)
     return int.from_bytes(header[24:32], "big") if header[:4] == _MAGIC and len(header) == 32 else None

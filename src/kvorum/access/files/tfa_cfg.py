@@ -84,7 +84,7 @@ class UserFactors:
     def is_required(self) -> bool:
         """Whether the user needs a second factor to log in.
 
-        U2F and Yubico factors count too, although this version can't check them.
+        This is true even if the user has only U2F or Yubico factors, which this version can't check.
         """
         foreign = any(self.more.get(kind) for kind in ("u2f", "yubico"))
         return foreign or self.recovery_left > 0 or any(factor.enable for factor in self.entries)

@@ -228,9 +228,10 @@ class _Broken(ValueError):
 
 
 class _Again(_Broken):
-    """Raised for a line that repeats a record from an earlier line.
+    """Raised for a duplicate line, such as a second line for the same user.
 
-    If that record is edited or removed later, the change applies to both lines.
+    The duplicate is ignored. If the user or other record is later edited or removed, the change applies to
+    both lines.
     """
 
     def __init__(self, cause: str, keys: Iterable[_Key]) -> None:

@@ -13,9 +13,9 @@ from kvorum.access.files.user_cfg import Group, User
 from kvorum.core.errors import AuthenticationError
 
 DEFAULT_CLAIM = "subject"
-"""The value of the option ``username-claim`` if it is not set."""
+"""The default value of the option ``username-claim``."""
 _CLAIMS = {"subject": "sub", "username": "preferred_username", "upn": "upn"}
-"""Maps the aliases that the option ``username-claim`` accepts to the real names of the claims."""
+"""The real claim name for each alias in the option ``username-claim``, such as ``sub`` for ``subject``."""
 
 
 def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:

@@ -23,7 +23,7 @@ class Extent(NamedTuple):
     """The disk data of one extent."""
 
     size: int
-    """The number of disk bytes that the extent covers. Bytes outside its runs are zero."""
+    """The number of disk bytes that the extent covers, including the zeros that ``runs`` leaves out."""
     runs: tuple[Run, ...]
 
 
@@ -78,7 +78,7 @@ class ArchiveReader:
         return Run(run.device, run.offset, run.data[: max(0, size - run.offset)])
 
     def _read(self, size: int) -> bytes | memoryview:
-        """Returns exactly ``size`` bytes, or fewer at the end of the stream."""
+        """Returns the next ``size`` bytes. The result is shorter only if the stream ends first."""
         data = self._stream.read(size)
         if len(data) == size or not data:
             return data

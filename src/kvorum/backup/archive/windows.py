@@ -123,7 +123,10 @@ class ArchiveWindows:
             at += size
 
     def _window(self, number: int) -> _Window:
-        """Returns a window. During sequential reads, the next window is decoded in the background."""
+        """Returns the disk data of extent ``number``.
+
+        During sequential reads, the next extent is decoded in the background.
+        """
         with self._lock:
             wanted = [number, number + 1] if number - 1 in self._windows else [number]
             for each in wanted:

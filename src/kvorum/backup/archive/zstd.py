@@ -25,9 +25,10 @@ _LEVEL = 1
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
 _MAX_BLOCKS = 32
-"""The number of blocks that are decompressed at a time when a frame is too long for one step.
+"""The number of blocks of a long frame that are decompressed at a time.
 
-A frame counts as short enough if its header declares a decompressed size of at most ``_MAX_BYTES``.
+A short frame is decompressed in one step. A frame is short if its header declares a decompressed size of at
+most ``_MAX_BYTES``.
 """
 _MAX_BYTES = _MAX_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
@@ -48,7 +49,10 @@ class _Piece(NamedTuple):
 
 @contextlib.contextmanager
 def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
-    """Yield a reader that decompresses a file from its current position. Threads decompress data ahead."""
+    """Yield a reader that decompresses a file from its current position.
+
+    The reader uses threads to decompress data before it is requested.
+    """
     with ThreadPoolExecutor(threads, "unzstd") as pool, ThreadPoolExecutor(1, "unzstd-long") as alone:
         reader = ZstdReader(file, pool, alone, threads + 1)
         try:

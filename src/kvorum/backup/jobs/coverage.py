@@ -51,10 +51,9 @@ def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], users
 
 
 def selections(options: Mapping[str, str]) -> int:
-    """Returns in how many ways a job selects its guests. A valid job uses exactly one.
+    """Returns how many of the options ``vmid``, ``pool`` and ``all`` a job uses to select its guests.
 
-    The three ways are ``vmid``, ``pool`` and ``all``. ``exclude`` counts as ``all``, and ``all 0`` does not
-    count.
+    A valid job uses exactly one. ``exclude`` counts as ``all``, and ``all 0`` does not count.
     """
     return sum(("vmid" in options, "pool" in options, _selects_all(options)))
 

@@ -140,9 +140,9 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
 def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
     """Check that the caller may use the settings in the backup, and the storages for the new volumes.
 
-    The settings need a check because somebody else may have written the backup. If the guest ``vmid`` exists
-    and already uses a bridge or a cloud-init snippet, the caller needs no privilege to keep it. Raises
-    ``PermissionDenied``.
+    The settings need a check because somebody else may have written the backup. If the restore overwrites a
+    guest, the caller needs no privilege for the bridges and cloud-init snippets that this guest already uses.
+    Raises ``PermissionDenied``.
     """
     registry = ctx.service(GuestManager).registry
     present = registry.config(vmid) if registry.exists(vmid) else None

@@ -47,7 +47,7 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
-"""The options that are not logged as ``--name value`` when the task log shows the ``vzdump`` command."""
+"""The options to leave out when a job's options are written to the task log as ``--name value``."""
 _FOR_ROOT = ("dumpdir", "script", "tmpdir", "job-id")
 _FOR_ADMINS = ("bwlimit", "ionice", "performance")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})

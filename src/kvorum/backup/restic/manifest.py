@@ -124,8 +124,9 @@ def next_manifest(
 ) -> Manifest:
     """Returns the manifest of a new backup. ``base`` is the manifest of the previous backup, if it is usable.
 
-    A piece keeps its old generation only if the disk's dirty bitmap shows that the piece is unchanged. All
-    other pieces get the new generation, or ``EMPTY`` if they have no data.
+    Each piece of a disk has a generation, which identifies the backup that last read the piece. A piece keeps
+    its old generation only if the disk's dirty bitmap shows that the piece is unchanged. All other pieces get
+    the new backup's generation, or ``EMPTY`` if they have no data.
     """
     generation = base.generation + 1 if base is not None else 1
     found = {}
@@ -154,7 +155,7 @@ def parse(text: bytes | str, name: str) -> Manifest:
 
 
 def _touched(extents: Iterable[Extent], size: int) -> bytearray:
-    """Returns one byte for each piece of a disk: 1 if an extent with data overlaps the piece, else 0."""
+    """Returns a flag for each piece of a disk: 1 if the piece overlaps an extent with data, else 0."""
     found = bytearray(_count(size))
     for extent in extents:
         if extent.data:

@@ -87,7 +87,7 @@ class MountedBackup:
         return data
 
     def read_all(self, pieces: Iterable[Piece]) -> Iterator[tuple[Piece, bytes]]:
-        """Yields each piece with its content, in order. Threads read the following pieces ahead."""
+        """Yields each piece with its content, in order. The next pieces are prefetched in threads."""
         ahead = deque[Future[tuple[Piece, bytes]]]()
         with ThreadPoolExecutor(READERS) as threads:
             for piece in pieces:
@@ -150,7 +150,7 @@ def mount_point(repository: Repository) -> Path:
 
 
 class LockWait:
-    """Waits before a restic command is retried, after the command has found the repository locked."""
+    """Waits between the retries of a restic command while the repository is locked."""
 
     def __init__(self, repository: Repository, say: SendReport) -> None:
         self._repository = repository

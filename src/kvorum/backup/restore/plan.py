@@ -38,7 +38,7 @@ class ArchiveDisk:
     """The disk's original storage, or empty if the disk was not on a storage."""
     format: str
     disk: Disk
-    """The drive as the backup's configuration defines it, with its options."""
+    """The drive's setting from the guest configuration in the backup, including the drive's options."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 _NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 _LOW_PRIORITY = 7
-"""The threshold for throttling.
+"""The ``ionice`` value at which throttling begins.
 
 If a backup's ``ionice`` is 7 or more, the backup is paused whenever it slows down its guest.
 """

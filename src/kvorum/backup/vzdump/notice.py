@@ -10,9 +10,9 @@ from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
 MAX_LINES = 4000
-"""The number of log lines in a notification, which is divided equally among the job's guests.
+"""The maximum number of log lines in a notification. Each of the job's guests gets an equal share.
 
-A guest's share is never less than 20 lines, so a very large job can exceed this number.
+A guest's share is never less than 20 lines, so a very large job can exceed the maximum.
 """
 DeliveryMethod = Literal["mail", "matchers", "nowhere"]
 

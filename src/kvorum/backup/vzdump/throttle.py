@@ -32,20 +32,24 @@ A less busy guest has idle time in which to catch up, so the backup is not pause
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""The number of work periods without a pause after which the worker is paused for a measurement.
+"""How many work periods may pass without a pause.
 
-This pause shows how fast the guest writes without the backup. A work period counts only if the guest is busy.
+After that many, the worker is paused to measure how fast the guest writes without the backup. A work period
+counts only if the guest is busy.
 """
 MAX_PAUSED_S = 1800.0
 MAX_SCRATCH_BYTES = 1 << 30
-"""The limit for the scratch files. Once they reach this size, the backup is no longer paused.
+"""The size of the scratch files at which the throttle stops pausing the backup.
 
 The scratch files hold the old content of blocks that the guest has overwritten during the backup. A second
 limit, ``MAX_PAUSED_S``, applies to the total length of the pauses. Beyond either limit, finishing the backup
 matters more than the guest's speed.
 """
 _DECAY_FACTOR = 0.8
-"""The weight that older measurements of the write rate keep each time a new measurement is added."""
+"""The decay in the moving average of the guest's write rate.
+
+Each time a new measurement is added, the older ones are multiplied by this factor.
+"""
 
 
 class Writes(NamedTuple):

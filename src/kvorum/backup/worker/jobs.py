@@ -76,7 +76,7 @@ class _Writing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
-    """The job of writing a VMA archive, reading it back to check it, and giving it its final name."""
+    """The job that writes a VMA archive, reads it back as a check, and gives it its final name."""
 
     archive: str
     compress: Literal["", "zst", "gz", "lzo"] = "zst"

@@ -81,7 +81,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: SendReport)
 
 
 class _Parts:
-    """Writes the header and the extents of an archive, and has the kernel write them to disk early."""
+    """Writes the header and the extents of an archive, and starts their writeback to disk early."""
 
     def __init__(self, packed: PartWriter, writeback: Writeback) -> None:
         self._packed = packed
@@ -143,7 +143,7 @@ def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
 
 
 def _read_back(path: Path) -> None:
-    """Check that the file can be read to its end, and has all data."""
+    """Read the new archive to its end, and check that no disk data is missing."""
     with opened(str(path)) as archive:
         for _ in archive.extents():
             continue

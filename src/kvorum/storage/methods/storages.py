@@ -56,7 +56,10 @@ class StoragePath(Parameters):
 
 
 class StorageSettings(Parameters):
-    """The settings of a storage. Options of specific kinds are passed to storage.cfg unchanged."""
+    """The settings of a storage in an API request.
+
+    Settings that are not declared here, such as an NFS storage's ``export``, go to storage.cfg unchanged.
+    """
 
     model_config = ConfigDict(extra="allow", populate_by_name=True, frozen=True)
 

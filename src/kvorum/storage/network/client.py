@@ -1,4 +1,4 @@
-"""Sends calls to worker processes, and handles their ``Progress`` and ``OnReserve`` messages."""
+"""Sends calls to worker processes, and handles their ``Progress`` and ``Reserving`` messages."""
 
 from __future__ import annotations
 

@@ -98,7 +98,7 @@ class Cancel:
 
 
 class MountedDirectory(DirectoryStorage):
-    """A directory storage that checks that its file system is still mounted."""
+    """A directory storage with an extra check: its file system must still be mounted."""
 
     def __init__(self, entry: StorageEntry, device: int) -> None:
         super().__init__(entry)

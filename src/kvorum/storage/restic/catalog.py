@@ -38,9 +38,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A change to a backup's metadata. A field that is ``None`` leaves the earlier value unchanged."""
 
     key: str
-    """The id of the backup's point in time. The data snapshot has the same id in a tag, which links the two.
+    """The id that links this record to the backup's data snapshot, which has the same id in a tag.
 
-    restic's own snapshot id can't serve as the link, because ``restic copy`` changes that id.
+    The id is that of the ``PointInTime`` from which the backup was made. restic's own snapshot id can't serve
+    as the link, because ``restic copy`` changes it.
     """
     number: int = 0
     """The record's sequence number within its backup.
@@ -50,7 +51,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     size: int | None = None
     """The size of the disks in bytes."""
     added: int | None = None
-    """The bytes that the backup has added to the repository."""
+    """The number of bytes that the backup has added to the repository."""
     notes: str | None = None
     protected: bool | None = None
     verification: Verification | None = None
