@@ -1,4 +1,4 @@
-"""Edits the users, groups, roles, permissions and pools in user.cfg. Pure.
+"""Edits the users, groups, roles, permissions and pools in user.cfg. Does no I/O.
 
 Each function takes a configuration and returns a new one. If a change is impossible, the function raises an
 error that names the affected object.

@@ -1,4 +1,4 @@
-"""Converts the words of a command line to the parameters of an API method. Pure.
+"""Converts the words of a command line to the parameters of an API method. Does no I/O.
 
 - ``--name value``, ``-name value`` and ``--name=value`` are equivalent.
 - A boolean may stand alone, or have the value 0 or 1 (on, off, yes, no, true, false).

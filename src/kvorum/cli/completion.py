@@ -1,4 +1,4 @@
-"""Generates the bash completion of every command from the table of commands. Pure.
+"""Generates the bash completion of every command from the table of commands. Does no I/O.
 
 The generated script finds guests, nodes, storages and configuration files in the node's /etc/pve, without
 calling a daemon. It gets the paths of the API from ``pvesh ls``.

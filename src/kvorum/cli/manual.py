@@ -1,4 +1,4 @@
-"""Generates the man pages: one for each program, from the same table as the commands. Pure.
+"""Generates the man pages: one for each program, from the same table as the commands. Does no I/O.
 
 They are written in roff with the macros of man(7). ``program_texts`` supplies the texts that are not in the
 table.

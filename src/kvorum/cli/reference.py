@@ -1,4 +1,4 @@
-"""Generates one Markdown page with all commands, one per line, from the table of commands. Pure."""
+"""Generates one Markdown page with all commands, one per line, from the table of commands. Does no I/O."""
 
 from __future__ import annotations
 

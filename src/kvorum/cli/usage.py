@@ -1,4 +1,4 @@
-"""Generates the help texts from the table of commands. Pure."""
+"""Generates the help texts from the table of commands. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks whether a node may create or join a cluster. Pure.
+"""Checks whether a node may create or join a cluster. Does no I/O.
 
 The joining node calls ``join_refusals`` and ``clock_refusals``, and the admitting node calls ``admit``. Each
 check returns all reasons for a refusal at once, as sentences. An empty list means that the check has passed.

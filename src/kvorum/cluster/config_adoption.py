@@ -1,4 +1,5 @@
-"""Decides what to write to the store if its corosync.conf differs from the one that Corosync runs. Pure.
+"""Decides what to write to the store if its corosync.conf differs from the one that Corosync runs. Does no
+I/O.
 
 There are two cases:
 

@@ -1,4 +1,5 @@
-"""Decides whether to keep a new corosync.conf, or to roll it back because the cluster lost quorum. Pure.
+"""Decides whether to keep a new corosync.conf, or to roll it back because the cluster lost quorum. Does no
+I/O.
 
 A new version is "on trial" until this decision is made. Each node decides on its own, but all nodes of a
 partition see the same members and so decide alike.

@@ -33,7 +33,8 @@ def missing_address(paths: Paths, node: str) -> str:
 
 
 def missing_address_message(configuration: Configuration, node: str, here: Collection[str]) -> str:
-    """Returns a message if one of the node's addresses in corosync.conf is not in ``here``, else "". Pure.
+    """Returns a message if one of the node's addresses in corosync.conf is not in ``here``, else "". Does no
+    I/O.
 
     ``here`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped, because
     Corosync checks them.

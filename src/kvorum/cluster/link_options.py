@@ -1,4 +1,4 @@
-"""Parses links as users write them: ``--link0 ADDR[,priority=N]``. Pure."""
+"""Parses links as users write them: ``--link0 ADDR[,priority=N]``. Does no I/O."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ async def silent_links(
 
 
 def reach_refusals(own: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
-    """Returns a refusal for each link on which a node of the cluster did not answer. Pure.
+    """Returns a refusal for each link on which a node of the cluster did not answer. Does no I/O.
 
     As long as at least one node answers, a node that is silent on all links is assumed to be powered off, and
     is ignored.

@@ -1,4 +1,4 @@
-"""Generates the OpenAPI 3.1 document of all declared methods. Pure.
+"""Generates the OpenAPI 3.1 document of all declared methods. Does no I/O.
 
 Numbered parameters (``net0`` … ``net31``) are combined into one pattern. Internal methods for calls between
 nodes are left out. The parameter ``volume`` takes the rest of the path and may contain slashes, which OpenAPI

@@ -1,4 +1,4 @@
-"""Generates the API reference in Markdown from the OpenAPI document. Pure.
+"""Generates the API reference in Markdown from the OpenAPI document. Does no I/O.
 
 There is one page for each area of the API. An area is a top-level path, such as ``/nodes``.
 """

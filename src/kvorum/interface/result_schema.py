@@ -1,4 +1,4 @@
-"""Derives the JSON schema of a method's answer from its annotated result type. Pure.
+"""Derives the JSON schema of a method's answer from its annotated result type. Does no I/O.
 
 The schema describes the output of ``encode.plain``, in which booleans are 0 and 1, and ``None`` inside an
 object is left out. No library generates schemas with these rules.

@@ -1,4 +1,4 @@
-"""Computes the results of ``kvorum lab demo`` from the recorded observations. Pure.
+"""Computes the results of ``kvorum lab demo`` from the recorded observations. Does no I/O.
 
 As the guest migrates, its serial output appears on one node after another. Each node records the chunks that
 it reads, with a timestamp. Sorting all chunks by time restores the complete output, even if a line began on

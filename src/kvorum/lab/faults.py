@@ -1,4 +1,4 @@
-"""Parses faults of the lab's networks and generates the packet filter rules for them. Pure.
+"""Parses faults of the lab's networks and generates the packet filter rules for them. Does no I/O.
 
 The lab's switch consists of three Linux bridges. Each fault is a rule in the ``forward`` hook of nftables'
 bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. The relayed web page and ``kvorum

@@ -1,4 +1,4 @@
-"""Models a file system in memory that loses all unsynced data at a power cut. Pure.
+"""Models a file system in memory that loses all unsynced data at a power cut. Does no I/O.
 
 ``kvorum lab up --lossy`` uses it. The model follows ext4 with its defaults (data=ordered, delayed allocation;
 ext4(5)):

@@ -1,4 +1,4 @@
-"""Generates the command that boots a lab machine, and the files that set up the machine. Pure."""
+"""Generates the command that boots a lab machine, and the files that set up the machine. Does no I/O."""
 
 from __future__ import annotations
 

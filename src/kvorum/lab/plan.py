@@ -1,4 +1,4 @@
-"""Defines a lab: its machines, their addresses, and their directories on the host. Pure.
+"""Defines a lab: its machines, their addresses, and their directories on the host. Does no I/O.
 
 Three networks connect the machines. Links 0 and 1 are for Corosync (198.18.10.0/24 and 198.18.11.0/24, from
 the range that RFC 2544 reserves for tests). The guests' network (198.18.12.0/24) is connected to each node's

@@ -1,4 +1,4 @@
-"""Lists the CPU models and machine types that a user can choose for a guest. Pure."""
+"""Lists the CPU models and machine types that a user can choose for a guest. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Describes certificates, and checks that an uploaded one matches its key. Pure."""
+"""Describes certificates, and checks that an uploaded one matches its key. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Validates the cluster-wide options in datacenter.cfg, and converts them for the API. Pure."""
+"""Validates the cluster-wide options in datacenter.cfg, and converts them for the API. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Converts an interface's API parameters to stanzas of /etc/network/interfaces, and back. Pure."""
+"""Converts an interface's API parameters to stanzas of /etc/network/interfaces, and back. Does no I/O."""
 
 from __future__ import annotations
 

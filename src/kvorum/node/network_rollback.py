@@ -1,4 +1,4 @@
-"""Decides from reachability checks whether to keep a new network configuration or roll it back. Pure.
+"""Decides from reachability checks whether to keep a new network configuration or roll it back. Does no I/O.
 
 The new configuration is kept if all of these checks pass:
 

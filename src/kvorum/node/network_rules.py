@@ -1,4 +1,4 @@
-"""Checks a node's network configuration before it is written, and refuses what can't work. Pure.
+"""Checks a node's network configuration before it is written, and refuses what can't work. Does no I/O.
 
 The checks cover interface names, bridge and bond ports, the parent devices of VLANs, and interfaces that are
 already in use. The rules come from the kernel (netdevice(7)), IEEE 802.1Q (VLAN ids) and ifupdown2

@@ -1,4 +1,4 @@
-"""Validates a node's own options (nodes/NODE/config), and converts them for the API. Pure."""
+"""Validates a node's own options (nodes/NODE/config), and converts them for the API. Does no I/O."""
 
 from __future__ import annotations
 

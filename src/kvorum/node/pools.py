@@ -1,4 +1,4 @@
-"""Builds the API's rows for pools and for their members. Pure."""
+"""Builds the API's rows for pools and for their members. Does no I/O."""
 
 from __future__ import annotations
 

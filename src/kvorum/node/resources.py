@@ -1,4 +1,4 @@
-"""Builds the rows of ``/nodes`` and ``/cluster/resources`` from a ``Snapshot`` of the cluster. Pure.
+"""Builds the rows of ``/nodes`` and ``/cluster/resources`` from a ``Snapshot`` of the cluster. Does no I/O.
 
 The snapshot holds the membership and the records that the nodes have published. The module ``resource_rows``
 caches the rows between requests.

@@ -1,4 +1,4 @@
-"""Detects lost nodes, lost quorum and nearly full storages. Pure."""
+"""Detects lost nodes, lost quorum and nearly full storages. Does no I/O."""
 
 from __future__ import annotations
 

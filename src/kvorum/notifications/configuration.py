@@ -1,4 +1,4 @@
-"""Parses and edits the configuration of targets and matchers. Pure.
+"""Parses and edits the configuration of targets and matchers. Does no I/O.
 
     configuration = Configuration.parse(text, private_text)
     configuration.targets["relay"].get("server")

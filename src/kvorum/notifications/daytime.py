@@ -1,4 +1,4 @@
-"""Parses times of the week, such as ``mon-fri 9-17`` or ``sun,tue-wed 8:00-15:30``. Pure."""
+"""Parses times of the week, such as ``mon-fri 9-17`` or ``sun,tue-wed 8:00-15:30``. Does no I/O."""
 
 from __future__ import annotations
 

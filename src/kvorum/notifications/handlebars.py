@@ -1,4 +1,4 @@
-"""Renders the Handlebars templates of webhooks and notifications. Pure.
+"""Renders the Handlebars templates of webhooks and notifications. Does no I/O.
 
     render("{{#if fields.[job-id]}}Job {{fields.[job-id]}}: {{/if}}{{escape title}}", values)
 

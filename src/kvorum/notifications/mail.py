@@ -1,4 +1,4 @@
-"""Composes mails, and determines their recipients. Pure."""
+"""Composes mails, and determines their recipients. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Evaluates the rules of matchers, which choose the targets of a notification. Pure."""
+"""Evaluates the rules of matchers, which choose the targets of a notification. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defines events, and the notifications about them. Pure."""
+"""Defines events, and the notifications about them. Does no I/O."""
 
 from __future__ import annotations
 

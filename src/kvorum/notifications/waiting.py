@@ -1,4 +1,4 @@
-"""Decides which queued notification is sent next, and when a failed delivery is retried. Pure.
+"""Decides which queued notification is sent next, and when a failed delivery is retried. Does no I/O.
 
 A failed delivery is retried after ten seconds. The pause then doubles with each failure, up to an hour. After
 two days, the notification is dropped. If a target's server can't be reached, all notifications for that

@@ -1,4 +1,4 @@
-"""Creates the HTTP requests for webhooks and Gotify. Pure.
+"""Creates the HTTP requests for webhooks and Gotify. Does no I/O.
 
 In notifications.cfg and in the API, a webhook's body, header values and secrets are encoded in base64:
 ``header name=Content-Type,value=YXBwbGljYXRpb24vanNvbg==``. Someone who edits the file by hand may also write

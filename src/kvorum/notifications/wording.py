@@ -1,4 +1,4 @@
-"""Turns events into notifications by filling in templates. Pure.
+"""Turns events into notifications by filling in templates. Does no I/O.
 
 Users can add templates with the names ``TYPE-subject.txt.hbs``, ``TYPE-body.txt.hbs`` and
 ``TYPE-body.html.hbs``. If one of them fails, the built-in template is used.

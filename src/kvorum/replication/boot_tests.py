@@ -59,7 +59,9 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
-    """Returns the job whose test has been due for the longest time, or ``None`` if no test is due. Pure."""
+    """Returns the job whose test has been due for the longest time, or ``None`` if no test is due. Does no
+    I/O.
+    """
     waiting = []
     for job in found:
         if job.boot_test is None or job.disabled or job.removing or job.id not in results:

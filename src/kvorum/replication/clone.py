@@ -80,7 +80,7 @@ async def clone(
 def cloned(
     config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
 ) -> tuple[GuestConfig, list[str]]:
-    """Returns the configuration for the new guest, still without disks, and a list of warnings. Pure.
+    """Returns the configuration for the new guest, still without disks, and a list of warnings. Does no I/O.
 
     ``disks`` contains the keys of the disks in the restore point. If a disk of the original guest is missing
     from ``disks``, a warning names it.

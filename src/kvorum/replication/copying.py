@@ -67,7 +67,7 @@ async def copy(
 
 
 def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Extent]]:
-    """Split ranges into pieces, and return one list of pieces for each thread. Pure.
+    """Split ranges into pieces, and return one list of pieces for each thread. Does no I/O.
 
     Uses at most ``threads`` threads, and fewer if there is little data.
     """
@@ -81,7 +81,7 @@ def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Ex
 
 
 def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: RateLimiter, *, flush: bool) -> int:
-    """Copy pieces of a disk. Returns the number of bytes. Blocks."""
+    """Copy pieces of a disk. Returns the number of bytes. This call blocks."""
     total = 0
     with disk.open() as source, NbdClient(target, disk.key, behind=WRITES) as to:
         for at, data in source.read_ahead(wanted):

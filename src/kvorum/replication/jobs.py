@@ -95,7 +95,7 @@ def _event(text: str) -> CalendarEvent | None:
 
 
 def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, ...] = ()) -> str:
-    """Returns the text of replication.cfg with the job ``id`` changed or added. Pure."""
+    """Returns the text of replication.cfg with the job ``id`` changed or added. Does no I/O."""
     file = SectionFile.parse(text)
     old = next((each for each in file.sections if each.id == id), None)
     if old is None:
@@ -104,7 +104,7 @@ def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, 
 
 
 def without(text: str, id: str) -> str:
-    """Returns the text of replication.cfg without the job ``id``. Pure."""
+    """Returns the text of replication.cfg without the job ``id``. Does no I/O."""
     file = SectionFile.parse(text)
     for old in [each for each in file.sections if each.id == id]:
         file = file.without(old)

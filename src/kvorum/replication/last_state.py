@@ -169,7 +169,10 @@ class LastStates(Keeper):
         return True
 
     def renamed(self, old: str, new: str) -> None:
-        """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``. Blocks."""
+        """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``.
+
+        This call blocks.
+        """
         for state in self._read():
             if old in state.volumes.values():
                 volumes = {key: new if name == old else name for key, name in state.volumes.items()}

@@ -1,4 +1,4 @@
-"""Creates the notifications about jobs that keep failing, and about replicas that don't boot. Pure."""
+"""Creates the notifications about jobs that keep failing, and about replicas that don't boot. Does no I/O."""
 
 from __future__ import annotations
 

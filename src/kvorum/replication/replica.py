@@ -1,4 +1,5 @@
-"""Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point. Pure.
+"""Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point. Does no
+I/O.
 
 The target stores a record (``Replica``) for each job, and this record is authoritative. A restore point
 exists only if the record lists it. The record is written after all snapshots of the restore point have been

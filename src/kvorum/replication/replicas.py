@@ -120,7 +120,7 @@ class Replicas:
         """A cache of the records that this object has written, because a run needs its record many times."""
 
     def read(self, job: str) -> Replica | None:
-        """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. Blocks."""
+        """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. This call blocks."""
         try:
             return self._record(job).read()
         except Unreadable as error:
@@ -137,7 +137,7 @@ class Replicas:
         return self._written.get(job) or await asyncio.to_thread(self.read, job)
 
     def all(self) -> list[Replica]:
-        """Returns all records that can be read. Blocks."""
+        """Returns all records that can be read. This call blocks."""
         return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
 
     async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
@@ -197,7 +197,7 @@ class Replicas:
         return now, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
-        """Returns a job's replica record and the restore point ``id``. Blocks.
+        """Returns a job's replica record and the restore point ``id``. This call blocks.
 
         An empty ``id`` selects the newest restore point. Raises ``ReplicationError`` if the restore point
         does not exist.

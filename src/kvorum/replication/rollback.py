@@ -192,7 +192,7 @@ class Rollback:
 
 
 def _clear_end(disk: PointDisk, then: PointDisk) -> None:
-    """Zero the space that was added to a disk after the restore point was taken. Blocks."""
+    """Zero the space that was added to a disk after the restore point was taken. This call blocks."""
     with disk.open() as target:
         for each in target.extents(start=size_of(then)):
             if each.data:

@@ -203,7 +203,10 @@ def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
 
 
 def differing(ours: bytes, theirs: bytes, offset: int, end: int) -> Iterable[Extent]:
-    """Yield the disk ranges in which two lists of block digests differ. Joins adjacent blocks. Pure."""
+    """Yield the disk ranges in which two lists of block digests differ.
+
+    Joins adjacent blocks. Does no I/O.
+    """
     last: Extent | None = None
     for number in range(len(ours) // DIGEST_BYTES):
         at = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)

@@ -1,4 +1,4 @@
-"""Calculates the bandwidth limit of a disk copy from the ``bwlimit`` settings. Pure.
+"""Calculates the bandwidth limit of a disk copy from the ``bwlimit`` settings. Does no I/O.
 
 - The cluster and each storage can have a ``bwlimit``. A storage's limit overrides the cluster's.
 - Within one setting, the limit for a specific operation, such as ``clone``, overrides ``default``.

@@ -15,7 +15,8 @@ _BLOCK_BYTES = 4096
 
 
 def supports_direct_io(path: Path, format: str) -> bool:
-    """Returns whether QEMU can use a file with O_DIRECT; ``False`` if the file does not exist. Blocks.
+    """Returns whether QEMU can use a file with O_DIRECT; ``False`` if the file does not exist. This call
+    blocks.
 
     The result is also ``False`` for a raw file whose size is not a multiple of 4096 bytes. Some file systems
     allow direct I/O only in whole blocks, and QEMU refuses such a file on them.
@@ -30,7 +31,7 @@ def supports_direct_io(path: Path, format: str) -> bool:
 
 
 def supports_guest_direct_io(path: Path, format: str) -> bool:
-    """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. Blocks.
+    """Returns whether QEMU can use a file with O_DIRECT as a guest's drive. This call blocks.
 
     The result is ``False`` for a file on btrfs with checksums, because its data could become unreadable. With
     O_DIRECT, a guest can change a buffer while the host is writing the buffer to disk. The stored checksum

@@ -1,4 +1,4 @@
-"""Parses and builds the names of disks on file-based storages. Pure.
+"""Parses and builds the names of disks on file-based storages. Does no I/O.
 
 - An ordinary disk is named ``VMID/vm-VMID-disk-N.FORMAT``.
 - A template's disk, called a base, has a name such as ``100/base-100-disk-0.qcow2``.

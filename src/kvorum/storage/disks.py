@@ -45,11 +45,11 @@ class DiskStorage(StorageKind):
 
     @abstractmethod
     def _used_numbers(self, vmid: int) -> frozenset[int]:
-        """Returns the numbers N of a guest's ``disk-N`` volumes on this storage. Blocks."""
+        """Returns the numbers N of a guest's ``disk-N`` volumes on this storage. This call blocks."""
 
     @abstractmethod
     def _claim(self, volume: VolumeId, size_bytes: int) -> None:
-        """Create an empty disk atomically. Blocks.
+        """Create an empty disk atomically. This call blocks.
 
         Raises ``FileExistsError`` if the disk already exists, and another ``OSError`` for other failures.
         """

@@ -68,7 +68,7 @@ class IncompleteVolumes:
             await asyncio.shield(asyncio.to_thread(self.delete_record, intent))
 
     def begin_record(self, *, volume: str = "", file: Path | None = None) -> Intent[Note]:
-        """Record a volume or a file before it is created. Blocks. Raises ``OSError``."""
+        """Record a volume or a file before it is created. This call blocks. Raises ``OSError``."""
         intent = self._intents.begin()
         try:
             intent.write(Note(volume=volume, file=str(file or "")))
@@ -78,7 +78,7 @@ class IncompleteVolumes:
         return intent
 
     def delete_record(self, intent: Intent[Note]) -> None:
-        """Delete the record of a volume or file that is now complete or has been removed. Blocks.
+        """Delete the record of a volume or file that is now complete or has been removed. This call blocks.
 
         The deletion must be durable. If the record reappeared after a power failure, ``remove_leftovers``
         would remove a complete volume.

@@ -170,7 +170,7 @@ def _try_reflink(source: Path, target: Path) -> bool:
 
 
 def make_durable(path: Path) -> None:
-    """Flush an image and its directory entry to disk (fsync). Blocks. Raises ``StorageError``."""
+    """Flush an image and its directory entry to disk (fsync). This call blocks. Raises ``StorageError``."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:

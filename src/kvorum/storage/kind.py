@@ -121,7 +121,10 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, directory: Path) -> StorageStatus:
-        """Returns the free and used space of a directory's file system. Blocks. Raises ``OSError``."""
+        """Returns the free and used space of a directory's file system.
+
+        This call blocks. Raises ``OSError``.
+        """
         info = os.statvfs(directory)
         total, free, avail = (count * info.f_frsize for count in (info.f_blocks, info.f_bfree, info.f_bavail))
         return cls(total=total, used=total - free, avail=avail)

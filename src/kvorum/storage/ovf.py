@@ -1,4 +1,4 @@
-"""Parses OVF descriptors, the XML files that describe exported virtual machines. Pure.
+"""Parses OVF descriptors, the XML files that describe exported virtual machines. Does no I/O.
 
 The format is DMTF's DSP0243 (OVF 1.1). Device types are identified by CIM's ``ResourceType`` numbers.
 Descriptors come from untrusted sources, so a disk's file name must not be a path or a URL. The module

@@ -1,4 +1,4 @@
-"""Converts the names of operating systems in OVF descriptors to the guest's ``ostype``. Pure.
+"""Converts the names of operating systems in OVF descriptors to the guest's ``ostype``. Does no I/O.
 
 VMware writes identifiers such as ``windows2019srv_64Guest``, and VirtualBox writes ones such as
 ``Debian_64``. Both also write a description of the system.

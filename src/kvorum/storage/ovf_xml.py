@@ -1,4 +1,4 @@
-"""Reads the XML of an OVF descriptor, which comes from an untrusted source. Pure.
+"""Reads the XML of an OVF descriptor, which comes from an untrusted source. Does no I/O.
 
 A document with a DOCTYPE is refused, so it can't define entities. The document's size and nesting depth are
 limited. These checks make the standard parser expat safe to use, and the package defusedxml would add

@@ -1,4 +1,4 @@
-"""Decides which backups to keep, by rules such as ``keep-last=3,keep-daily=7``. Pure.
+"""Decides which backups to keep, by rules such as ``keep-last=3,keep-daily=7``. Does no I/O.
 
 ``keep-last=3`` keeps the three newest backups of each guest. ``keep-daily=7`` keeps the newest backup of each
 day, for the last seven days that have a backup. The rules for hours, weeks, months and years work the same

@@ -23,7 +23,7 @@ def virtual_size(path: Path) -> int | None:
 
 
 def backing_file(path: Path) -> str:
-    """Returns the backing file of an image, or "" if it has none. Blocks. Raises ``OSError``."""
+    """Returns the backing file of an image, or "" if it has none. This call blocks. Raises ``OSError``."""
     with path.open("rb") as file:
         header = file.read(20)
         if header[:4] != _MAGIC or len(header) < 20:

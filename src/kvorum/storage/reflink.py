@@ -37,7 +37,8 @@ def try_clone(source: Path, target: Path) -> bool:
     """Make ``target`` a reflink copy of ``source``. Returns whether that was possible.
 
     ``target`` must be missing or contain no data. A sparse target keeps its size even if ``source`` is
-    smaller. A preallocated target is left unchanged, and the result is ``False``. Blocks. Raises ``OSError``.
+    smaller. A preallocated target is left unchanged, and the result is ``False``. This call blocks. Raises
+    ``OSError``.
     """
     with _opened(source, os.O_RDONLY) as read, _opened(target, os.O_RDWR | os.O_CREAT) as written:
         found = os.fstat(written)

@@ -148,8 +148,8 @@ class Storages:
         """Returns the file to read when ``volume`` is imported.
 
         This is normally the volume's path. For an id such as ``STORAGE:import/x.ova/NAME``, it is the file
-        ``NAME`` inside the OVA. Blocks. Raises ``StorageError`` if the storage, the OVA or the file in the
-        OVA does not exist.
+        ``NAME`` inside the OVA. This call blocks. Raises ``StorageError`` if the storage, the OVA or the file
+        in the OVA does not exist.
         """
         kind = self.of(volume)
         folder, _, rest = volume.name.partition("/")

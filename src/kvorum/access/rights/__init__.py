@@ -1,1 +1,1 @@
-"""Evaluates user.cfg: which user has which privilege on which path. Pure."""
+"""Evaluates user.cfg: which user has which privilege on which path. Does no I/O."""

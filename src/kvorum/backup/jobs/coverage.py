@@ -1,4 +1,4 @@
-"""Determines which guests the backup jobs cover. Pure."""
+"""Determines which guests the backup jobs cover. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the guests whose last good backup is older than their job's schedule allows. Pure.
+"""Finds the guests whose last good backup is older than their job's schedule allows. Does no I/O.
 
 For example, a job runs daily at 21:00, and a guest's last good backup started on Monday at 21:05. The next
 run is due on Tuesday at 21:00. After a grace period of 12 hours, on Wednesday at 09:00, the backup is

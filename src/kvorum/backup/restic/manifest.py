@@ -1,4 +1,5 @@
-"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again. Pure.
+"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again. Does no
+I/O.
 
 **The manifest and the file paths are a stored format.** Any change to them needs a new ``VERSION``.
 """

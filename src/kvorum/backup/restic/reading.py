@@ -1,4 +1,4 @@
-"""Provides random access to a backup in a repository, through ``restic mount``. Blocks.
+"""Provides random access to a backup in a repository, through ``restic mount``. This call blocks.
 
 restic checks the hash of all data that it returns.
 """

@@ -1,4 +1,5 @@
-"""Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it. Blocks.
+"""Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it. This call
+blocks.
 
 restic keeps a snapshot even if it could not read some files. So the snapshot alone does not count as a
 backup. After the check, the daemon adds a *record* to the repository, which marks the backup as complete

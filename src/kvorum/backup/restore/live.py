@@ -141,7 +141,7 @@ def _can_be_mirrored(config: GuestConfig, key: str) -> bool:
 
 
 def _read(socket: Path, device: str, target: Path) -> None:
-    """Copy a served disk into an empty file. Blocks."""
+    """Copy a served disk into an empty file. This call blocks."""
     with NbdClient(socket, device) as source, target.open("r+b") as file:
         file.truncate(source.size)
         for extent in source.extents():

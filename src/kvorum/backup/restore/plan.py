@@ -1,4 +1,4 @@
-"""Plans the restore of a guest: its settings, and the destination of each disk in the archive. Pure.
+"""Plans the restore of a guest: its settings, and the destination of each disk in the archive. Does no I/O.
 
 The guest's configuration in an archive has one comment for each archived disk, such as
 ``#qmdump#map:scsi0:drive-scsi0:local-lvm:raw:``. The last four fields are the drive's key, the device's name

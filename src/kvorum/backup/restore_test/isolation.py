@@ -1,4 +1,4 @@
-"""Defines the rules for restore tests. Pure.
+"""Defines the rules for restore tests. Does no I/O.
 
 The functions isolate a test VM, check that the node has enough memory and disk space for it, and select the
 next backup to test. The rules for test VMs also apply to the VMs that test a replica.

@@ -68,11 +68,11 @@ class DefaultsFile:
         self._file = etc / FILE
 
     def read(self) -> dict[str, object]:
-        """Returns the options in the file. Raises ``KvorumError`` for a wrong value. Blocks."""
+        """Returns the options in the file. Raises ``KvorumError`` for a wrong value. This call blocks."""
         return read_defaults(self._text())
 
     def ignored(self) -> list[str]:
-        """Returns a message for each ignored line in the file. Blocks."""
+        """Returns a message for each ignored line in the file. This call blocks."""
         return ignored_lines(self._text())
 
     def _text(self) -> str:

@@ -1,4 +1,4 @@
-"""Creates the notification about a backup job, and selects its recipients. Pure."""
+"""Creates the notification about a backup job, and selects its recipients. Does no I/O."""
 
 from __future__ import annotations
 

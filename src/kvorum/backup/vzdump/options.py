@@ -1,4 +1,6 @@
-"""Defines the final options of a backup job, which include the node's and the storage's defaults. Pure."""
+"""Defines the final options of a backup job, which include the node's and the storage's defaults. Does no
+I/O.
+"""
 
 from __future__ import annotations
 

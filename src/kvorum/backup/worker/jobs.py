@@ -27,7 +27,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     by_blocks: bool = False
 
     def open(self, context: str = ALLOCATION) -> NbdClient:
-        """Connect to the disk. Blocks. Raises ``NbdError``."""
+        """Connect to the disk. This call blocks. Raises ``NbdError``."""
         return NbdClient(self.socket, self.export, context, by_blocks=self.by_blocks)
 
 

@@ -1,4 +1,4 @@
-"""Writes an archive from disks that are served over NBD, and reads it back to check it. Blocks.
+"""Writes an archive from disks that are served over NBD, and reads it back to check it. This call blocks.
 
 Until the file is complete, its name ends with ``.part``. Other programs recognize backups by their names, and
 would otherwise mistake the partial file for a backup.

@@ -1,4 +1,6 @@
-"""Serves an archive's disks over NBD for a live restore, in which the VM runs from the archive. Blocks."""
+"""Serves an archive's disks over NBD for a live restore, in which the VM runs from the archive. This call
+blocks.
+"""
 
 from __future__ import annotations
 

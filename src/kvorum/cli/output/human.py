@@ -1,4 +1,4 @@
-"""Converts the numbers of an answer to sizes, durations, percentages and times for people. Pure.
+"""Converts the numbers of an answer to sizes, durations, percentages and times for people. Does no I/O.
 
 ``_BY_PATH`` says which fields are converted for each path of the API. Programs use ``--output-format json``
 or ``--human-readable 0``, which leave the numbers as they are.

@@ -1,4 +1,4 @@
-"""Removes all references to one node from the cluster's files, and leaves the rest unchanged. Pure.
+"""Removes all references to one node from the cluster's files, and leaves the rest unchanged. Does no I/O.
 
 If an entry lists several nodes, only the node's name is removed from the list. If an entry names only this
 node, the whole entry is removed or disabled, because an entry without any node would apply to all nodes.

@@ -1,4 +1,4 @@
-"""Checks whether a node may be removed by another node, and whether it may leave by itself. Pure.
+"""Checks whether a node may be removed by another node, and whether it may leave by itself. Does no I/O.
 
 Each function returns all reasons for a refusal at once, as sentences. An empty list means that the checks
 have passed.

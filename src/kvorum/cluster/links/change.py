@@ -1,4 +1,5 @@
-"""Plans a change of one link as a sequence of corosync.conf versions that a running Corosync accepts. Pure.
+"""Plans a change of one link as a sequence of corosync.conf versions that a running Corosync accepts. Does no
+I/O.
 
 Corosync can add and remove a link while it runs, but can't change the link's addresses ("To reconfigure an
 interface it must be deleted and recreated"). So, to change an address, Kvorum removes the link and adds it

@@ -1,4 +1,5 @@
-"""Defines the record of a link change in progress, from which an interrupted change is recovered. Pure.
+"""Defines the record of a link change in progress, from which an interrupted change is recovered. Does no
+I/O.
 
 The record is kept in the store rather than in a local journal, so that another node can finish the change if
 this one is off. Don't change its fields, because later versions of Kvorum must be able to read it.

@@ -1,4 +1,5 @@
-"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node. Pure.
+"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node. Does no
+I/O.
 
 To change the address of node A, Kvorum writes two versions of corosync.conf:
 

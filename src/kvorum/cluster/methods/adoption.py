@@ -33,8 +33,8 @@ class Adopt(Parameters):
     yes: Boolean = Field(
         False,
         description=(
-            "Confirm that the missing nodes are permanently lost, together with the changes that "
-            "only they have."
+            "Confirm that the missing nodes are permanently lost. Changes that are stored only on "
+            "those nodes are lost too."
         ),
         json_schema_extra={
             "confirm": {
@@ -62,7 +62,7 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Continue without the missing nodes. Any newer changes that only they have are lost."""
+    """Continue without the missing nodes. Changes that are stored only on those nodes are lost."""
     waiting, who, store = _waiting(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:
         raise ParameterError(

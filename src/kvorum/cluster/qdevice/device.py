@@ -1,4 +1,4 @@
-"""Reads and writes the quorum device in corosync.conf, and selects its algorithm and votes. Pure."""
+"""Reads and writes the quorum device in corosync.conf, and selects its algorithm and votes. Does no I/O."""
 
 from __future__ import annotations
 

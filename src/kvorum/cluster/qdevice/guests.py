@@ -45,7 +45,7 @@ class MachineAddresses:
 
 
 def guest_with(known: MachineAddresses, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
-    """Returns the guest whose configuration contains an address from ``known``, or ``None``. Pure.
+    """Returns the guest whose configuration contains an address from ``known``, or ``None``. Does no I/O.
 
     The snapshot sections of a configuration are ignored.
     """

@@ -1,4 +1,7 @@
-"""Explains a cluster's quorum: whether it has one, which failures end it, and what restores it. Pure."""
+"""Explains a cluster's quorum: whether it has one, which failures end it, and what restores it.
+
+Does no I/O.
+"""
 
 from kvorum.cluster.quorum.cautions import Caution, cautions
 from kvorum.cluster.quorum.explanation import Explanation, StoreAccess, explain

@@ -1,4 +1,7 @@
-"""Warns about vote and link setups that are less safe than they look, and says how to fix them. Pure."""
+"""Warns about vote and link setups that are less safe than they look, and says how to fix them.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 

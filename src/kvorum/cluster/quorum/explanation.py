@@ -1,4 +1,5 @@
-"""Explains a cluster's quorum: needed votes, missing voters, what may still fail, and what to do. Pure.
+"""Explains a cluster's quorum: needed votes, missing voters, what may still fail, and what to do. Does no
+I/O.
 
 The web interface and ``pvecm status`` show the explanation. It also points out when the store and Corosync
 disagree. The store can be read-only although Corosync has quorum (``kvorum.store.protocol.views``). The store

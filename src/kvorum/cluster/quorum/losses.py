@@ -1,4 +1,4 @@
-"""Finds the smallest sets of voters whose failure ends quorum, or whose return restores it. Pure.
+"""Finds the smallest sets of voters whose failure ends quorum, or whose return restores it. Does no I/O.
 
 Interchangeable voters, such as nodes with the same number of votes, are grouped. So "any 16 of 32" is one
 result instead of 600 million. Supersets of a result are skipped: if the failure of two voters ends quorum, so

@@ -1,4 +1,4 @@
-"""Models a cluster's votes, and computes who has quorum (votequorum(5), corosync-qdevice(8)). Pure."""
+"""Models a cluster's votes, and computes who has quorum (votequorum(5), corosync-qdevice(8)). Does no I/O."""
 
 from __future__ import annotations
 

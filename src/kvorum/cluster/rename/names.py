@@ -1,4 +1,4 @@
-"""Replaces a node's name in the cluster's files, and leaves the rest unchanged. Pure.
+"""Replaces a node's name in the cluster's files, and leaves the rest unchanged. Does no I/O.
 
 The file ``renamed-nodes.json`` lists former names. With this list, task ids, bookmarks and scripts that use
 an old name still find the node, as long as no other node has that name.

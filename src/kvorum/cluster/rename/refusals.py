@@ -1,4 +1,4 @@
-"""Checks whether a node can be renamed now. Returns all refusals at once, as sentences. Pure."""
+"""Checks whether a node can be renamed now. Returns all refusals at once, as sentences. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Computes how far the other nodes' clocks differ from this node's clock. Pure.
+"""Computes how far the other nodes' clocks differ from this node's clock. Does no I/O.
 
 This node asks each other node for its time, and assumes that the time was read halfway through the request.
 So the error is at most half the round trip (as in NTP, RFC 5905 section 8), and the fastest of several

@@ -1,4 +1,5 @@
-"""Computes the state of a node's links from Corosync's statistics (``stats.knet`` in cmap_keys(7)). Pure.
+"""Computes the state of a node's links from Corosync's statistics (``stats.knet`` in cmap_keys(7)). Does no
+I/O.
 
 Corosync sends pings on every link all the time. Loss is the percentage of the last minute's pings that got no
 answer. Both the ping and its answer can be lost, so a link that drops 10 % of its frames shows a loss of

@@ -1,4 +1,4 @@
-"""Plans a clone: its settings, and which drives are copied, shared or linked. Pure."""
+"""Plans a clone: its settings, and which drives are copied, shared or linked. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Splits the data of a SPICE channel into messages, so that each can be sent separately. Pure.
+"""Splits the data of a SPICE channel into messages, so that each can be sent separately. Does no I/O.
 
 The client library spice-gtk (seen with 0.42) reads only one message each time its socket has data. It does
 not check whether TLS has buffered another message. So if one TLS record contains two messages, the second is

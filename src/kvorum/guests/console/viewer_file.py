@@ -1,4 +1,4 @@
-"""Creates connection files for virt-viewer (remote-viewer(1), "CONNECTION FILE"). Pure."""
+"""Creates connection files for virt-viewer (remote-viewer(1), "CONNECTION FILE"). Does no I/O."""
 
 from __future__ import annotations
 

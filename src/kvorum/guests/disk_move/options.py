@@ -1,4 +1,4 @@
-"""Checks whether a disk can be moved, and computes the configuration after the move. Pure."""
+"""Checks whether a disk can be moved, and computes the configuration after the move. Does no I/O."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ _VOLUME = re.compile(r"([A-Za-z][\w.-]*:)(?=([\w./-]+))")
 
 
 def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConfig, list[str]]:
-    """Returns a guest's corrected configuration, and a log line for each correction. Pure.
+    """Returns a guest's corrected configuration, and a log line for each correction. Does no I/O.
 
     Wrong disk sizes are replaced by the real ones. Volumes of the guest that the configuration does not name
     are added as ``unused``.
@@ -62,7 +62,7 @@ def names_in(text: str) -> frozenset[str]:
 
 
 def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
-    """Returns the volumes without duplicates, so that each file appears only once. Pure.
+    """Returns the volumes without duplicates, so that each file appears only once. Does no I/O.
 
     Storages that share a directory list the same file under different volume ids. Among such duplicates, an
     id that is in ``names`` is preferred.

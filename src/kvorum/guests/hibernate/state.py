@@ -1,4 +1,5 @@
-"""Reads and writes the state of a hibernation in a guest's configuration, and decides how to clean up. Pure.
+"""Reads and writes the state of a hibernation in a guest's configuration, and decides how to clean up. Does
+no I/O.
 
 ``lock: suspending`` means that the memory is being saved, and nothing is committed yet. One write then
 commits the hibernation: it sets ``lock: suspended``, ``vmstate``, ``runningmachine`` and ``runningcpu``. From

@@ -1,4 +1,4 @@
-"""Computes the order in which a node starts and shuts down its guests. Pure.
+"""Computes the order in which a node starts and shuts down its guests. Does no I/O.
 
 Guests with the same ``order`` number in their ``startup`` setting form a group. Groups with lower numbers
 start first, and guests without a number start last. After starting a group, the node waits for the longest

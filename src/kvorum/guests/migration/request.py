@@ -1,4 +1,4 @@
-"""Defines the messages that the source and the target of a migration exchange. Pure.
+"""Defines the messages that the source and the target of a migration exchange. Does no I/O.
 
 ``problems`` checks whether the target can accept a request.
 """

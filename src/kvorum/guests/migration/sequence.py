@@ -1,4 +1,4 @@
-"""Decides the order of a migration's steps, and what to undo if one fails. Pure.
+"""Decides the order of a migration's steps, and what to undo if one fails. Does no I/O.
 
 The decisive step is the commit, a store transaction that moves the guest's configuration to the target. It
 succeeds only if the configuration is unchanged since the source locked it (compare-and-set). The function

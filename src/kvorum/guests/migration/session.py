@@ -40,6 +40,9 @@ class Session:
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def remember(self) -> None:
-        """Save the session on disk, so that its volumes can be removed even after a reboot. Blocks."""
+        """Save the session on disk, so that its volumes can be removed even after a reboot.
+
+        This call blocks.
+        """
         request = msgspec.structs.replace(self.request, key="")
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

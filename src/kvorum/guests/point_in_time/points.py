@@ -77,7 +77,7 @@ class PointDisk:
         return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
 
     def open(self, *, recorded: bool = True) -> NbdClient:
-        """Connect to the disk. Several readers may do so at once. Blocks. Raises ``NbdError``.
+        """Connect to the disk. Several readers may do so at once. This call blocks. Raises ``NbdError``.
 
         With ``recorded=False``, the disk's dirty bitmap is ignored, so the client's ``extents`` reports all
         allocated data instead of only the changes.

@@ -176,7 +176,9 @@ async def _disconnect_readers(monitor: Monitor, server: Path, exports: Sequence[
 
 
 def _has_clients(server: Path) -> bool:
-    """Returns whether a Unix socket has connections, including those that were not accepted yet. Blocks."""
+    """Returns whether a Unix socket has connections, including those that were not accepted yet. This call
+    blocks.
+    """
     rows = (line.split(None, 7) for line in Path("/proc/net/unix").read_bytes().splitlines())
     return any(row[7:] == [os.fsencode(server)] and row[5] != _UNCONNECTED for row in rows)
 
@@ -255,7 +257,7 @@ async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then:
 
 
 def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
-    """Create a sparse file without a name. It vanishes when the last process closes it. Blocks."""
+    """Create a sparse file without a name. It vanishes when the last process closes it. This call blocks."""
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 - the caller closes it
@@ -268,7 +270,7 @@ def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
 
 
 def _copy(source: Path, folder: Path) -> IO[bytes]:
-    """Copy a small file into a new scratch file. Blocks."""
+    """Copy a small file into a new scratch file. This call blocks."""
     file = _scratch_file(folder, 0)
     try:
         with source.open("rb") as original:

@@ -59,7 +59,7 @@ def listening(path: Path) -> Iterator[socket.socket]:
 
 
 def _prepare_socket_path(path: Path) -> None:
-    """Create the socket's directory, and remove an old socket. Blocks."""
+    """Create the socket's directory, and remove an old socket. This call blocks."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     path.unlink(missing_ok=True)
 

@@ -159,7 +159,7 @@ def firmware() -> bytes:
 
 
 def current_boot_id() -> str:
-    """Returns the kernel's id of this boot. Blocks."""
+    """Returns the kernel's id of this boot. This call blocks."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 

@@ -1,4 +1,7 @@
-"""Decides when a changed setting of a running guest takes effect: at once or at its next start. Pure."""
+"""Decides when a changed setting of a running guest takes effect: at once or at its next start.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 

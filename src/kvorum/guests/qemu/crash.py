@@ -1,4 +1,4 @@
-"""Builds the message about a QEMU that ended unexpectedly. Pure."""
+"""Builds the message about a QEMU that ended unexpectedly. Does no I/O."""
 
 from __future__ import annotations
 

@@ -27,7 +27,8 @@ _DENIED = re.compile(r"'(/[^']+)': Permission denied")
 
 
 def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) -> dict[str, int]:
-    """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key. Blocks.
+    """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key. This call
+    blocks.
 
     The caller closes the descriptors. Raises ``GuestError`` if a file can't be opened. The error names the
     file. If permission was denied, the error also shows the file mode at fault and how to fix it.

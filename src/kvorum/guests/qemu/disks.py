@@ -1,4 +1,4 @@
-"""Builds QEMU's arguments for a guest's disks: block nodes, controllers and devices. Pure.
+"""Builds QEMU's arguments for a guest's disks: block nodes, controllers and devices. Does no I/O.
 
 Every device has a fixed name and address, even if it is plugged while the guest runs.
 """

@@ -79,7 +79,9 @@ class Uefi:
 
 
 def check_installed(config: GuestConfig) -> None:
-    """Raise ``GuestConfigError`` if the guest uses UEFI and the package ovmf is not installed. Blocks."""
+    """Raise ``GuestConfigError`` if the guest uses UEFI and the package ovmf is not installed. This call
+    blocks.
+    """
     if not config.efi:
         return
     efidisk = config.disks.get("efidisk0")

@@ -118,7 +118,7 @@ class HostResources(ABC):
         return
 
     def qemu_pids(self) -> dict[int, int]:
-        """Returns the pids of the guests' QEMU processes on this node, by VM id. Blocks.
+        """Returns the pids of the guests' QEMU processes on this node, by VM id. This call blocks.
 
         The processes are recognized by their uids, so a QEMU is found even if its ``RunRecord`` is lost. If
         guests don't have uids of their own (``PlainHostResources``), the result is empty.

@@ -1,4 +1,4 @@
-"""Explains why QEMU has paused a guest after an I/O error on a full or failing storage. Pure.
+"""Explains why QEMU has paused a guest after an I/O error on a full or failing storage. Does no I/O.
 
 By default (``werror=enospc``), QEMU pauses a guest if there is no space for a write. QEMU repeats the write
 when the guest is resumed (QEMU's QMP reference, BLOCK_IO_ERROR).

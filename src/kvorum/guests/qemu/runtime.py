@@ -146,7 +146,7 @@ class RunFiles:
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})
 
     def shorten_output(self, vmid: int) -> None:
-        """Cut long logs down to their last lines, because files in /run use memory. Blocks."""
+        """Cut long logs down to their last lines, because files in /run use memory. This call blocks."""
         for path in (self.path(vmid, "log"), self.path(vmid, "tpm.log")):
             with contextlib.suppress(OSError):
                 if path.stat().st_blocks * 512 > LONGEST_OUTPUT_BYTES:

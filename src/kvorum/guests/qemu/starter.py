@@ -190,7 +190,9 @@ class QemuStarter:
             await self.on_begin(vmid, source)
 
     def rebuild_missing_records(self) -> None:
-        """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it. Blocks."""
+        """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it. This call
+        blocks.
+        """
         for vmid, pid in self.resources.qemu_pids().items():
             if self.files.read(vmid) is None:
                 with contextlib.suppress(psutil.Error):
@@ -399,7 +401,9 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
 
 
 def _size_limit(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it. Blocks."""
+    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it. This call
+    blocks.
+    """
     with path.open("rb") as file:
         whole = file.seek(0, os.SEEK_END)
     seen = guest_visible_bytes(key, size_bytes or whole)

@@ -1,4 +1,4 @@
-"""Converts a disk's I/O limits to the arguments of ``block_set_io_throttle``. Pure."""
+"""Converts a disk's I/O limits to the arguments of ``block_set_io_throttle``. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads and changes a guest's snapshots in its configuration. Pure.
+"""Reads and changes a guest's snapshots in its configuration. Does no I/O.
 
 Each snapshot has its own section, with a copy of the guest's settings from when the snapshot was taken. The
 section also contains ``parent`` (the preceding snapshot), ``snaptime``, and the snapshot's notes as comments.

@@ -192,7 +192,7 @@ class VolumeCreator:
 
 
 def source_of(storages: Storages, text: str) -> Path | Part:
-    """Returns the image that ``import-from`` refers to. Blocks.
+    """Returns the image that ``import-from`` refers to. This call blocks.
 
     ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
     """

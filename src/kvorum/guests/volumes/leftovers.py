@@ -206,7 +206,8 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
 ) -> list[Leftover]:
-    """Returns the volumes that no guest uses. Considers only volumes with Kvorum's naming scheme. Pure.
+    """Returns the volumes that no guest uses. Considers only volumes with Kvorum's naming scheme. Does no
+    I/O.
 
     - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
     - ``known`` contains the volumes that appear in this node's configurations or in records of operations.

@@ -84,7 +84,7 @@ class VolumeOperation:
         return bool(self.note.volumes or self.note.handed) or self.note.created
 
     def reserving(self, volume: VolumeId | None) -> None:
-        """Record a volume before it is created. Blocks.
+        """Record a volume before it is created. This call blocks.
 
         Passing ``None`` drops the last volume from the record. A storage does this if it finds that somebody
         else has taken the volume's name first.
@@ -94,7 +94,8 @@ class VolumeOperation:
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
     def record_commit(self, data: bytes) -> None:
-        """Record the digest of ``data``, the configuration that a migration will write on its target. Blocks.
+        """Record the digest of ``data``, the configuration that a migration will write on its target. This
+        call blocks.
 
         The clean-up looks for this digest in the store to find out whether the guest has left this node.
         """
@@ -102,7 +103,10 @@ class VolumeOperation:
         self.write(msgspec.structs.replace(self.note, commit=(path, _digest(data))))
 
     def write(self, note: Note) -> None:
-        """Replace the record durably. Blocks. Raises ``GuestError`` if the record can't be written."""
+        """Replace the record durably.
+
+        This call blocks. Raises ``GuestError`` if the record can't be written.
+        """
         try:
             self.intent.write(note)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Checks the numbers that the test guest has written to its disks. Pure.
+"""Checks the numbers that the test guest has written to its disks. Does no I/O.
 
 The guest counts upward and writes each number into the next sector of a ring buffer, called the ring. It
 flushes each number before reporting it as ``flushed`` in its HTTP answer. After a reboot, it continues from

@@ -1,4 +1,4 @@
-"""Keeps the latest events in a ring buffer that all clients share. Pure.
+"""Keeps the latest events in a ring buffer that all clients share. Does no I/O.
 
 Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. If the
 events at its cursor were overwritten, the client is disconnected. The events are filtered by permission and

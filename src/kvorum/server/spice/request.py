@@ -1,4 +1,7 @@
-"""Parses SPICE clients' requests to the proxy (CONNECT, RFC 9110, 9.3.6), and formats answers. Pure."""
+"""Parses SPICE clients' requests to the proxy (CONNECT, RFC 9110, 9.3.6), and formats answers.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 

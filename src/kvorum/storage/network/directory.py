@@ -182,7 +182,7 @@ class NetworkStorage(DirectoryStorage):
         return answer.device
 
     def _make_folders_once(self, device: int) -> None:
-        """Create the folders for ISO images, backups and other content, once per mount. Blocks."""
+        """Create the folders for ISO images, backups and other content, once per mount. This call blocks."""
         made = (self.mount, device, *self.entry.content)
         if made not in self._mounts.prepared:
             if all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path")):

@@ -40,7 +40,7 @@ class ProgramSilent(StorageError):
 def run(
     command: Sequence[str], deadline_s: float, given: str = "", settings: Mapping[str, str] | None = None
 ) -> str:
-    """Run a program and return its standard output. Blocks.
+    """Run a program and return its standard output. This call blocks.
 
     ``given`` is sent to the program's standard input, and ``settings`` is added to its environment. At the
     deadline, the program and its children are killed. Raises ``ProgramMissing``, ``ProgramFailed`` and

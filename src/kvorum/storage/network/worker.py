@@ -177,7 +177,7 @@ class _Parent:
             self._target.flush()
 
     def reserving(self, volume: VolumeId | None) -> None:
-        """Send a volume's id to the daemon, and wait until the daemon has recorded it. Blocks."""
+        """Send a volume's id to the daemon, and wait until the daemon has recorded it. This call blocks."""
         self.send(Reserving(volume))
         if error := self._answers.get().error:
             raise StorageError(error)

@@ -1,4 +1,4 @@
-"""Checks the address of a restic repository. Pure.
+"""Checks the address of a restic repository. Does no I/O.
 
 Only a directory and the forms ``sftp:``, ``rest:`` and ``s3:`` are allowed, although restic accepts more.
 Some other forms, such as ``rclone:``, can run an arbitrary program. That would give root access to any user

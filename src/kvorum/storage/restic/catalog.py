@@ -1,4 +1,4 @@
-"""Finds the backups among the snapshots of a restic repository. Pure.
+"""Finds the backups among the snapshots of a restic repository. Does no I/O.
 
 A backup consists of one *data snapshot* and one or more *records*. A record is a tiny snapshot that carries
 the backup's metadata in a tag. The first record says that the backup is complete, and that its data was read

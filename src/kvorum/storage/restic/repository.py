@@ -103,7 +103,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         }
 
     def run(self, *words: str, given: str = "", deadline_s: float = DEADLINE_S) -> str:
-        """Run a short restic command and return its output. Blocks. Raises ``StorageError``.
+        """Run a short restic command and return its output. This call blocks. Raises ``StorageError``.
 
         ``given`` is sent to restic's standard input.
         """
@@ -145,7 +145,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                         await process.wait()
 
     def remove_stale_locks(self) -> None:
-        """Remove the locks that killed restic processes have left. Blocks. Raises ``StorageError``.
+        """Remove the locks that killed restic processes have left. This call blocks. Raises ``StorageError``.
 
         This method does nothing if ``restic unlock`` could kill another program. Each lock contains the pid
         of its owner, and ``restic unlock`` sends SIGHUP to that pid to test whether the owner is alive. But

@@ -243,7 +243,7 @@ class ResticStorage(StorageKind):
         return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
 
     def _is_empty(self) -> bool:
-        """Returns whether the repository's address is the path of an empty directory. Blocks."""
+        """Returns whether the repository's address is the path of an empty directory. This call blocks."""
         try:
             return self.repository.directory is not None and not any(self.repository.directory.iterdir())
         except OSError:

@@ -118,7 +118,7 @@ async def _unmount(place: Path) -> None:
 
 
 def _count_mounts(place: Path) -> int:
-    """Returns how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). Blocks."""
+    """Returns how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). This call blocks."""
     found = 0
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         mount, _, kind = line.partition(" - ")

@@ -1,4 +1,4 @@
-"""Builds QEMU's arguments for a guest's network cards. Pure."""
+"""Builds QEMU's arguments for a guest's network cards. Does no I/O."""
 
 from __future__ import annotations
 

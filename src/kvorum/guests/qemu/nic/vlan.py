@@ -1,4 +1,4 @@
-"""Plans how a network card's tap is connected: its bridge, its VLANs and its rate limit. Pure.
+"""Plans how a network card's tap is connected: its bridge, its VLANs and its rate limit. Does no I/O.
 
 On a VLAN-aware bridge, the VLANs are set on the tap's bridge port. The card's option ``tag`` selects the VLAN
 whose frames reach the guest untagged. The option ``trunks`` selects the VLANs whose frames keep their tags.
