@@ -28,9 +28,9 @@ Patch = pytest.MonkeyPatch
 
 
 def answer_when_the_first_has_it(patch: Patch) -> None:
-    def acked(self: Sequencer, member: int, place: int) -> None:
-        self._on_disk[member] = max(self._on_disk[member], place)
-        self._stored(place)
+    def acked(self: Sequencer, member: int, seqno: int) -> None:
+        self._on_disk[member] = max(self._on_disk[member], seqno)
+        self._on_all_disks(seqno)
 
     patch.setattr(Sequencer, "_acked", acked)
 
@@ -40,7 +40,7 @@ def say_on_disk_before_it_is(patch: Patch) -> None:
 
     def hasty(self: DatagramSequencer, ordered: messages.Append) -> None:
         take(self, ordered)
-        self._outbox.send(messages.Ack(self.view, self.place))
+        self._outbox.send(messages.Ack(self.view, self.seqno))
 
     patch.setattr(DatagramSequencer, "_take", hasty)
 
@@ -107,17 +107,17 @@ def acknowledge_before_it_is_on_disk(patch: Patch) -> None:
 
     def hasty(self: DatagramSequencer, ordered: messages.Append) -> None:
         take(self, ordered)
-        self._send_acks(self.place)
+        self._send_acks(self.seqno)
 
     patch.setattr(DatagramSequencer, "_take", hasty)
 
 
 def never_repeat_a_lost_acknowledgement(patch: Patch) -> None:
-    patch.setattr(DatagramSequencer, "_on_ack_request", lambda self, member, place: None)
+    patch.setattr(DatagramSequencer, "_on_ack_request", lambda self, member, seqno: None)
 
 
 def never_repeat_a_lost_append(patch: Patch) -> None:
-    patch.setattr(DatagramSequencer, "_on_resend", lambda self, member, place: None)
+    patch.setattr(DatagramSequencer, "_on_resend", lambda self, member, seqno: None)
 
 
 def never_repeat_a_lost_proposal(patch: Patch) -> None:
@@ -126,8 +126,8 @@ def never_repeat_a_lost_proposal(patch: Patch) -> None:
 
 def take_changes_as_they_come(patch: Patch) -> None:
     def take(self: SequenceBuffer, ordered: messages.Append) -> Iterator[messages.Append]:
-        if ordered.number > self.place:
-            self.place = ordered.number
+        if ordered.seqno > self.seqno:
+            self.seqno = ordered.seqno
             yield ordered
 
     patch.setattr(SequenceBuffer, "take", take)
@@ -149,8 +149,10 @@ def go_on_with_the_order_of_an_earlier_view(patch: Patch) -> None:
 
 
 def send_more_before_the_last_are_everywhere(patch: Patch) -> None:
-    def landed(self: Requests, seq: int, place: int) -> None:
-        self._in_flight = deque(one for one in self._in_flight if one.message.changes[-1].seq > seq)
+    def landed(self: Requests, request_number: int, seqno: int) -> None:
+        self._in_flight = deque(
+            one for one in self._in_flight if one.message.changes[-1].request_number > request_number
+        )
 
     patch.setattr(Requests, "mark_sequenced", landed)
 
@@ -204,7 +206,7 @@ def test_the_simulation_catches(mutation: Mutation, monkeypatch: pytest.MonkeyPa
     for seed in range(mutation.first, mutation.first + mutation.seeds):
         try:
             world.run(seed, **mutation.shape)
-        except Exception as error:
+        except AssertionError as error:  # any other exception is a mistake in the mutation itself
             print(f"caught by seed {seed}: {error!r}"[:300])
             return
     raise AssertionError(f"{mutation.seeds} seeds saw nothing wrong")

@@ -154,11 +154,11 @@ def test_the_sequencer_numbers_a_change_and_sends_all_others_one_datagram() -> N
     three.step(request(7, "a"))
     ((to, ordered),) = three.datagrams
     assert to == (2, 3) and isinstance(ordered, messages.Append)
-    assert (ordered.number, ordered.sender, ordered.changes[0].origin) == (1, 1, "n1/life")
+    assert (ordered.seqno, ordered.sender, ordered.changes[0].origin) == (1, 1, "n1/life")
     three.hear_datagram(3, replace(three.changes(1, "b"), after=0))
     _, ordered = three.datagrams[-1]
     assert isinstance(ordered, messages.Append)
-    assert (ordered.number, ordered.sender, ordered.changes[0].origin) == (2, 3, "n2/life")
+    assert (ordered.seqno, ordered.sender, ordered.changes[0].origin) == (2, 3, "n2/life")
     assert three.sent == []
 
 
@@ -216,7 +216,7 @@ def test_a_members_messages_are_ordered_as_it_made_them() -> None:
     assert three.datagrams == []
     three.hear_datagram(2, three.changes(1, "a"))
     told = [message for _, message in three.datagrams]
-    assert [one.changes[0].seq for one in told if isinstance(one, messages.Append)] == [1, 2]
+    assert [one.changes[0].request_number for one in told if isinstance(one, messages.Append)] == [1, 2]
     three.hear(2, three.changes(1, "a"))
     assert len(three.datagrams) == 2, "twice is once"
 
@@ -410,7 +410,7 @@ def test_requests_are_batched_while_two_messages_are_unacknowledged() -> None:
     three.all_have(1)
     _, third = three.datagrams[-1]
     assert isinstance(third, messages.Append) and len(three.datagrams) == 3
-    assert [change.seq for change in third.changes] == [3, 4, 5, 6]
+    assert [change.request_number for change in third.changes] == [3, 4, 5, 6]
 
 
 def test_a_lease_is_answered_when_every_member_has_heard_of_it() -> None:

@@ -15,8 +15,8 @@ All parts share one ``MemberState``, whose ``Outbox`` collects the effects.
 
 The protocol uses four counters:
 
-- The request number (``seq``) counts the requests of one daemon process.
-- The sequence number (``place``) counts the messages that the sequencer has ordered in one view. One message
+- The ``request_number`` counts the requests of one daemon process.
+- The sequence number (``seqno``) counts the messages that the sequencer has ordered in one view. One message
   can carry several requests.
 - The version (``version``) counts the entries of the history. Each applied request is an entry, and each view
   begins with an empty entry.

@@ -44,35 +44,35 @@ class PendingAcks:
         self._by_datagram: dict[int, int] = {}
         """The acknowledgements to send by datagram, as {waiting member: sequence number to acknowledge}."""
 
-    def waits(self, member: int, place: int) -> None:
-        """Note that ``member`` waits for an acknowledgement up to the sequence number ``place``."""
-        if self._fallback.uses_datagrams(member, place):
-            self._by_datagram[member] = place
+    def waits(self, member: int, seqno: int) -> None:
+        """Record that ``member`` waits for an acknowledgement up to the sequence number ``seqno``."""
+        if self._fallback.uses_datagrams(member, seqno):
+            self._by_datagram[member] = seqno
         else:
-            self._by_multicast = place
+            self._by_multicast = seqno
 
-    def asked(self, member: int, place: int, on_disk: int) -> None:
-        """Handle an ``AckRequest``: ``member`` asks this node to acknowledge the sequence number ``place``.
+    def asked(self, member: int, seqno: int, on_disk: int) -> None:
+        """Handle an ``AckRequest``: ``member`` asks this node to acknowledge the sequence number ``seqno``.
 
-        ``on_disk`` is the highest sequence number that this node has on disk. If ``on_disk >= place``, this
+        ``on_disk`` is the highest sequence number that this node has on disk. If ``on_disk >= seqno``, this
         node assumes that its acknowledgement was lost, and schedules a repeat by multicast. Otherwise, the
         request is ignored.
         """
-        if place <= on_disk:
-            self._fallback.lost(member, place)
-            self._by_multicast = place if self._by_multicast is None else max(self._by_multicast, place)
+        if seqno <= on_disk:
+            self._fallback.lost(member, seqno)
+            self._by_multicast = seqno if self._by_multicast is None else max(self._by_multicast, seqno)
 
-    def synced(self, place: int) -> Recipients:
-        """Returns who gets an acknowledgement, now that all messages up to ``place`` are on disk.
+    def synced(self, seqno: int) -> Recipients:
+        """Returns who gets an acknowledgement, now that all messages up to ``seqno`` are on disk.
 
         These members no longer count as waiting.
         """
-        everyone = self._by_multicast is not None and self._by_multicast <= place
+        everyone = self._by_multicast is not None and self._by_multicast <= seqno
         if everyone:
             self._by_multicast = None
         if not self._by_datagram:
             return Recipients(all=True) if everyone else NOBODY
-        heard = tuple(member for member, waited in self._by_datagram.items() if waited <= place)
+        heard = tuple(member for member, waited in self._by_datagram.items() if waited <= seqno)
         for member in heard:
             del self._by_datagram[member]
         return Recipients(everyone, () if everyone else heard)

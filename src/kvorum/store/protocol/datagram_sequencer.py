@@ -27,13 +27,13 @@ class DatagramSequencer(Sequencer):
         members: frozenset[int],
         reach: Iterable[int],
         apply: Callable[[Append], None],
-        stored: Callable[[int], None],
+        on_all_disks: Callable[[int], None],
     ) -> None:
         """Start ordering the changes of the current view.
 
         ``reach`` contains the node ids of the members that can receive datagrams.
         """
-        super().__init__(state, members, apply, stored)
+        super().__init__(state, members, apply, on_all_disks)
         self._others = tuple(node for node in members if node != self.me)
         self._buffer = SequenceBuffer(members)
         self._fallback = MulticastFallback(reach)
@@ -52,7 +52,7 @@ class DatagramSequencer(Sequencer):
         already sent an acknowledgement in this view. In all other cases the message is multicast.
         """
         if all(
-            self._on_disk[member] >= 0 and self._fallback.uses_datagrams(member, self.place) for member in to
+            self._on_disk[member] >= 0 and self._fallback.uses_datagrams(member, self.seqno) for member in to
         ):
             return self._outbox.send_datagram(to, message)
         self._outbox.send(message)
@@ -67,21 +67,21 @@ class DatagramSequencer(Sequencer):
     def _take(self, ordered: Append) -> None:
         """Buffer the message ``ordered``, and apply all buffered messages that are next in sequence."""
         for turn in self._buffer.take(ordered):
-            self.place = turn.number
+            self.seqno = turn.seqno
             if turn.sender != self.me:
-                self._acks.waits(turn.sender, turn.number)
+                self._acks.waits(turn.sender, turn.seqno)
             self._apply(turn)
 
-    def synced(self, place: int) -> None:
-        self._acked(self.me, place)
-        self._send_acks(place)
+    def synced(self, seqno: int) -> None:
+        self._acked(self.me, seqno)
+        self._send_acks(seqno)
 
-    def _send_acks(self, place: int) -> None:
-        recipients = self._acks.synced(place)
+    def _send_acks(self, seqno: int) -> None:
+        recipients = self._acks.synced(seqno)
         if recipients.all:
-            self._outbox.send(Ack(self.view, place))
+            self._outbox.send(Ack(self.view, seqno))
         if recipients.members:
-            self._outbox.send_datagram(recipients.members, Ack(self.view, place))
+            self._outbox.send_datagram(recipients.members, Ack(self.view, seqno))
 
     # Lost datagrams
 
@@ -94,27 +94,27 @@ class DatagramSequencer(Sequencer):
         - The sequencer's ``Append``. This node asks for it with ``Resend``.
         - Another member's ``Ack``. This node asks for it with ``AckRequest``.
         """
-        place = requests.highest_awaited
-        if place is not None and any(self._on_disk[member] < place for member in self._others):
-            self._outbox.send(AckRequest(self.view, place))
+        seqno = requests.highest_awaited
+        if seqno is not None and any(self._on_disk[member] < seqno for member in self._others):
+            self._outbox.send(AckRequest(self.view, seqno))
         unjudged = requests.unsequenced
         for flight in unjudged:
             if not flight.multicast:
                 flight.multicast = True
-                self._fallback.lost(self.sequencer_id, self.place)
+                self._fallback.lost(self.sequencer_id, self.seqno)
                 self._outbox.send(flight.message)
         if unjudged:
-            self._outbox.send(Resend(self.view, self.place))
+            self._outbox.send(Resend(self.view, self.seqno))
 
-    def _on_ack_request(self, member: int, place: int) -> None:
-        if self.place < place:
-            self._outbox.send(Resend(self.view, self.place))
+    def _on_ack_request(self, member: int, seqno: int) -> None:
+        if self.seqno < seqno:
+            self._outbox.send(Resend(self.view, self.seqno))
         on_disk = self._on_disk[self.me]
-        self._acks.asked(member, place, on_disk)
+        self._acks.asked(member, seqno, on_disk)
         self._send_acks(on_disk)
 
-    def _on_resend(self, member: int, place: int) -> None:
-        for kept in self._buffer.to_resend(place):
+    def _on_resend(self, member: int, seqno: int) -> None:
+        for kept in self._buffer.to_resend(seqno):
             kept.multicast = True
-            self._fallback.lost(member, self.place)
+            self._fallback.lost(member, self.seqno)
             self._outbox.send(kept.ordered)

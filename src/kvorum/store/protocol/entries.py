@@ -70,7 +70,7 @@ class Entries:
     def knows(self, change: messages.Change) -> bool:
         """Returns whether this request was applied or refused before."""
         known = self.origins.get(change.origin)
-        return known is not None and change.seq <= known.seq
+        return known is not None and change.request_number <= known.request_number
 
     def apply(self, change: messages.Change) -> Applied | Refused:
         """Apply or refuse a request. Either outcome is recorded, so that a duplicate can be ignored."""

@@ -4,7 +4,7 @@ A datagram is cheaper than a multicast message, which costs processor time in Co
 datagram can be lost, and a firewall may block all of them. So after a loss, messages to the affected member
 are multicast for a period.
 
-The period is measured in sequence numbers (``place``), not in time, and is 8 at first. It doubles if another
+The period is measured in sequence numbers (``seqno``), not in time, and is 8 at first. It doubles if another
 datagram is lost during the period or within 8 sequence numbers of its end. This module does no I/O.
 """
 
@@ -30,13 +30,13 @@ class MulticastFallback:
         self._until: dict[int, tuple[int, int]] = {}
         """Maps a member to its latest multicast period, as (last sequence number, length)."""
 
-    def uses_datagrams(self, member: int, place: int) -> bool:
-        """Returns whether to use a datagram for ``member`` at the sequence number ``place``."""
-        return member in self._reached and place > self._until.get(member, (-1, 0))[0]
+    def uses_datagrams(self, member: int, seqno: int) -> bool:
+        """Returns whether to use a datagram for ``member`` at the sequence number ``seqno``."""
+        return member in self._reached and seqno > self._until.get(member, (-1, 0))[0]
 
-    def lost(self, member: int, place: int) -> None:
-        """Start a multicast period for ``member``, which missed a datagram at sequence number ``place``."""
+    def lost(self, member: int, seqno: int) -> None:
+        """Start a multicast period for ``member``, which missed a datagram at sequence number ``seqno``."""
         until, span = self._until.get(member, (-1, 0))
-        again = span and place <= until + FALLBACK_LENGTH
+        again = span and seqno <= until + FALLBACK_LENGTH
         span = min(2 * span, FALLBACK_MAX) if again else FALLBACK_LENGTH
-        self._until[member] = place + span, span
+        self._until[member] = seqno + span, span

@@ -30,7 +30,7 @@ class MemberState:
         """The time of the last ``Clock`` event, in Unix seconds."""
 
     def mark_connected(self, date: float) -> None:
-        """Note that all members of the current view were still connected to each other at ``date``."""
+        """Record that all members of the current view were still connected to each other at ``date``."""
         self.view = replace(self.view, time=max(self.view.time, date))
 
     def state_message(self, tag: Tag, direct: bool, ballot: Ballot, *, time: float, reach: bytes) -> State:

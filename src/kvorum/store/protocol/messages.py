@@ -48,11 +48,11 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
 class Origin(msgspec.Struct, frozen=True, array_like=True):
     """Records which requests of one daemon process are part of the history.
 
-    All requests up to the request number ``seq`` were processed. ``failed`` lists the numbers of the refused
-    requests, and the rest were applied.
+    All requests up to the request number ``request_number`` were processed. ``failed`` lists the numbers of
+    the refused requests, and the rest were applied.
     """
 
-    seq: int
+    request_number: int
     version: int
     """The store's version after the last applied request of this daemon process.
 
@@ -147,13 +147,14 @@ class Ready(msgspec.Struct, frozen=True, array_like=True, tag=5):
 class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """One write request, as part of a ``Propose`` or an ``Append``.
 
-    ``origin`` identifies the daemon process that made the request, and ``seq`` is the request number within
-    that process. The struct has a type tag because it is a message of its own in version 2 of the protocol.
+    ``origin`` identifies the daemon process that made the request, and ``request_number`` is the request
+    number within that process. The struct has a type tag because it is a message of its own in version 2 of
+    the protocol.
     """
 
     view: int
     origin: str
-    seq: int
+    request_number: int
     floor: int
     """The request number of the sender's oldest unanswered request."""
     operations: tuple[Operation, ...]
@@ -167,10 +168,10 @@ class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Acknowledges that the sender has all messages up to the sequence number ``place`` on disk."""
+    """Acknowledges that the sender has all messages up to the sequence number ``seqno`` on disk."""
 
     view: int
-    place: int
+    seqno: int
 
 
 class Publish(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -220,21 +221,21 @@ class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class AckRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Asks all members to acknowledge the sequence number ``place`` by multicast.
+    """Asks all members to acknowledge the sequence number ``seqno`` by multicast.
 
     A member sends this when an ``Ack`` is overdue, because the datagram may have been lost.
     """
 
     view: int
-    place: int
+    seqno: int
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Carries one member's requests from the sequencer to all members, with a sequence number."""
 
     view: int
-    number: int
-    """The message's sequence number, called ``place`` elsewhere. The numbers start at 1 in each view and have
+    seqno: int
+    """The message's sequence number, called ``seqno`` elsewhere. The numbers start at 1 in each view and have
     no gaps.
     """
     sender: int
@@ -242,13 +243,13 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Resend(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Asks the sequencer to resend all messages after ``place``.
+    """Asks the sequencer to resend all messages after ``seqno``.
 
-    ``place`` is the last sequence number that the sender has applied.
+    ``seqno`` is the last sequence number that the sender has applied.
     """
 
     view: int
-    place: int
+    seqno: int
 
 
 Message: TypeAlias = (

@@ -196,10 +196,10 @@ class Replica:
         self._outbox.effects += self._requests.give_up(self.status.reason)
 
     def _disk_synced(self, serial: int) -> None:
-        place = self._state.stalls.synced(serial)
+        seqno = self._state.stalls.synced(serial)
         self._withdrawal.rejoin()
-        if self._replication is not None and place is not None:
-            self._replication.sequencer.synced(place)
+        if self._replication is not None and seqno is not None:
+            self._replication.sequencer.synced(seqno)
         self._view_change.synced(serial)
 
     # Local callers

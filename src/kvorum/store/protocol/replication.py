@@ -32,9 +32,9 @@ class Replication:
         self._state = state
         self._requests = requests
         self.sequencer = (
-            DatagramSequencer(state, members, reach, self._apply, self._answer)
+            DatagramSequencer(state, members, reach, self._apply, self._on_all_disks)
             if state.me in reach
-            else Sequencer(state, members, self._apply, self._answer)
+            else Sequencer(state, members, self._apply, self._on_all_disks)
         )
 
     def send_requests(self) -> None:
@@ -47,9 +47,9 @@ class Replication:
         for change in turn.changes:
             self._apply_change(turn, change)
         if turn.sender == self._state.me:
-            self._requests.mark_sequenced(turn.changes[-1].seq, turn.number)
-        if self._state.stalls.mark_message_end(turn.number):
-            self.sequencer.synced(turn.number)
+            self._requests.mark_sequenced(turn.changes[-1].request_number, turn.seqno)
+        if self._state.stalls.mark_message_end(turn.seqno):
+            self.sequencer.synced(turn.seqno)
 
     def _apply_change(self, turn: Append, change: Change) -> None:
         entries, outbox = self._state.entries, self._state.outbox
@@ -69,10 +69,10 @@ class Replication:
             )
             outbox.effects.append(Changed(entries.version, done.changes, entries.root, node))
             if mine:
-                self._requests.applied(change.seq, entries.version, turn.number)
+                self._requests.applied(change.request_number, entries.version, turn.seqno)
         elif mine:
-            self._requests.refused(change.seq, done.text, done.errno, turn.number)
+            self._requests.refused(change.request_number, done.text, done.errno, turn.seqno)
 
-    def _answer(self, place: int) -> None:
-        """Answer this node's requests up to the sequence number ``place``, which all members have on disk."""
-        self._state.outbox.effects += self._requests.on_disk(place)
+    def _on_all_disks(self, seqno: int) -> None:
+        """Answer this node's requests up to the sequence number ``seqno``, which all members have on disk."""
+        self._state.outbox.effects += self._requests.on_disk(seqno)

@@ -3,9 +3,9 @@
 A request is first queued, then sent to the sequencer, and then applied. It is answered when all members have
 it on disk. Requests keep their order. Two numbers identify a request on its way:
 
-- The request number (``seq``) is assigned here. It counts the requests of one origin, that is, of one
-  daemon process.
-- The sequence number (``place``) is assigned by the sequencer to the message that carries the request. It
+- The ``request_number`` is assigned here. It counts the requests of one origin, that is, of one daemon
+  process.
+- The sequence number (``seqno``) is assigned by the sequencer to the message that carries the request. It
   counts the messages of all members in one view.
 
 For each origin, the history records which request numbers it contains (``Origin``). So after a view change,
@@ -41,9 +41,9 @@ REFUSED_TEXT = (
 @dataclass(slots=True)
 class _Pending:
     request: Request
-    seq: int
+    request_number: int
     sent: bool = False
-    place: int | None = None
+    seqno: int | None = None
     """The sequence number of the message that carried the request, or ``None`` until the request is applied
     or refused. The request is answered when all members have acknowledged this number.
     """
@@ -64,7 +64,7 @@ class InFlightMessage:
     message: Propose
     multicast: bool = False
     """Whether the message was sent by multicast. Within a view, a multicast message is never lost."""
-    place: int | None = None
+    seqno: int | None = None
     """The message's sequence number, or ``None`` until the sequencer has assigned one."""
 
 
@@ -73,7 +73,7 @@ class Requests:
 
     def __init__(self, origin: str) -> None:
         self.origin = origin
-        self._seq = 0
+        self._request_number = 0
         self._pending: dict[int, _Pending] = {}
         self._unsent: deque[int] = deque()
         self._in_flight: deque[InFlightMessage] = deque()
@@ -85,9 +85,9 @@ class Requests:
 
     def add(self, request: Request) -> None:
         """Queue a request."""
-        self._seq += 1
-        self._pending[self._seq] = _Pending(request, self._seq)
-        self._unsent.append(self._seq)
+        self._request_number += 1
+        self._pending[self._request_number] = _Pending(request, self._request_number)
+        self._unsent.append(self._request_number)
 
     def take(self, view: int) -> Iterator[InFlightMessage]:
         """Yields the messages to send now, each with as many requests as fit. Marks them as sent."""
@@ -101,7 +101,7 @@ class Requests:
                     size += pending.request.size
             if changes:
                 flight = InFlightMessage(Propose(tuple(changes), self._after))
-                self._after = changes[-1].seq
+                self._after = changes[-1].request_number
                 self._in_flight.append(flight)
                 yield flight
 
@@ -111,7 +111,7 @@ class Requests:
         return Change(
             view=view,
             origin=self.origin,
-            seq=pending.seq,
+            request_number=pending.request_number,
             floor=next(iter(self._pending)),
             operations=request.operations,
             expect=request.expect,
@@ -119,46 +119,47 @@ class Requests:
             time=request.now,
         )
 
-    def applied(self, seq: int, version: int, place: int) -> None:
-        """Note that the request with the request number ``seq`` was applied.
+    def applied(self, request_number: int, version: int, seqno: int) -> None:
+        """Record that the request with the request number ``request_number`` was applied.
 
-        ``version`` is the store's version after the request. ``place`` is the sequence number of the message
+        ``version`` is the store's version after the request. ``seqno`` is the sequence number of the message
         that carried it.
         """
-        if seq in self._pending:
-            self._pending[seq].version, self._pending[seq].place = version, place
+        if request_number in self._pending:
+            self._pending[request_number].version, self._pending[request_number].seqno = version, seqno
 
-    def refused(self, seq: int, text: str, number: int, place: int) -> None:
-        """Note that the request with the request number ``seq`` was refused because of a conflict.
+    def refused(self, request_number: int, text: str, number: int, seqno: int) -> None:
+        """Record that the request with the request number ``request_number`` was refused because of a
+        conflict.
 
-        ``text`` is the error message, and ``number`` is the errno that the file system returns. ``place`` is
+        ``text`` is the error message, and ``number`` is the errno that the file system returns. ``seqno`` is
         the sequence number of the message that carried the request.
         """
-        if (pending := self._pending.get(seq)) is not None:
-            pending.place, pending.refusal, pending.errno = place, text, number
+        if (pending := self._pending.get(request_number)) is not None:
+            pending.seqno, pending.refusal, pending.errno = seqno, text, number
 
-    def mark_sequenced(self, seq: int, place: int) -> None:
-        """Note that one of this node's messages was applied with the sequence number ``place``.
+    def mark_sequenced(self, request_number: int, seqno: int) -> None:
+        """Record that one of this node's messages was applied with the sequence number ``seqno``.
 
-        ``seq`` identifies the message. It is the request number of the message's last request.
+        ``request_number`` identifies the message. It is the request number of the message's last request.
         """
         for flight in self._in_flight:
-            if flight.message.changes[-1].seq == seq:
-                flight.place = place
+            if flight.message.changes[-1].request_number == request_number:
+                flight.seqno = seqno
 
-    def on_disk(self, place: int) -> list[Answer]:
+    def on_disk(self, seqno: int) -> list[Answer]:
         """Finish the requests that every member has on disk; returns their answers.
 
-        ``place`` is the highest sequence number that all members have acknowledged.
+        ``seqno`` is the highest sequence number that all members have acknowledged.
         """
-        while self._in_flight and self._in_flight[0].place is not None and self._in_flight[0].place <= place:
+        while self._in_flight and self._in_flight[0].seqno is not None and self._in_flight[0].seqno <= seqno:
             self._in_flight.popleft()
         answers: list[Answer] = []
         while self._pending:
             pending = next(iter(self._pending.values()))
-            if pending.place is None or pending.place > place:
+            if pending.seqno is None or pending.seqno > seqno:
                 break
-            del self._pending[pending.seq]
+            del self._pending[pending.request_number]
             number = pending.request.id
             if pending.refusal:
                 answers.append(Answer(number, Outcome.CONFLICT, text=pending.refusal, errno=pending.errno))
@@ -169,14 +170,14 @@ class Requests:
     @property
     def highest_awaited(self) -> int | None:
         """The highest sequence number for which this node awaits acknowledgements, or ``None``."""
-        places = [flight.place for flight in self._in_flight if flight.place is not None]
-        places += [pending.place for pending in self._pending.values() if pending.place is not None]
-        return max(places, default=None)
+        seqnos = [flight.seqno for flight in self._in_flight if flight.seqno is not None]
+        seqnos += [pending.seqno for pending in self._pending.values() if pending.seqno is not None]
+        return max(seqnos, default=None)
 
     @property
     def unsequenced(self) -> list[InFlightMessage]:
         """The messages that have not come back from the sequencer with a sequence number yet."""
-        return [flight for flight in self._in_flight if flight.place is None]
+        return [flight for flight in self._in_flight if flight.seqno is None]
 
     def cancel(self, request_id: int) -> list[Answer]:
         """Fail a request whose deadline has passed.
@@ -207,16 +208,16 @@ class Requests:
         self._in_flight.clear()
         self._after = 0
         for pending in self._pending.values():
-            if origin is None or pending.seq > origin.seq:
-                pending.place, pending.refusal = None, ""
-                self._unsent.append(pending.seq)
-            elif pending.seq in origin.failed:
-                pending.place, pending.refusal = 0, pending.refusal or REFUSED_TEXT
+            if origin is None or pending.request_number > origin.request_number:
+                pending.seqno, pending.refusal = None, ""
+                self._unsent.append(pending.request_number)
+            elif pending.request_number in origin.failed:
+                pending.seqno, pending.refusal = 0, pending.refusal or REFUSED_TEXT
             else:
-                pending.place, pending.version, pending.refusal = 0, version, ""
+                pending.seqno, pending.version, pending.refusal = 0, version, ""
 
     def _give_up(self, pending: _Pending, reason: str) -> Answer:
-        del self._pending[pending.seq]
+        del self._pending[pending.request_number]
         if pending.sent:
             return Answer(pending.request.id, Outcome.UNKNOWN, text=LOST_TEXT)
         return Answer(pending.request.id, Outcome.NO_QUORUM, text=reason)
@@ -228,8 +229,12 @@ def note_applied(origins: Mapping[str, Origin], change: Change, version: int) ->
     If the table then has more than ``_MAX_ORIGINS`` origins, the one with the lowest version is dropped.
     """
     old = origins.get(change.origin)
-    failed = tuple(seq for seq in old.failed if seq >= change.floor) if old else ()
-    result = {**origins, change.origin: Origin(change.seq, version, failed)}
+    failed = (
+        tuple(request_number for request_number in old.failed if request_number >= change.floor)
+        if old
+        else ()
+    )
+    result = {**origins, change.origin: Origin(change.request_number, version, failed)}
     if len(result) > _MAX_ORIGINS:
         del result[min(result, key=lambda name: (result[name].version, name))]
     return result
@@ -238,5 +243,8 @@ def note_applied(origins: Mapping[str, Origin], change: Change, version: int) ->
 def note_refused(origins: Mapping[str, Origin], change: Change) -> dict[str, Origin]:
     """Returns a copy of ``origins`` in which ``change`` is recorded as refused."""
     old = origins.get(change.origin, Origin(0, 0))
-    failed = (*(seq for seq in old.failed if seq >= change.floor), change.seq)[-_MAX_FAILED:]
-    return {**origins, change.origin: Origin(change.seq, old.version, failed)}
+    failed = (
+        *(request_number for request_number in old.failed if request_number >= change.floor),
+        change.request_number,
+    )[-_MAX_FAILED:]
+    return {**origins, change.origin: Origin(change.request_number, old.version, failed)}

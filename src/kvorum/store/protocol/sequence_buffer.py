@@ -33,12 +33,14 @@ class SequenceBuffer:
 
     def __init__(self, members: Iterable[int]) -> None:
         members = frozenset(members)
-        self.place = 0
+        self.seqno = 0
         """The sequence number of the last message that this member has applied, or 0 at first."""
         self._early: dict[int, Append] = {}
         self._numbered = 0
         self._admitted = dict.fromkeys(members, 0)
-        """The highest request number (``seq``) that the sequencer has accepted from each member."""
+        """The highest request number (``request_number``) that the sequencer has accepted from
+        each member.
+        """
         self._waiting: dict[int, dict[int, Propose]] = {member: {} for member in members}
         """Maps each member to its messages that arrived out of order, keyed by ``Propose.after``."""
         self._kept: dict[int, deque[RetainedMessage]] = {
@@ -57,29 +59,29 @@ class SequenceBuffer:
         if message.after >= self._admitted[sender] and len(waiting) < MAX_IN_FLIGHT:
             waiting[message.after] = message
         while (turn := waiting.pop(self._admitted[sender], None)) is not None:
-            self._admitted[sender] = turn.changes[-1].seq
+            self._admitted[sender] = turn.changes[-1].request_number
             self._numbered += 1
             kept = RetainedMessage(Append(view, self._numbered, sender, turn.changes))
             self._kept[sender].append(kept)
             yield kept
 
-    def to_resend(self, place: int) -> list[RetainedMessage]:
-        """Returns the messages to resend to a member whose last sequence number is ``place``, in order.
+    def to_resend(self, seqno: int) -> list[RetainedMessage]:
+        """Returns the messages to resend to a member whose last sequence number is ``seqno``, in order.
 
         Messages that were already multicast are left out, because they can't have been lost.
         """
         kept = [one for each in self._kept.values() for one in each]
         return sorted(
-            (one for one in kept if one.ordered.number > place and not one.multicast),
-            key=lambda one: one.ordered.number,
+            (one for one in kept if one.ordered.seqno > seqno and not one.multicast),
+            key=lambda one: one.ordered.seqno,
         )
 
     # For every member
 
     def take(self, ordered: Append) -> Iterator[Append]:
         """Buffer the message ``ordered``, and yield all buffered messages that are next in sequence."""
-        if self.place < ordered.number <= self.place + MAX_IN_FLIGHT * len(self._kept):
-            self._early[ordered.number] = ordered
-        while (turn := self._early.pop(self.place + 1, None)) is not None:
-            self.place += 1
+        if self.seqno < ordered.seqno <= self.seqno + MAX_IN_FLIGHT * len(self._kept):
+            self._early[ordered.seqno] = ordered
+        while (turn := self._early.pop(self.seqno + 1, None)) is not None:
+            self.seqno += 1
             yield turn

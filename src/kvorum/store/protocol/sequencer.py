@@ -30,23 +30,23 @@ class Sequencer:
         state: MemberState,
         members: frozenset[int],
         apply: Callable[[Append], None],
-        stored: Callable[[int], None],
+        on_all_disks: Callable[[int], None],
     ) -> None:
         """Start ordering the changes of the current view.
 
-        ``apply`` is called with each message, in order. ``stored`` is called with the highest sequence number
-        that all members have on disk.
+        ``apply`` is called with each message, in order. ``on_all_disks`` is called with the highest sequence
+        number that all members have on disk.
         """
         self.me = state.me
         self.view = state.view.number
         self.members = members
         self.sequencer_id = min(members)
         """The node id of the sequencer."""
-        self.place = 0
+        self.seqno = 0
         """The sequence number of the last message that this member has applied, or 0 at first."""
         self._outbox = state.outbox
         self._apply = apply
-        self._stored = stored
+        self._on_all_disks = on_all_disks
         self._on_disk = dict.fromkeys(members, -1)
         """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1 if
         it has acknowledged nothing in this view.
@@ -72,7 +72,7 @@ class Sequencer:
             return
         match message:
             case Ack():
-                self._acked(sender, message.place)
+                self._acked(sender, message.seqno)
             case Append():
                 if sender == self.sequencer_id != self.me and message.sender in self.members:
                     self._take(message)
@@ -81,10 +81,10 @@ class Sequencer:
                     self._number(sender, message)
             case AckRequest():
                 if sender != self.me:
-                    self._on_ack_request(sender, message.place)
+                    self._on_ack_request(sender, message.seqno)
             case Resend():
                 if self.me == self.sequencer_id:
-                    self._on_resend(sender, message.place)
+                    self._on_resend(sender, message.seqno)
 
     def _is_current(self, view: int) -> bool:
         return view == self.view
@@ -94,39 +94,39 @@ class Sequencer:
 
         Only the sequencer calls this method.
         """
-        ordered = Append(self.view, self.place + 1, sender, message.changes)
+        ordered = Append(self.view, self.seqno + 1, sender, message.changes)
         if len(self.members) > 1:
             self._outbox.send(ordered)
         self._take(ordered)
 
     def _take(self, ordered: Append) -> None:
         """Apply the next message."""
-        self.place = ordered.number
+        self.seqno = ordered.seqno
         if ordered.sender != self.me:
-            self._awaited = ordered.number
+            self._awaited = ordered.seqno
         self._apply(ordered)
 
-    def synced(self, place: int) -> None:
-        """Acknowledge all messages up to the sequence number ``place``, which this member has on disk."""
-        self._acked(self.me, place)
-        if self._awaited is not None and self._awaited <= place:
+    def synced(self, seqno: int) -> None:
+        """Acknowledge all messages up to the sequence number ``seqno``, which this member has on disk."""
+        self._acked(self.me, seqno)
+        if self._awaited is not None and self._awaited <= seqno:
             self._awaited = None
-            self._outbox.send(Ack(self.view, place))
+            self._outbox.send(Ack(self.view, seqno))
 
-    def _acked(self, member: int, place: int) -> None:
-        self._on_disk[member] = max(self._on_disk[member], place)
-        self._stored(min(self._on_disk.values()))
+    def _acked(self, member: int, seqno: int) -> None:
+        self._on_disk[member] = max(self._on_disk[member], seqno)
+        self._on_all_disks(min(self._on_disk.values()))
 
     # Lost messages
 
     def resend_lost(self, requests: Requests) -> None:
         """Do nothing, because Corosync loses no messages. ``DatagramSequencer`` overrides this method."""
 
-    def _on_ack_request(self, member: int, place: int) -> None:
+    def _on_ack_request(self, member: int, seqno: int) -> None:
         """Repeat an acknowledgement by multicast. Only ``DatagramSequencer`` implements this."""
 
-    def _on_resend(self, member: int, place: int) -> None:
+    def _on_resend(self, member: int, seqno: int) -> None:
         """Handle a member's ``Resend``. This does nothing here, because Corosync loses no messages.
 
-        ``DatagramSequencer`` overrides it to multicast the messages after the sequence number ``place``.
+        ``DatagramSequencer`` overrides it to multicast the messages after the sequence number ``seqno``.
         """

@@ -34,13 +34,13 @@ class _PendingWrite:
     serial: int
     since: float | None
     limit: float
-    place: int | None = None
+    seqno: int | None = None
 
 
 class StallDetector:
     """Tracks how long records have been waiting for the disk, and the time between ``Clock`` events.
 
-    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record, and ``place`` is
+    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record, and ``seqno`` is
     the sequence number of a message. One message can produce several records.
     """
 
@@ -54,32 +54,32 @@ class StallDetector:
         return not self._unsynced
 
     def mark_submitted(self, serial: int, limit: float = SLOW_SECONDS) -> None:
-        """Note that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
+        """Record that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
         self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
-    def mark_message_end(self, place: int) -> bool:
-        """Note that the last record of a message was passed to the disk.
+    def mark_message_end(self, seqno: int) -> bool:
+        """Record that the last record of a message was passed to the disk.
 
-        ``place`` is the message's sequence number.
+        ``seqno`` is the message's sequence number.
 
         Returns whether all records are already on disk. If they are not, the method ``synced`` returns
-        ``place`` once they are.
+        ``seqno`` once they are.
         """
         if self._unsynced:
-            self._unsynced[-1].place = place
+            self._unsynced[-1].seqno = seqno
         return not self._unsynced
 
     def synced(self, serial: int) -> int | None:
-        """Note that the records up to ``serial`` are on disk.
+        """Record that the records up to ``serial`` are on disk.
 
         Returns the sequence number of the last message that is now completely on disk. Returns ``None`` if
         this sync has not completed any message.
         """
-        place = None
+        seqno = None
         while self._unsynced and self._unsynced[0].serial <= serial:
             handed = self._unsynced.popleft()
-            place = place if handed.place is None else handed.place
-        return place
+            seqno = seqno if handed.seqno is None else handed.seqno
+        return seqno
 
     def advance_clock(self, now: float) -> float:
         """Set the time; returns the seconds since the last call."""

@@ -324,7 +324,7 @@ class ViewChange:
             self._start_round(self._round.again())
 
     def mark_unknown_version(self, member: int, version: int) -> None:
-        """Note that ``member`` sent a message in a protocol version that this node does not support.
+        """Record that ``member`` sent a message in a protocol version that this node does not support.
 
         The sender may run an incompatible version of Kvorum. Or the message may be left over from an earlier
         view, in which all members supported that protocol version.
