@@ -34,7 +34,7 @@ LOCK = "rollback"
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
-    """The newest restore point of a job, in the form that the job's target publishes in the store.
+    """Describes a job's newest restore point. The job's target node publishes this record in the store.
 
     Other versions of Kvorum read it, so fields may only be added.
     """

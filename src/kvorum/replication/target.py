@@ -271,7 +271,11 @@ class Receiver:
             after.cancel()
 
     async def _clean_up(self, job: str, lock: asyncio.Lock) -> None:
-        """Remove expired restore points and release the lock. Later, close the volumes if no run follows."""
+        """Remove expired restore points and release the lock.
+
+        Then wait ``KEEP_OPEN_S`` and close the job's volumes. If a new run begins first, it cancels this
+        wait.
+        """
         try:
             await self.replicas.clean_up(job, self._served.get(job))
         except KvorumError as error:

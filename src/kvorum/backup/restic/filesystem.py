@@ -1,6 +1,7 @@
 """Presents a guest's disks and configuration to restic as files in a read-only FUSE file system.
 
-A piece of a disk is fetched from QEMU only when restic reads its file.
+Each disk is split into pieces, with one file per piece. A piece is fetched from QEMU only when restic reads
+that file.
 """
 
 from __future__ import annotations

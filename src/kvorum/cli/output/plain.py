@@ -1,4 +1,4 @@
-"""Results without borders: texts, and ``key: value`` lines."""
+"""Prints results as plain text or as ``key: value`` lines, instead of as tables."""
 
 from __future__ import annotations
 

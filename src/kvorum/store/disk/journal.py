@@ -98,7 +98,7 @@ class Journal:
         return all(self._ends)
 
     def applied(self, sequence: int) -> None:
-        """Note that the database has all records up to ``sequence`` on disk.
+        """Record that the database has all records up to ``sequence`` on disk.
 
         A half of the journal becomes free for reuse once the database has all of its records.
         """

@@ -105,7 +105,7 @@ class Handle:
         self.written, self.failed = True, False
 
     def committed(self) -> None:
-        """Note that the file now has the content of the buffer."""
+        """Record that the file now has the content of the buffer."""
         self.written = False
         self.pending = False
         self.mtime = None

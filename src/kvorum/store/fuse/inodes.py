@@ -75,7 +75,7 @@ class Inodes:
         return True
 
     def removed(self, path: str) -> None:
-        """Note that the path no longer exists.
+        """Record that the path no longer exists.
 
         If a file is created at this path later, it gets a new number.
         """
@@ -84,7 +84,7 @@ class Inodes:
             self._paths.pop(number, None)
 
     def renamed(self, source: str, target: str) -> None:
-        """Note that ``source`` was moved to ``target`` and replaced what was there."""
+        """Record that ``source`` was moved to ``target`` and replaced what was there."""
         self.removed(target)
         number = self._numbers.pop(source, None)
         if number is not None:

@@ -90,7 +90,7 @@ class KernelCache:
         return file.data if file is not None else b""
 
     def mark_unlinked(self, path: str, file: File | None) -> None:
-        """Note that ``path`` no longer exists. A program that has the file open can still read ``file``."""
+        """Record that ``path`` no longer exists. A program that has the file open can still read ``file``."""
         inode = self._inodes.known(path)
         if inode is not None and self._handles.is_open(inode):
             self.removed[inode] = file or File(path, b"", 0, self._driver.started)
@@ -100,7 +100,7 @@ class KernelCache:
 
     @contextlib.contextmanager
     def changing(self, paths: Sequence[str], directories: Sequence[str]) -> Iterator[None]:
-        """Note that a request changes ``paths`` while the context is open.
+        """Record that a request changes ``paths`` while the context is open.
 
         The kernel locks ``directories`` until the request is answered. Notifications about names in these
         directories block on that lock, so nothing may wait for those notifications.

@@ -125,8 +125,8 @@ def _queue(name: str, many: bool) -> int:
 def _plug(name: str, key: str, plan: Cable) -> bool:
     """Attach a tap to its bridge, set its VLANs and rate limit from ``plan``, and bring it up.
 
-    Returns true if the rate could be limited in only one direction. Raises ``OSError``, or ``GuestError``
-    with the kernel's message.
+    Returns true if the rate limit is incomplete, because the kernel applies it in only one direction. Raises
+    ``OSError``, or ``GuestError`` with the kernel's message.
     """
     # Imported here, because pveproxy imports this module but creates no taps. This saves 9 MB of its memory.
     from pyroute2 import IPRoute  # type: ignore[import-untyped]  # it has no types
