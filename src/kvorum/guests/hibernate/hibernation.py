@@ -171,10 +171,10 @@ class Hibernator(Recoverer):
         return lock == state.SUSPENDING or (guest is not None and guest.record.standing)
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
-        """Complete or undo one guest's hibernation, depending on the lock in its configuration.
+        """Complete or undo one guest's hibernation. ``state.cleanup_action`` chooses which.
 
-        On failure, logs a warning and schedules a retry. Set ``decided`` if the store has already
-        acknowledged the last write to the configuration.
+        This first waits for pending writes to the guest's configuration, unless ``decided`` is set. On
+        failure, it logs a warning and schedules a retry.
         """
         try:
             if not decided:

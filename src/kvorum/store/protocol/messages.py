@@ -48,7 +48,7 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
 class Origin(msgspec.Struct, frozen=True, array_like=True):
     """Records which requests of one daemon process are part of the history.
 
-    All requests up to the request number ``request_number`` were processed. ``failed`` lists the numbers of
+    All requests up to ``request_number`` were processed. ``failed`` lists the numbers of
     the refused requests, and the rest were applied.
     """
 

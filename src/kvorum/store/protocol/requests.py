@@ -120,7 +120,7 @@ class Requests:
         )
 
     def applied(self, request_number: int, version: int, seqno: int) -> None:
-        """Record that the request with the request number ``request_number`` was applied.
+        """Record that the request ``request_number`` was applied.
 
         ``version`` is the store's version after the request. ``seqno`` is the sequence number of the message
         that carried it.
@@ -129,7 +129,7 @@ class Requests:
             self._pending[request_number].version, self._pending[request_number].seqno = version, seqno
 
     def refused(self, request_number: int, text: str, number: int, seqno: int) -> None:
-        """Record that the request with the request number ``request_number`` was refused because of a
+        """Record that the request ``request_number`` was refused because of a
         conflict.
 
         ``text`` is the error message, and ``number`` is the errno that the file system returns. ``seqno`` is

@@ -1,12 +1,13 @@
-"""Uses ``Clock`` events to detect that this process was frozen, or that its disk is slow.
+"""Tracks the records that are waiting for the disk, and detects a slow disk or a frozen process.
+
+A member may acknowledge a message only when all its records are on disk. ``StallDetector.synced`` tells when
+that is the case. A slow disk on one node delays the whole cluster, because each write waits for all members.
 
 A freeze of more than ``PAUSE_SECONDS`` counts as a loss of quorum, for two reasons:
 
 - The node may still believe that it has quorum, although the other nodes have continued without it.
 - The node may notice too late that it has lost the QDevice's vote. Another partition waits only a limited
   time before it counts that vote (``group.qdevice_settling``).
-
-A slow disk on one node delays the whole cluster, because each write waits for all members.
 """
 
 from __future__ import annotations
