@@ -45,7 +45,7 @@ from kvorum.store.ipc import messages as stream
 async def root():
     reader, writer = await asyncio.open_unix_connection("/run/kvorum/store.sock")
     writer.write(stream.frame(stream.Hello()))
-    welcome = stream.told.decode(await stream.read_frame(reader))
+    welcome = stream.server_decoder.decode(await stream.read_frame(reader))
     print(welcome.version, welcome.mark.hex())
     writer.close()
 asyncio.run(root())

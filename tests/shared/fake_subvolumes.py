@@ -12,7 +12,7 @@ from kvorum.storage import subvolumes
 
 def install(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replaces the functions that call the kernel with the fakes below."""
-    for function in (is_btrfs, create, snapshot, delete, exchange, write_in_place):
+    for function in (is_btrfs, create, snapshot, delete, exchange, set_nocow):
         monkeypatch.setattr(subvolumes, function.__name__, function)
 
 
@@ -41,5 +41,5 @@ def exchange(one: Path, other: Path) -> None:
     between.rename(other)
 
 
-def write_in_place(folder: Path) -> None:
+def set_nocow(folder: Path) -> None:
     (folder / ".nocow").touch()

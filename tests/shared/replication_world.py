@@ -52,7 +52,8 @@ class DirectPeers(Peers):
         if what == "newest":
             replica = self.receiver.replicas.read(job)
             return replica.newest.id if replica and replica.newest else ""
-        return as_answered(await getattr(self.receiver, what)(job, **values))
+        method = self.receiver.serve_point if what == "show" else getattr(self.receiver, what)
+        return as_answered(await method(job, **values))
 
 
 def as_answered(value: object) -> object:
