@@ -202,6 +202,10 @@ async def console(request: web.Request) -> web.StreamResponse:
         while not talking.done() and not consoles.close_with:
             await asyncio.wait({talking}, timeout=0.05)
         if consoles.close_with:
+            # While a task is receiving, aiohttp drops the connection without waiting for an answer.
+            # The browser may then get a reset instead of the reason.
+            talking.cancel()
+            await asyncio.wait({talking})
             await socket.close(code=1008, message=consoles.close_with.encode())
     finally:
         consoles.open -= 1
