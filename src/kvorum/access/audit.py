@@ -61,7 +61,7 @@ LOGGED_PARAMETERS = frozenset(
 class AuditLog(Auditor):
     """Writes the audit log to a file, and rotates the file at 16 MiB.
 
-    The file is opened anew for each line, so logrotate may rename it at any time.
+    The file is reopened for each line, so logrotate may rename it at any time.
     """
 
     def __init__(self, path: Path, clock: Clock = wall_clock) -> None:

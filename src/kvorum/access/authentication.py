@@ -47,7 +47,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 _MAX_CACHED_LOGINS = 1024
 _ROOT = "root@pam"
 FORMER_KEYS_S = 900.0
-"""How many seconds root has to renew an old ticket after the node has joined or left a cluster."""
+"""Root's old ticket can be renewed for this many seconds after the node joins or leaves a cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from kvorum.core.errors import Conflict
 from kvorum.store import Expect, Operation, Store, Write, expect_digest, transact_with_retry
 
 ATTEMPTS = 8
-"""How many times an edit is tried if others keep changing the access control files at the same time."""
+"""The maximum number of attempts for an edit that conflicts with other changes to the same files."""
 
 T = TypeVar("T")
 

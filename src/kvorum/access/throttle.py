@@ -29,7 +29,7 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_IN_ALL = 256
 FAILURES_AS_ONE = 16
-"""How many of a user's failed logins from any address count as one failure from the client's address.
+"""A user's failed logins from all addresses are divided by this number when the delay is computed.
 
 For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
 """

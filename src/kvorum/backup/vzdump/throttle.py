@@ -32,7 +32,7 @@ A less busy guest has idle time in which to catch up, so the backup is not pause
 ALLOWED_LOSS = 0.05
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""How many work periods may pass without a pause.
+"""The maximum number of work periods in a row without a pause.
 
 After that many, the worker is paused to measure how fast the guest writes without the backup. A work period
 counts only if the guest is busy.
