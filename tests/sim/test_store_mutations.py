@@ -21,28 +21,27 @@ from kvorum.store.protocol.leases import Leases
 from kvorum.store.protocol.replication import Replication
 from kvorum.store.protocol.requests import Requests
 from kvorum.store.protocol.sequence_buffer import RetainedMessage, SequenceBuffer
-from kvorum.store.protocol.sequencer import Sequencer
 from kvorum.store.protocol.view_change import ViewChange
 
 Patch = pytest.MonkeyPatch
 
 
 def answer_when_the_first_has_it(patch: Patch) -> None:
-    def acked(self: Sequencer, member: int, seqno: int) -> None:
-        self._on_disk[member] = max(self._on_disk[member], seqno)
-        self._on_all_disks(seqno)
+    def on_ack(self: Replication, member: int, seqno: int) -> None:
+        self._acked[member] = max(self._acked[member], seqno)
+        self._state.outbox.effects += self._requests.answer_up_to(seqno)
 
-    patch.setattr(Sequencer, "_acked", acked)
+    patch.setattr(Replication, "_on_ack", on_ack)
 
 
-def say_on_disk_before_it_is(patch: Patch) -> None:
-    take = DatagramSequencer._take
+def multicast_an_ack_before_it_is_on_disk(patch: Patch) -> None:
+    receive = DatagramSequencer.receive
 
-    def hasty(self: DatagramSequencer, ordered: messages.Append) -> None:
-        take(self, ordered)
-        self._outbox.send(messages.Ack(self.view, self.seqno))
+    def mutated(self: DatagramSequencer, message: messages.Append) -> Iterator[messages.Append]:
+        yield from receive(self, message)
+        self._outbox.send(messages.Ack(self._view, self._buffer.seqno))
 
-    patch.setattr(DatagramSequencer, "_take", hasty)
+    patch.setattr(DatagramSequencer, "receive", mutated)
 
 
 def begin_views_without_an_entry(patch: Patch) -> None:
@@ -77,13 +76,13 @@ def send_all_again_after_a_change(patch: Patch) -> None:
         self._unsent = deque(self._pending)
 
     patch.setattr(Requests, "resume", resume)
-    apply_change = Replication._apply_change
+    apply_change = Replication._apply
 
-    def forgetful(self: Replication, turn: messages.Append, change: messages.Change) -> None:
+    def forgetful(self: Replication, message: messages.Append, change: messages.Change) -> None:
         self._state.entries.origins.pop(change.origin, None)
-        apply_change(self, turn, change)
+        apply_change(self, message, change)
 
-    patch.setattr(Replication, "_apply_change", forgetful)
+    patch.setattr(Replication, "_apply", forgetful)
 
 
 def ignore_the_clock(patch: Patch) -> None:
@@ -102,14 +101,21 @@ def promise_that_a_lost_request_never_happened(patch: Patch) -> None:
 
 
 def acknowledge_before_it_is_on_disk(patch: Patch) -> None:
-    patch.setattr(PendingAcks, "synced", lambda self, version: Recipients(members=tuple(self._by_datagram)))
-    take = DatagramSequencer._take
+    patch.setattr(
+        PendingAcks, "take_recipients", lambda self, seqno: Recipients(members=tuple(self._by_datagram))
+    )
+    receive = DatagramSequencer.receive
 
-    def hasty(self: DatagramSequencer, ordered: messages.Append) -> None:
-        take(self, ordered)
-        self._send_acks(self.seqno)
+    def mutated(self: DatagramSequencer, message: messages.Append) -> Iterator[messages.Append]:
+        yield from receive(self, message)
+        self.send_ack(self._buffer.seqno)
 
-    patch.setattr(DatagramSequencer, "_take", hasty)
+    patch.setattr(DatagramSequencer, "receive", mutated)
+
+
+def acknowledge_records_that_are_still_being_written(patch: Patch) -> None:
+    on_disk_synced = Replication.on_disk_synced
+    patch.setattr(Replication, "on_disk_synced", lambda self, serial: on_disk_synced(self, serial + 64))
 
 
 def never_repeat_a_lost_acknowledgement(patch: Patch) -> None:
@@ -145,7 +151,7 @@ def order_changes_as_they_come(patch: Patch) -> None:
 
 
 def go_on_with_the_order_of_an_earlier_view(patch: Patch) -> None:
-    patch.setattr(Sequencer, "_is_current", lambda self, view: True)
+    patch.setattr(Replication, "_is_current", lambda self, view: True)
 
 
 def send_more_before_the_last_are_everywhere(patch: Patch) -> None:
@@ -181,13 +187,14 @@ class Mutation:
 QDEVICE = {"size": 2, "qdevice": True, "steps": 600}
 MUTATIONS = [
     Mutation(answer_when_the_first_has_it),
-    Mutation(say_on_disk_before_it_is),
+    Mutation(multicast_an_ack_before_it_is_on_disk),
     Mutation(begin_views_without_an_entry),
     Mutation(go_by_quorum_alone, 200, shape=QDEVICE),
     Mutation(count_the_qdevice_at_once, 200, shape=QDEVICE),
     Mutation(send_all_again_after_a_change),
     Mutation(promise_that_a_lost_request_never_happened),
     Mutation(acknowledge_before_it_is_on_disk),
+    Mutation(acknowledge_records_that_are_still_being_written),
     Mutation(never_repeat_a_lost_acknowledgement),
     Mutation(never_repeat_a_lost_append),
     Mutation(never_repeat_a_lost_proposal),

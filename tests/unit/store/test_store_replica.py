@@ -234,6 +234,33 @@ def test_a_member_acknowledges_only_if_another_waits_for_it() -> None:
     assert three.datagrams == [((2,), messages.Ack(three.view, 2))]
 
 
+def test_a_message_is_acknowledged_when_its_last_record_is_on_disk() -> None:
+    three = Three().met()
+    first, second = three.changes(1, "a"), three.changes(2, "b")
+    three.hear_datagram(2, messages.Propose(first.changes + second.changes))
+    three.datagrams.clear()
+    three.step(DiskSynced(three.serial - 1))
+    assert three.datagrams == []
+    three.sync()
+    three.sync()
+    assert three.datagrams == [((2,), messages.Ack(three.view, 1))]
+
+
+def test_a_message_without_records_is_acknowledged_as_soon_as_the_earlier_ones_are_on_disk() -> None:
+    three = Three().met()
+
+    def acknowledged() -> list[int]:
+        return [message.seqno for _, message in three.datagrams if isinstance(message, messages.Ack)]
+
+    three.hear_datagram(2, three.changes(1, "a"))
+    three.hear_datagram(2, three.changes(2, "a", Expect("a", None), after=1))
+    assert acknowledged() == []
+    three.sync()
+    assert acknowledged() == [2]
+    three.hear_datagram(2, three.changes(3, "a", Expect("a", None), after=2))
+    assert acknowledged() == [2, 3]
+
+
 def test_a_datagram_counts_like_a_multicast() -> None:
     three = Three().met()
     three.step(request(7, "a"))

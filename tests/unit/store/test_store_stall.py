@@ -52,26 +52,12 @@ def test_a_late_record_is_distinguished_from_a_large_one() -> None:
     assert watch.advance_clock(105.0) == 5.0 and watch.overdue_seconds() == 0.0
     watch.advance_clock(105.5)
     assert watch.overdue_seconds() == 5.5
-    watch.synced(1)
+    watch.mark_synced(1)
     assert watch.overdue_seconds() == 0.0 and not watch.synced_all
     watch.advance_clock(131.0)
     assert watch.overdue_seconds() == 31.0
-    watch.synced(2)
+    watch.mark_synced(2)
     assert watch.synced_all
-
-
-def test_a_place_is_on_disk_with_the_last_of_its_records() -> None:
-    watch = StallDetector()
-    assert watch.mark_message_end(1), "nothing was written for it"
-    for serial in (1, 2):
-        watch.mark_submitted(serial)
-    assert not watch.mark_message_end(2)
-    watch.mark_submitted(3)
-    assert not watch.mark_message_end(3)
-    assert not watch.mark_message_end(4), "nothing was written for it, but what was before it is on its way"
-    assert watch.synced(1) is None
-    assert watch.synced(2) == 2 and watch.synced(2) is None
-    assert watch.synced(3) == 4
 
 
 class Alone:

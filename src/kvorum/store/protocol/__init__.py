@@ -5,8 +5,8 @@ no random numbers, so it is tested by simulation. A replica holds these parts:
 
 - ``ViewChange`` agrees with the other members on a view, and on whether they may write. A view is a numbered
   set of members.
-- ``Replication`` carries out the changes of one view. ``Sequencer`` puts the changes in one order, and
-  ``Entries`` applies them to the tree.
+- ``Replication`` carries out the changes of one view. Its ``Sequencer`` numbers and sends the messages, and
+  ``Entries`` applies the changes to the tree.
 - ``Requests`` tracks this node's requests until they are answered.
 - ``Claims`` asks for leases.
 - ``Withdrawal`` takes this node out of the group while it would slow down the others.

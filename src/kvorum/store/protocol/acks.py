@@ -44,14 +44,14 @@ class PendingAcks:
         self._by_datagram: dict[int, int] = {}
         """The acknowledgements to send by datagram, as {waiting member: sequence number to acknowledge}."""
 
-    def waits(self, member: int, seqno: int) -> None:
+    def add_waiter(self, member: int, seqno: int) -> None:
         """Record that ``member`` waits for an acknowledgement up to the sequence number ``seqno``."""
         if self._fallback.uses_datagrams(member, seqno):
             self._by_datagram[member] = seqno
         else:
             self._by_multicast = seqno
 
-    def asked(self, member: int, seqno: int, on_disk: int) -> None:
+    def on_ack_request(self, member: int, seqno: int, on_disk: int) -> None:
         """Handle an ``AckRequest``: ``member`` asks this node to acknowledge the sequence number ``seqno``.
 
         ``on_disk`` is the highest sequence number that this node has on disk. If ``on_disk >= seqno``, this
@@ -59,10 +59,10 @@ class PendingAcks:
         request is ignored.
         """
         if seqno <= on_disk:
-            self._fallback.lost(member, seqno)
+            self._fallback.mark_lost(member, seqno)
             self._by_multicast = seqno if self._by_multicast is None else max(self._by_multicast, seqno)
 
-    def synced(self, seqno: int) -> Recipients:
+    def take_recipients(self, seqno: int) -> Recipients:
         """Returns who gets an acknowledgement, now that all messages up to ``seqno`` are on disk.
 
         These members no longer count as waiting.

@@ -1,4 +1,4 @@
-"""Orders the changes of a view like ``sequencer``, but sends the messages as datagrams.
+"""Implements ``Sequencer`` with datagrams, which are faster than Corosync's messages.
 
 Datagrams take half the time of Corosync's multicast messages, which cost processor time on every node. But a
 datagram can arrive late, out of order, twice or never. ``SequenceBuffer`` restores the order. A lost message
@@ -7,7 +7,7 @@ is repeated by multicast. After a loss, the sender keeps using multicast for a w
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator, Mapping
 
 from kvorum.store.protocol.acks import PendingAcks
 from kvorum.store.protocol.fallback import MulticastFallback
@@ -25,25 +25,32 @@ class DatagramSequencer(Sequencer):
         self,
         state: MemberState,
         members: frozenset[int],
-        reach: Iterable[int],
-        apply: Callable[[Append], None],
-        on_all_disks: Callable[[int], None],
+        datagram_members: Iterable[int],
+        acked: Mapping[int, int],
     ) -> None:
-        """Start ordering the changes of the current view.
+        """Start ordering the messages of the current view.
 
-        ``reach`` contains the node ids of the members that can receive datagrams.
+        ``datagram_members`` are the members that can receive datagrams. ``acked`` maps each member to the
+        highest sequence number that it has acknowledged, or to -1. The caller keeps ``acked`` up to date.
         """
-        super().__init__(state, members, apply, on_all_disks)
-        self._others = tuple(node for node in members if node != self.me)
+        self._me = state.me
+        self._view = state.view.number
+        self._outbox = state.outbox
+        self._sequencer_id = min(members)
+        self._others = tuple(node for node in members if node != state.me)
+        self._acked = acked
         self._buffer = SequenceBuffer(members)
-        self._fallback = MulticastFallback(reach)
+        self._fallback = MulticastFallback(datagram_members)
         self._acks = PendingAcks(self._fallback)
 
     def propose(self, flight: InFlightMessage) -> None:
-        if self.me == self.sequencer_id:
-            self._number(self.me, flight.message)
-        else:
-            flight.multicast = not self._send((self.sequencer_id,), flight.message)
+        flight.multicast = not self._send((self._sequencer_id,), flight.message)
+
+    def number_and_send(self, sender: int, proposal: Propose) -> Iterator[Append]:
+        for retained in self._buffer.admit(self._view, sender, proposal):
+            if self._others:
+                retained.multicast = not self._send(self._others, retained.message)
+            yield retained.message
 
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
         """Send a message to the members in ``to``; returns whether it was sent as a datagram.
@@ -51,70 +58,66 @@ class DatagramSequencer(Sequencer):
         A datagram is used only if every recipient currently gets datagrams (``MulticastFallback``) and has
         already sent an acknowledgement in this view. In all other cases the message is multicast.
         """
-        if all(
-            self._on_disk[member] >= 0 and self._fallback.uses_datagrams(member, self.seqno) for member in to
-        ):
+        seqno = self._buffer.seqno
+        if all(self._acked[member] >= 0 and self._fallback.uses_datagrams(member, seqno) for member in to):
             return self._outbox.send_datagram(to, message)
         self._outbox.send(message)
         return False
 
-    def _number(self, sender: int, message: Propose) -> None:
-        for kept in self._buffer.admit(self.view, sender, message):
-            if self._others:
-                kept.multicast = not self._send(self._others, kept.ordered)
-            self._take(kept.ordered)
+    def receive(self, message: Append) -> Iterator[Append]:
+        for next_message in self._buffer.take(message):
+            if next_message.sender != self._me:
+                self._acks.add_waiter(next_message.sender, next_message.seqno)
+            yield next_message
 
-    def _take(self, ordered: Append) -> None:
-        """Buffer the message ``ordered``, and apply all buffered messages that are next in sequence."""
-        for turn in self._buffer.take(ordered):
-            self.seqno = turn.seqno
-            if turn.sender != self.me:
-                self._acks.waits(turn.sender, turn.seqno)
-            self._apply(turn)
-
-    def synced(self, seqno: int) -> None:
-        self._acked(self.me, seqno)
-        self._send_acks(seqno)
-
-    def _send_acks(self, seqno: int) -> None:
-        recipients = self._acks.synced(seqno)
+    def send_ack(self, seqno: int) -> None:
+        recipients = self._acks.take_recipients(seqno)
         if recipients.all:
-            self._outbox.send(Ack(self.view, seqno))
+            self._outbox.send(Ack(self._view, seqno))
         if recipients.members:
-            self._outbox.send_datagram(recipients.members, Ack(self.view, seqno))
+            self._outbox.send_datagram(recipients.members, Ack(self._view, seqno))
 
     # Lost datagrams
 
-    def resend_lost(self, requests: Requests) -> None:
+    def recover(self, requests: Requests) -> None:
         """Recover from a lost datagram, because one of this node's requests is overdue.
 
         Three kinds of message may have been lost:
 
+        - Another member's ``Ack``. This node asks for it with ``AckRequest``.
         - This node's ``Propose``. It is sent again by multicast.
         - The sequencer's ``Append``. This node asks for it with ``Resend``.
-        - Another member's ``Ack``. This node asks for it with ``AckRequest``.
         """
-        seqno = requests.highest_awaited
-        if seqno is not None and any(self._on_disk[member] < seqno for member in self._others):
-            self._outbox.send(AckRequest(self.view, seqno))
-        unjudged = requests.unsequenced
-        for flight in unjudged:
+        awaited = requests.highest_awaited
+        if awaited is not None and any(self._acked[member] < awaited for member in self._others):
+            self._outbox.send(AckRequest(self._view, awaited))
+        unsequenced = requests.unsequenced
+        for flight in unsequenced:
             if not flight.multicast:
                 flight.multicast = True
-                self._fallback.lost(self.sequencer_id, self.seqno)
+                self._fallback.mark_lost(self._sequencer_id, self._buffer.seqno)
                 self._outbox.send(flight.message)
-        if unjudged:
-            self._outbox.send(Resend(self.view, self.seqno))
+        if unsequenced:
+            self._outbox.send(Resend(self._view, self._buffer.seqno))
+
+    def repeat(self, member: int, request: AckRequest | Resend) -> None:
+        if isinstance(request, AckRequest):
+            if member != self._me:
+                self._on_ack_request(member, request.seqno)
+        elif self._me == self._sequencer_id:
+            self._on_resend(member, request.seqno)
 
     def _on_ack_request(self, member: int, seqno: int) -> None:
-        if self.seqno < seqno:
-            self._outbox.send(Resend(self.view, self.seqno))
-        on_disk = self._on_disk[self.me]
-        self._acks.asked(member, seqno, on_disk)
-        self._send_acks(on_disk)
+        """Repeat an acknowledgement by multicast, or ask for the message if it has never arrived here."""
+        if self._buffer.seqno < seqno:
+            self._outbox.send(Resend(self._view, self._buffer.seqno))
+        on_disk = self._acked[self._me]
+        self._acks.on_ack_request(member, seqno, on_disk)
+        self.send_ack(on_disk)
 
     def _on_resend(self, member: int, seqno: int) -> None:
-        for kept in self._buffer.to_resend(seqno):
-            kept.multicast = True
-            self._fallback.lost(member, self.seqno)
-            self._outbox.send(kept.ordered)
+        """Multicast the messages after ``seqno``, which ``member`` has missed."""
+        for retained in self._buffer.to_resend(seqno):
+            retained.multicast = True
+            self._fallback.mark_lost(member, self._buffer.seqno)
+            self._outbox.send(retained.message)

@@ -34,7 +34,7 @@ class MulticastFallback:
         """Returns whether to use a datagram for ``member`` at the sequence number ``seqno``."""
         return member in self._reached and seqno > self._until.get(member, (-1, 0))[0]
 
-    def lost(self, member: int, seqno: int) -> None:
+    def mark_lost(self, member: int, seqno: int) -> None:
         """Start a multicast period for ``member``, which missed a datagram at sequence number ``seqno``."""
         until, span = self._until.get(member, (-1, 0))
         again = span and seqno <= until + FALLBACK_LENGTH

@@ -196,11 +196,11 @@ class Replica:
         self._outbox.effects += self._requests.give_up(self.status.reason)
 
     def _disk_synced(self, serial: int) -> None:
-        seqno = self._state.stalls.synced(serial)
+        self._state.stalls.mark_synced(serial)
         self._withdrawal.rejoin()
-        if self._replication is not None and seqno is not None:
-            self._replication.sequencer.synced(seqno)
-        self._view_change.synced(serial)
+        if self._replication is not None:
+            self._replication.on_disk_synced(serial)
+        self._view_change.on_disk_synced(serial)
 
     # Local callers
 
@@ -219,7 +219,7 @@ class Replica:
                 self._outbox.effects += self._requests.cancel(request_id)
             case RequestOverdue():
                 if self._replication is not None:
-                    self._replication.sequencer.resend_lost(self._requests)
+                    self._replication.on_request_overdue()
             case PublishLocal(key, value, ttl):
                 if self.phase is Phase.ALONE:
                     self._outbox.effects.append(Published(self._state.name, key, value, ttl))
@@ -270,7 +270,7 @@ class Replica:
                 | messages.Resend()
             ):
                 if self._replication is not None:
-                    self._replication.sequencer.handle(sender, message)
+                    self._replication.handle(sender, message)
             case messages.Hold() | messages.Held():
                 if self._replication is not None and message.view == self.view.number:
                     self._claims.handle(sender, message, self._view_change.members)

@@ -1,78 +1,152 @@
-"""Carries out changes in one writable view.
+"""Replicates changes within one writable view.
 
-1. A member sends its queued requests to the sequencer.
-2. The sequencer sends the requests to all members in one order.
-3. Each member applies the requests in that order and writes them to disk.
-4. The caller gets its answer when all members have acknowledged the request.
+A change takes five steps. The methods of ``Replication`` stand in the same order.
+
+1. A member sends its queued changes to the sequencer (``Propose``), the member with the lowest node id.
+2. The sequencer gives the message a sequence number, and sends it to all members (``Append``).
+3. Each member applies the changes to its tree, and writes them to disk.
+4. Each member acknowledges the message once it is on disk (``Ack``).
+5. The caller gets its answer when all members have acknowledged the message.
+
+A ``Sequencer`` object numbers and sends the messages. It uses Corosync or datagrams, and the five steps are
+the same for both.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection
 
 from kvorum.store.protocol.datagram_sequencer import DatagramSequencer
 from kvorum.store.protocol.entries import Applied
 from kvorum.store.protocol.events import Changed
 from kvorum.store.protocol.member_state import MemberState
-from kvorum.store.protocol.messages import Append, Change
+from kvorum.store.protocol.messages import Ack, AckRequest, Append, Change, Propose, Resend
 from kvorum.store.protocol.requests import Requests
-from kvorum.store.protocol.sequencer import Sequencer
+from kvorum.store.protocol.sequencer import CorosyncSequencer, Sequencer
 
 
 class Replication:
-    """Replicates changes within one view. Each view gets a new instance."""
+    """Replicates changes on one member. Each view gets a new instance."""
 
     def __init__(
-        self, state: MemberState, requests: Requests, members: frozenset[int], reach: Collection[int]
+        self,
+        state: MemberState,
+        requests: Requests,
+        members: frozenset[int],
+        datagram_members: Collection[int],
     ) -> None:
-        """Start replicating among ``members``.
+        """Start replicating among ``members``, just after the view's first entry was passed to the disk.
 
-        ``requests`` holds this node's requests. ``reach`` lists the members that can receive datagrams.
+        ``requests`` holds this node's requests. ``datagram_members`` are the members that can receive
+        datagrams.
         """
         self._state = state
         self._requests = requests
-        self.sequencer = (
-            DatagramSequencer(state, members, reach, self._apply, self._on_all_disks)
-            if state.me in reach
-            else Sequencer(state, members, self._apply, self._on_all_disks)
+        self._members = members
+        self._view = state.view.number
+        self._sequencer_id = min(members)
+        self._unsynced = deque([(0, state.outbox.serial)])
+        """The applied messages that are not on disk yet, as (sequence number, serial number of the last
+        record). The view's first entry has the sequence number 0.
+        """
+        self._acked = dict.fromkeys(members, -1)
+        """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1.
+
+        A member acknowledges a message only to the nodes that wait for it. So the numbers may be out of date
+        while this node has no pending request.
+        """
+        self._sequencer: Sequencer = (
+            DatagramSequencer(state, members, datagram_members, self._acked)
+            if state.me in datagram_members
+            else CorosyncSequencer(state, members)
         )
 
+    def handle(self, sender: int, message: Ack | AckRequest | Append | Propose | Resend) -> None:
+        """Pass a member's message to the step that it triggers. Messages of other views are ignored."""
+        if not self._is_current(message.view):
+            return
+        me = self._state.me
+        match message:
+            case Ack():
+                self._on_ack(sender, message.seqno)
+            case Append():
+                if sender == self._sequencer_id != me and message.sender in self._members:
+                    self._on_append(message)
+            case Propose():
+                if me == self._sequencer_id and sender != me:
+                    self._on_propose(sender, message)
+            case AckRequest() | Resend():
+                self._sequencer.repeat(sender, message)
+
+    def _is_current(self, view: int) -> bool:
+        return view == self._view
+
     def send_requests(self) -> None:
-        """Send the queued requests to the sequencer, batching as many as fit into each message."""
-        for flight in self._requests.take(self.sequencer.view):
-            self.sequencer.propose(flight)
+        """Step 1: send the queued requests to the sequencer, as many as fit into each message."""
+        for flight in self._requests.take(self._view):
+            if self._state.me == self._sequencer_id:
+                self._on_propose(self._state.me, flight.message)
+            else:
+                self._sequencer.propose(flight)
 
-    def _apply(self, turn: Append) -> None:
-        """Apply the changes in ``turn``, which is the message with the next sequence number."""
-        for change in turn.changes:
-            self._apply_change(turn, change)
-        if turn.sender == self._state.me:
-            self._requests.mark_sequenced(turn.changes[-1].request_number, turn.seqno)
-        if self._state.stalls.mark_message_end(turn.seqno):
-            self.sequencer.synced(turn.seqno)
+    def _on_propose(self, sender: int, proposal: Propose) -> None:
+        """Step 2, only on the sequencer: number a member's message, and send it to all members."""
+        for message in self._sequencer.number_and_send(sender, proposal):
+            self._on_append(message)
 
-    def _apply_change(self, turn: Append, change: Change) -> None:
+    def _on_append(self, received: Append) -> None:
+        """Step 3: apply the numbered messages in order."""
+        for message in self._sequencer.receive(received):
+            for change in message.changes:
+                self._apply(message, change)
+            if message.sender == self._state.me:
+                self._requests.mark_sequenced(message.changes[-1].request_number, message.seqno)
+            if self._state.stalls.synced_all:  # the message changed nothing, so there is no write to wait for
+                self._acknowledge(message.seqno)
+            else:
+                self._unsynced.append((message.seqno, self._state.outbox.serial))
+
+    def _apply(self, message: Append, change: Change) -> None:
+        """Apply a change to the tree and emit ``Persist``. Duplicates and conflicts change nothing."""
         entries, outbox = self._state.entries, self._state.outbox
         if entries.knows(change):
             return
-        done = entries.apply(change)
-        mine = change.origin == self._requests.origin
-        if isinstance(done, Applied):
-            node = self._state.view.members.get(turn.sender, "")
+        result = entries.apply(change)
+        is_own = change.origin == self._requests.origin
+        if isinstance(result, Applied):
+            node = self._state.view.members.get(message.sender, "")
             outbox.persist(
                 entries,
-                done,
+                result,
                 origin=(change.origin, entries.origins[change.origin]),
                 who=change.who,
                 node=node,
                 time=change.time,
             )
-            outbox.effects.append(Changed(entries.version, done.changes, entries.root, node))
-            if mine:
-                self._requests.applied(change.request_number, entries.version, turn.seqno)
-        elif mine:
-            self._requests.refused(change.request_number, done.text, done.errno, turn.seqno)
+            outbox.effects.append(Changed(entries.version, result.changes, entries.root, node))
+            if is_own:
+                self._requests.mark_applied(change.request_number, entries.version, message.seqno)
+        elif is_own:
+            self._requests.mark_refused(change.request_number, result.text, result.errno, message.seqno)
 
-    def _on_all_disks(self, seqno: int) -> None:
-        """Answer this node's requests up to the sequence number ``seqno``, which all members have on disk."""
-        self._state.outbox.effects += self._requests.on_disk(seqno)
+    def on_disk_synced(self, serial: int) -> None:
+        """Step 4: acknowledge the messages that are now on disk. ``serial`` is the last synced record."""
+        seqno = None
+        while self._unsynced and self._unsynced[0][1] <= serial:
+            seqno, _ = self._unsynced.popleft()
+        if seqno is not None:
+            self._acknowledge(seqno)
+
+    def _acknowledge(self, seqno: int) -> None:
+        self._on_ack(self._state.me, seqno)
+        self._sequencer.send_ack(seqno)
+
+    def _on_ack(self, member: int, seqno: int) -> None:
+        """Step 5: emit ``Answer`` for each of this node's requests that all members have acknowledged."""
+        self._acked[member] = max(self._acked[member], seqno)
+        self._state.outbox.effects += self._requests.answer_up_to(min(self._acked.values()))
+
+    def on_request_overdue(self) -> None:
+        """Recover from a lost message, because one of this node's requests has waited too long."""
+        self._sequencer.recover(self._requests)

@@ -119,7 +119,7 @@ class Requests:
             time=request.now,
         )
 
-    def applied(self, request_number: int, version: int, seqno: int) -> None:
+    def mark_applied(self, request_number: int, version: int, seqno: int) -> None:
         """Record that the request ``request_number`` was applied.
 
         ``version`` is the store's version after the request. ``seqno`` is the sequence number of the message
@@ -128,9 +128,8 @@ class Requests:
         if request_number in self._pending:
             self._pending[request_number].version, self._pending[request_number].seqno = version, seqno
 
-    def refused(self, request_number: int, text: str, number: int, seqno: int) -> None:
-        """Record that the request ``request_number`` was refused because of a
-        conflict.
+    def mark_refused(self, request_number: int, text: str, number: int, seqno: int) -> None:
+        """Record that the request ``request_number`` was refused because of a conflict.
 
         ``text`` is the error message, and ``number`` is the errno that the file system returns. ``seqno`` is
         the sequence number of the message that carried the request.
@@ -147,7 +146,7 @@ class Requests:
             if flight.message.changes[-1].request_number == request_number:
                 flight.seqno = seqno
 
-    def on_disk(self, seqno: int) -> list[Answer]:
+    def answer_up_to(self, seqno: int) -> list[Answer]:
         """Finish the requests that every member has on disk; returns their answers.
 
         ``seqno`` is the highest sequence number that all members have acknowledged.
@@ -198,8 +197,7 @@ class Requests:
         return [self._give_up(pending, reason) for pending in list(self._pending.values())]
 
     def resume(self, origin: Origin | None, version: int) -> None:
-        """Continue the pending requests in a new view. ``version`` is the store's version when the view
-        began.
+        """Continue the pending requests in a new view, which began at the store's version ``version``.
 
         ``origin`` says which of this node's requests the new history already contains. These requests are
         answered once all members have the view's first entry on disk. All other requests are sent again.

@@ -23,7 +23,7 @@ from kvorum.store.protocol.requests import MAX_IN_FLIGHT
 class RetainedMessage:
     """A numbered message that the sequencer keeps in case it has to resend it."""
 
-    ordered: Append
+    message: Append
     multicast: bool = False
     """Whether the message was sent by multicast. Within a view, a multicast message is never lost."""
 
@@ -72,8 +72,8 @@ class SequenceBuffer:
         """
         kept = [one for each in self._kept.values() for one in each]
         return sorted(
-            (one for one in kept if one.ordered.seqno > seqno and not one.multicast),
-            key=lambda one: one.ordered.seqno,
+            (one for one in kept if one.message.seqno > seqno and not one.multicast),
+            key=lambda one: one.message.seqno,
         )
 
     # For every member

@@ -1,7 +1,6 @@
-"""Tracks the records that are waiting for the disk, and detects a slow disk or a frozen process.
+"""Detects a slow disk or a frozen process.
 
-A member may acknowledge a message only when all its records are on disk. ``StallDetector.synced`` tells when
-that is the case. A slow disk on one node delays the whole cluster, because each write waits for all members.
+A slow disk on one node delays the whole cluster, because each write waits for all members.
 
 A freeze of more than ``PAUSE_SECONDS`` counts as a loss of quorum, for two reasons:
 
@@ -35,14 +34,12 @@ class _PendingWrite:
     serial: int
     since: float | None
     limit: float
-    seqno: int | None = None
 
 
 class StallDetector:
     """Tracks how long records have been waiting for the disk, and the time between ``Clock`` events.
 
-    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record, and ``seqno`` is
-    the sequence number of a message. One message can produce several records.
+    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record.
     """
 
     def __init__(self) -> None:
@@ -58,29 +55,10 @@ class StallDetector:
         """Record that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
         self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
-    def mark_message_end(self, seqno: int) -> bool:
-        """Record that the last record of a message was passed to the disk.
-
-        ``seqno`` is the message's sequence number.
-
-        Returns whether all records are already on disk. If they are not, the method ``synced`` returns
-        ``seqno`` once they are.
-        """
-        if self._unsynced:
-            self._unsynced[-1].seqno = seqno
-        return not self._unsynced
-
-    def synced(self, serial: int) -> int | None:
-        """Record that the records up to ``serial`` are on disk.
-
-        Returns the sequence number of the last message that is now completely on disk. Returns ``None`` if
-        this sync has not completed any message.
-        """
-        seqno = None
+    def mark_synced(self, serial: int) -> None:
+        """Record that the records up to ``serial`` are on disk."""
         while self._unsynced and self._unsynced[0].serial <= serial:
-            handed = self._unsynced.popleft()
-            seqno = seqno if handed.seqno is None else handed.seqno
-        return seqno
+            self._unsynced.popleft()
 
     def advance_clock(self, now: float) -> float:
         """Set the time; returns the seconds since the last call."""

@@ -260,7 +260,7 @@ class ViewChange:
         if taken.changes:
             self._outbox.effects.append(Changed(self._entries.version, taken.changes, self._entries.root))
 
-    def synced(self, serial: int) -> None:
+    def on_disk_synced(self, serial: int) -> None:
         """Handle a disk sync: send ``Ready`` if the leader's history and the new view are now on disk."""
         ready_at = self._round.ready_at
         if self.phase is Phase.SYNCING and ready_at is not None and serial >= ready_at:
@@ -299,7 +299,6 @@ class ViewChange:
         if any(ballot.adopt for ballot in self._ballots.values()):
             leases.pause_grants()
         self._outbox.persist(entries, Applied((), ()), node=self._state.name, time=self._now)
-        self._state.stalls.mark_message_end(0)
         self._outbox.effects.append(Changed(entries.version, (), entries.root))
         self._on_begin(self._round.ids, self._round.reach)
         self._set_status(True, False, "")
