@@ -48,7 +48,7 @@ def begin_views_without_an_entry(patch: Patch) -> None:
     begin = ViewChange._begin
 
     def quiet(self: ViewChange) -> None:
-        last = self._round.lead.last_view
+        last = self._round.leader_state.last_view
         begin(self)
         self._entries.last_view = last
 
@@ -164,15 +164,15 @@ def send_more_before_the_last_are_everywhere(patch: Patch) -> None:
 
 
 def give_leases_where_nobody_remembers(patch: Patch) -> None:
-    patch.setattr(Leases, "forgotten_for", property(lambda self: 0.0))
+    patch.setattr(Leases, "pause_seconds", property(lambda self: 0.0))
 
 
 def take_a_lease_without_waiting(patch: Patch) -> None:
-    def follows(self: Leases, name: str, owner: str, *, releasing: bool = False) -> int:
+    def grant_to_replace(self: Leases, name: str, owner: str, *, releasing: bool = False) -> int:
         held = self._leases.get(name)
         return held.number if held else 0
 
-    patch.setattr(Leases, "follows", follows)
+    patch.setattr(Leases, "grant_to_replace", grant_to_replace)
 
 
 @dataclass(frozen=True)

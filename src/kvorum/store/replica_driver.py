@@ -99,19 +99,19 @@ class ReplicaDriver:
         self._replica = Replica(nodeid, node, origin, stored, ballot, wire=Wire(kvorum.__version__))
         self._ballot = ballot
         self._group = group
-        self._disk = Disk(database, self._synced, self._disk_failed, self._disk_refused)
+        self._disk = Disk(database, self._on_disk_synced, self._on_disk_failed, self._on_disk_refused)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[int, asyncio.Future[int]] = {}
-        self._requests = 0
-        self._watching = False
+        self._last_request_id = 0
+        self._watching_overdue = False
         self._listeners: list[Callable[[ListenerEvent], None]] = []
-        self._silent = False
+        self._stopping = False
         self.values = PublishedValues()
         self._own_values = PublishedValues()
         """The newest values that this node has published. They appear in ``values`` only after the group has
         delivered them.
         """
-        self._broken = ""
+        self._disk_error = ""
         self._clock_sent_at = 0.0
         self._sync_barrier: Callable[[Callable[[], None]], None] | None = None
 
@@ -143,13 +143,13 @@ class ReplicaDriver:
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
-    def set_sync_barrier(self, show: Callable[[Callable[[], None]], None] | None) -> None:
+    def set_sync_barrier(self, barrier: Callable[[Callable[[], None]], None] | None) -> None:
         """Set a callback that delays acknowledgements until the changes are visible in this node's /etc/pve.
 
-        After each disk sync, the driver calls ``show(done)``. ``show`` must call ``done()`` once the changes
-        are visible, or after a short timeout. The module ``fuse.kernel_cache`` provides ``show``.
+        After each disk sync, the driver calls ``barrier(done)``. The barrier must call ``done()`` once the
+        changes are visible, or after a short timeout. The module ``fuse.kernel_cache`` provides the barrier.
         """
-        self._sync_barrier = show
+        self._sync_barrier = barrier
 
     def set_ballot(self, ballot: Ballot) -> None:
         """Set the votes that this node knows of."""
@@ -184,7 +184,7 @@ class ReplicaDriver:
             await self._group.run(self.feed)
         finally:
             ticking.cancel()
-            self._silent = True
+            self._stopping = True
             self.feed(Left("the store is stopping"))
             for future in self._waiting.values():
                 if not future.done():
@@ -200,22 +200,22 @@ class ReplicaDriver:
     ) -> int:
         """Apply the operations as one atomic change. ``Store.transact`` describes the result and errors."""
         check_operations(operations)
-        if self._broken:
-            raise NoQuorum(self._broken)
-        self._requests += 1
-        number = self._requests
+        if self._disk_error:
+            raise NoQuorum(self._disk_error)
+        self._last_request_id += 1
+        request_id = self._last_request_id
         future: asyncio.Future[int] = self._loop.create_future()
-        self._waiting[number] = future
-        deadline = self._loop.call_later(timeout, self.feed, Cancel(number))
-        if not self._watching:
-            self._watching = True
-            self._loop.call_later(OVERDUE_SECONDS, self._watch_oldest, number, OVERDUE_SECONDS)
+        self._waiting[request_id] = future
+        deadline = self._loop.call_later(timeout, self.feed, Cancel(request_id))
+        if not self._watching_overdue:
+            self._watching_overdue = True
+            self._loop.call_later(OVERDUE_SECONDS, self._watch_oldest, request_id, OVERDUE_SECONDS)
         try:
-            self.feed(Request(number, tuple(operations), tuple(expect), who, time.time()))
+            self.feed(Request(request_id, tuple(operations), tuple(expect), who, time.time()))
             return await future
         finally:
             deadline.cancel()
-            del self._waiting[number]
+            del self._waiting[request_id]
 
     def _watch_oldest(self, oldest: int, seconds: float) -> None:
         """Send ``RequestOverdue`` to the replica if the request ``oldest`` is still unanswered.
@@ -224,7 +224,7 @@ class ReplicaDriver:
         """
         waiting = next(iter(self._waiting), None)
         if waiting is None:
-            self._watching = False
+            self._watching_overdue = False
             return
         if waiting == oldest:
             self.feed(RequestOverdue())
@@ -246,16 +246,16 @@ class ReplicaDriver:
         If ``seconds`` is 0, release it (``Store.release_lease``).
         """
         asked_at = time.clock_gettime(time.CLOCK_BOOTTIME)
-        self._requests += 1
-        number = self._requests
+        self._last_request_id += 1
+        request_id = self._last_request_id
         future: asyncio.Future[int] = self._loop.create_future()
-        self._waiting[number] = future
+        self._waiting[request_id] = future
         try:
-            self.feed(Claim(number, name, owner, seconds))
+            self.feed(Claim(request_id, name, owner, seconds))
             await future
             return asked_at + seconds
         finally:
-            del self._waiting[number]
+            del self._waiting[request_id]
 
     def leases(self) -> tuple[Lease, ...]:
         """Returns all leases that this node knows."""
@@ -285,7 +285,7 @@ class ReplicaDriver:
 
     def _step(self, event: Event) -> None:
         """Pass an event to the replica and carry out its effects, starting with datagrams and disk writes."""
-        before = self._replica.status.members
+        old_members = self._replica.status.members
         effects = self._replica.step(event)
         for effect in effects:
             if isinstance(effect, SendDatagram):
@@ -293,12 +293,12 @@ class ReplicaDriver:
             elif isinstance(effect, Persist):
                 self._disk.write(effect.record)
         self._disk.flush()
-        self._carry_out(effects, before)
+        self._carry_out(effects, old_members)
 
-    def _carry_out(self, effects: Sequence[Effect], before: frozenset[int]) -> None:
+    def _carry_out(self, effects: Sequence[Effect], old_members: frozenset[int]) -> None:
         """Carry out all effects except datagrams and disk writes.
 
-        ``before`` contains the group's members as they were before the event.
+        ``old_members`` contains the group's members as they were before the event.
         """
         for effect in effects:
             match effect:  # as in the replica's ``step``, the frequent cases come first
@@ -326,7 +326,7 @@ class ReplicaDriver:
                         "store: %s",
                         status.reason or "writable",
                     )
-                    if status.members - before:
+                    if status.members - old_members:
                         self._loop.call_soon(self._publish_again)
                     self._notify_listeners(effect)
                 case LeaseTaken():
@@ -334,8 +334,8 @@ class ReplicaDriver:
 
     def _apply_group_effect(self, effect: SetPeers | Leave | Withdraw | Rejoin) -> None:
         match effect:
-            case SetPeers(reach):
-                self._group.set_peers(reach)
+            case SetPeers(endpoints):
+                self._group.set_peers(endpoints)
             case Leave(reason):
                 log.error("%s", reason)
                 self._loop.call_soon(self._group.leave, reason)
@@ -345,11 +345,11 @@ class ReplicaDriver:
                 log.info("the store is joining its group again")
                 self._group.rejoin()
 
-    def _notify_listeners(self, heard: ListenerEvent) -> None:
-        if self._silent:
+    def _notify_listeners(self, event: ListenerEvent) -> None:
+        if self._stopping:
             return
         for listener in list(self._listeners):
-            listener(heard)
+            listener(event)
 
     def _answer(self, answer: Answer) -> None:
         future = self._waiting.get(answer.id)
@@ -370,7 +370,7 @@ class ReplicaDriver:
         for (_, key), (value, ttl) in self._own_values.current().items():
             self.feed(PublishLocal(key, value, ttl))
 
-    def _synced(self, serial: int) -> None:
+    def _on_disk_synced(self, serial: int) -> None:
         if self._sync_barrier is None:
             self._report_synced(serial)
         else:
@@ -381,11 +381,11 @@ class ReplicaDriver:
         self.feed(synced)
         self._notify_listeners(synced)
 
-    def _disk_refused(self, sentence: str) -> None:
-        self.feed(DiskRefused(sentence))
+    def _on_disk_refused(self, reason: str) -> None:
+        self.feed(DiskRefused(reason))
 
-    def _disk_failed(self, sentence: str) -> None:
-        log.error("%s; this node is now read-only. Repair the disk, then restart pve-cluster", sentence)
-        self._broken = sentence
-        self.feed(DiskFailed(sentence))
-        self._group.leave(sentence)
+    def _on_disk_failed(self, reason: str) -> None:
+        log.error("%s; this node is now read-only. Repair the disk, then restart pve-cluster", reason)
+        self._disk_error = reason
+        self.feed(DiskFailed(reason))
+        self._group.leave(reason)

@@ -26,7 +26,7 @@ def known(now: float = 100.0) -> Leases:
 
 
 def held(leases: Leases, owner: str, seconds: float = 10.0, name: str = "a") -> bool:
-    follows = leases.follows(name, owner)
+    follows = leases.grant_to_replace(name, owner)
     assert isinstance(follows, int), follows
     return leases.take(Hold(1, 1, name, owner, seconds, follows))
 
@@ -34,7 +34,7 @@ def held(leases: Leases, owner: str, seconds: float = 10.0, name: str = "a") -> 
 def test_a_lease_is_taken_once_renewed_and_let_go() -> None:
     leases = known()
     assert held(leases, "x") and held(leases, "x")
-    refusal = leases.follows("a", "y")
+    refusal = leases.grant_to_replace("a", "y")
     assert isinstance(refusal, Refusal) and "held by x for another 11 s" in refusal.text
     assert held(leases, "x", 0.0)
     assert leases.leases == () and held(leases, "y")
@@ -52,7 +52,7 @@ def test_a_lease_that_was_not_renewed_is_free_after_its_time_and_the_margin() ->
     assert held(leases, "x", 10.0)
     now = 0.1 + SECONDS_MAX + MARGIN_SECONDS
     leases.clock(now + 10.0 + MARGIN_SECONDS - 0.1)
-    assert isinstance(leases.follows("a", "y"), Refusal)
+    assert isinstance(leases.grant_to_replace("a", "y"), Refusal)
     leases.clock(now + 10.0 + MARGIN_SECONDS)
     assert held(leases, "y")
 
@@ -62,7 +62,7 @@ def test_a_renewal_does_not_shorten_the_owners_lease() -> None:
     held(leases, "x", 10.0)
     held(leases, "x", 1.0)
     leases.clock(0.1 + SECONDS_MAX + MARGIN_SECONDS + 5.0)
-    assert isinstance(leases.follows("a", "y"), Refusal)
+    assert isinstance(leases.grant_to_replace("a", "y"), Refusal)
     held(leases, "x", 0.0)
     assert held(leases, "y", 1.0)
     assert leases.leases[0].seconds == 1.0
@@ -80,7 +80,7 @@ def test_a_late_renewal_does_not_count_once_another_followed() -> None:
 def test_a_freshly_started_replica_grants_no_lease_that_may_be_held() -> None:
     leases = Leases()
     leases.clock(50.0)
-    refusal = leases.follows("a", "x")
+    refusal = leases.grant_to_replace("a", "x")
     assert isinstance(refusal, Refusal) and "its last holder is unknown" in refusal.text
 
 
@@ -88,10 +88,10 @@ def test_a_replica_goes_on_with_its_leaders_leases() -> None:
     leader, joining = known(), Leases()
     joining.clock(7.0)
     held(leader, "x")
-    joining.replace_all(leader.leases, leader.count, leader.forgotten_for)
-    assert isinstance(joining.follows("a", "y"), Refusal)
-    assert joining.follows("a", "x") == leader.follows("a", "x")
-    assert joining.follows("b", "y") == 0
+    joining.replace_all(leader.leases, leader.count, leader.pause_seconds)
+    assert isinstance(joining.grant_to_replace("a", "y"), Refusal)
+    assert joining.grant_to_replace("a", "x") == leader.grant_to_replace("a", "x")
+    assert joining.grant_to_replace("b", "y") == 0
 
 
 @pytest.mark.parametrize("owner", ["x", "y"], ids=["its last known owner", "another owner"])
@@ -101,7 +101,7 @@ def test_nobody_gets_a_lease_that_the_lost_nodes_may_have_granted(owner: str) ->
     held(leases, "x", 10.0)
     leases.clock(200.0)
     leases.pause_grants()
-    assert isinstance(leases.follows("a", owner), Refusal)
+    assert isinstance(leases.grant_to_replace("a", owner), Refusal)
     leases.clock(200.0 + SECONDS_MAX + MARGIN_SECONDS)
     assert held(leases, owner)
 
@@ -110,22 +110,22 @@ def test_only_the_owner_can_release_a_lease_while_granting_is_paused() -> None:
     leases = known()
     held(leases, "x")
     leases.pause_grants()
-    assert isinstance(leases.follows("a", "y", releasing=True), Refusal)
-    assert leases.follows("a", "x", releasing=True) == leases.count
+    assert isinstance(leases.grant_to_replace("a", "y", releasing=True), Refusal)
+    assert leases.grant_to_replace("a", "x", releasing=True) == leases.count
 
 
 def test_leases_are_bounded() -> None:
     leases = known()
     for number in range(LEASES_MAX):
         assert held(leases, "x", name=str(number))
-    assert isinstance(leases.follows("one more", "x"), Refusal)
+    assert isinstance(leases.grant_to_replace("one more", "x"), Refusal)
 
 
 @pytest.fixture
 async def clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[StoreClient, StoreClient]]:
-    monkeypatch.setattr(Leases, "forgotten_for", 0.0)
+    monkeypatch.setattr(Leases, "pause_seconds", 0.0)
     paths = Paths.under(tmp_path)
     async with (
         running_store(paths, node="n1", fuse=False, corosync=False) as host,

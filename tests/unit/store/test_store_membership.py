@@ -67,7 +67,7 @@ def test_while_states_are_compared_quorum_stays_as_it_was() -> None:
 def state(node: int, view: View) -> State:
     return State(
         tag=Tag((1, 1), ((node, 1),), 0), name=f"n{node}", view=view, last_view=view.number,
-        version=1, root=b"", direct=False, ballot=Ballot(), applied={}, time=0.0,
+        version=1, root=b"", kept_quorum=False, ballot=Ballot(), applied={}, time=0.0,
     )  # fmt: skip
 
 

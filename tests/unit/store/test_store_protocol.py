@@ -73,12 +73,12 @@ def test_old_bytes_still_decode() -> None:
     with_history = replace(state, view=replace(state.view, history="h"))
     assert messages.decode(STATE_2) == with_history
     leases = (messages.Lease("a", "n1/7", 5.0, 3),)
-    with_leases = replace(with_history, leases=leases, lease_count=4, forgotten_for=2.0)
+    with_leases = replace(with_history, leases=leases, lease_count=4, pause_seconds=2.0)
     assert messages.decode(STATE_3) == with_leases
-    with_reach = replace(with_leases, reach=b"here")
-    assert messages.decode(STATE_4) == with_reach
-    assert with_reach.speaks == (3, 3), "a package that does not say what it speaks"
-    with_versions = replace(with_reach, speaks=(3, 4), package="0.2.0")
+    with_endpoint = replace(with_leases, endpoint=b"here")
+    assert messages.decode(STATE_4) == with_endpoint
+    assert with_endpoint.versions == (3, 3), "a package that does not say what it speaks"
+    with_versions = replace(with_endpoint, versions=(3, 4), package="0.2.0")
     assert messages.encode(with_versions) == STATE_5
     assert messages.decode(STATE_5) == with_versions
     assert messages.encode(messages.AckRequest(3, 9)) == bytes.fromhex("930c0309")
@@ -173,23 +173,23 @@ class FirstState(msgspec.Struct, frozen=True, array_like=True, tag=1):
     last_view: int
     version: int
     root: bytes
-    direct: bool
+    kept_quorum: bool
     ballot: object
     applied: dict[str, object]
     time: float
     leases: tuple[object, ...] = ()
     lease_count: int = 0
-    forgotten_for: float = 0.0
-    reach: bytes = b""
+    pause_seconds: float = 0.0
+    endpoint: bytes = b""
 
 
 @pytest.mark.parametrize("speaks", [(3, 3), (3, 4), (5, 6)])
 def test_the_first_package_reads_the_state_of_every_later_one(speaks: tuple[int, int]) -> None:
     wire = Wire("9.0", dict.fromkeys(range(speaks[0], speaks[1] + 1), NEXT))
-    (frame,) = wire.frames(replace(state(2, View(3, {2: "n2"})), reach=b"here"))
+    (frame,) = wire.frames(replace(state(2, View(3, {2: "n2"})), endpoint=b"here"))
     assert frame[:2] == b"\x03\x03"
     read = msgspec.msgpack.decode(frame[2:], type=FirstState)
-    assert (read.name, read.reach) == ("n2", b"here")
+    assert (read.name, read.endpoint) == ("n2", b"here")
 
 
 NEXT = Format(lambda message: messages.encode(message)[::-1], lambda data: messages.decode(data[::-1]))
@@ -252,9 +252,9 @@ def test_a_whole_message_ends_an_unfinished_one_of_its_sender() -> None:
     assert [assembly.add(1, part) for part in rest] == [None] * len(rest)
 
 
-def state(node: int, view: View, *, direct: bool = False, version: int = 5) -> messages.State:
+def state(node: int, view: View, *, kept_quorum: bool = False, version: int = 5) -> messages.State:
     ballot = Ballot(1, 3)
-    return messages.State(TAG, f"n{node}", view, view.number, version, b"", direct, ballot, {}, 0.0)
+    return messages.State(TAG, f"n{node}", view, view.number, version, b"", kept_quorum, ballot, {}, 0.0)
 
 
 def judge(states: dict[int, messages.State], **ballot: int | bool) -> views.Verdict:
@@ -273,12 +273,12 @@ ALONE = View(5, {1: "A"}, 0.0)
         ({2: state(2, BOTH)}, {}, False, "no quorum: 1 of 3 votes are here (n2), 2 are needed"),
         ({2: state(2, BOTH)}, {"qdevice": 1}, False, "QDevice has only just given its vote"),
         ({2: state(2, BOTH)}, {"qdevice": 1, "settled": True}, False, "waiting for A"),
-        ({2: state(2, BOTH, direct=True)}, {"qdevice": 1, "settled": True}, True, ""),
+        ({2: state(2, BOTH, kept_quorum=True)}, {"qdevice": 1, "settled": True}, True, ""),
         ({2: state(2, BOTH)}, {"qdevice": 1, "settled": True, "adopt": True}, True, ""),
         ({1: state(1, ALONE)}, {"qdevice": 1, "settled": True}, True, ""),
         ({1: state(1, View())}, {"qdevice": 1, "settled": True}, False, "have never met them"),
         ({1: state(1, View()), 2: state(2, View())}, {}, True, ""),
-        ({1: state(1, ALONE), 2: state(2, BOTH, direct=True)}, {}, True, ""),
+        ({1: state(1, ALONE), 2: state(2, BOTH, kept_quorum=True)}, {}, True, ""),
     ],
 )
 def test_the_rule_of_views(
@@ -423,7 +423,7 @@ def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_ne
         for frame in Wire().frames(told):
             replica.step(Deliver(sender, frame))
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))
-    assert replica.view.number == 6 and not replica._view_change._direct
+    assert replica.view.number == 6 and not replica._view_change._kept_quorum
 
 
 def two_with_a_device() -> Replica:
@@ -431,7 +431,7 @@ def two_with_a_device() -> Replica:
     stored = Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3)
     replica = Replica(2, "n2", "n2/1", stored, Ballot(1, 3, 1, True))
     replica._view_change._ballots = {1: Ballot(1, 3, 1, True), 2: Ballot(1, 3, 1, True)}
-    replica._view_change._direct = True
+    replica._view_change._kept_quorum = True
     return replica
 
 
@@ -444,7 +444,7 @@ def test_a_change_that_is_reported_twice_is_no_moment_without_quorum() -> None:
     replica = two_with_a_device()
     replica.step(MembersChanged((2, 7), frozenset({(2, 20)}), 0.0))
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))
-    assert replica._view_change._direct
+    assert replica._view_change._kept_quorum
 
 
 def test_a_vote_lost_while_states_are_compared_is_a_moment_without_quorum() -> None:
@@ -452,4 +452,4 @@ def test_a_vote_lost_while_states_are_compared_is_a_moment_without_quorum() -> N
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))
     replica._view_change._on_votes(2, Ballot(1, 3))
     replica._view_change._on_votes(2, Ballot(1, 3, 1))
-    assert not replica._view_change._direct
+    assert not replica._view_change._kept_quorum

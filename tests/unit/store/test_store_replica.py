@@ -46,7 +46,7 @@ class Three:
     The test supplies the messages of the other two members.
     """
 
-    def __init__(self, me: int = 1, reach: bytes = b"here") -> None:
+    def __init__(self, me: int = 1, endpoint: bytes = b"here") -> None:
         self.me = me
         self.others = tuple(node for node in (1, 2, 3) if node != me)
         self.replica = Replica(me, f"n{me}", f"n{me}/life", Stored(), Ballot(1, 3))
@@ -56,7 +56,7 @@ class Three:
         self.step(Clock(1.0))
         self.step(Clock(100.0))
         members = frozenset({(1, 1), (2, 2), (3, 3)})
-        self.step(MembersChanged((1, 1), members, 0.0, reach))
+        self.step(MembersChanged((1, 1), members, 0.0, endpoint))
         (state,) = self.sent
         assert isinstance(state, messages.State)
         for node in (1, 2, 3):
@@ -373,7 +373,7 @@ def test_an_overdue_acknowledgement_is_requested_and_repeated_by_multicast() -> 
 
 @pytest.mark.parametrize("me", [1, 3])
 def test_a_member_without_datagrams_sends_everything_once_by_multicast(me: int) -> None:
-    three = Three(me, reach=b"").met()
+    three = Three(me, endpoint=b"").met()
     three.step(request(7, "a"))
     (sent,) = three.sent
     if isinstance(sent, messages.Propose):  # n1 is the sequencer
@@ -461,7 +461,7 @@ def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> N
     three.step(MembersChanged((1, 1), frozenset({(1, 1), (2, 2)}), 0.0))
     (state,) = three.sent
     assert isinstance(state, messages.State)
-    ahead = replace(state, name="n2", view=messages.View(3, {2: "n2"}), direct=True)
+    ahead = replace(state, name="n2", view=messages.View(3, {2: "n2"}), kept_quorum=True)
     three.hear(1, state)
     three.hear(2, ahead)
     three.sync()
@@ -469,7 +469,7 @@ def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> N
     three.sent.clear()
     three.step(MembersChanged((1, 2), frozenset({(1, 1)}), 0.0))
     (alone,) = three.sent
-    assert isinstance(alone, messages.State) and alone.view.number == 4 and not alone.direct
+    assert isinstance(alone, messages.State) and alone.view.number == 4 and not alone.kept_quorum
 
 
 def test_a_member_with_a_new_address_rejoins_and_keeps_its_waiting_requests() -> None:

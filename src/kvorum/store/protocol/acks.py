@@ -67,12 +67,12 @@ class PendingAcks:
 
         These members no longer count as waiting.
         """
-        everyone = self._by_multicast is not None and self._by_multicast <= seqno
-        if everyone:
+        multicast = self._by_multicast is not None and self._by_multicast <= seqno
+        if multicast:
             self._by_multicast = None
         if not self._by_datagram:
-            return Recipients(all=True) if everyone else NOBODY
-        heard = tuple(member for member, waited in self._by_datagram.items() if waited <= seqno)
-        for member in heard:
+            return Recipients(all=True) if multicast else NOBODY
+        due = tuple(member for member, awaited in self._by_datagram.items() if awaited <= seqno)
+        for member in due:
             del self._by_datagram[member]
-        return Recipients(everyone, () if everyone else heard)
+        return Recipients(multicast, () if multicast else due)

@@ -22,7 +22,7 @@ BUSY_TEXT = "this node is already requesting '{name}'; wait for the answer, then
 @dataclass(slots=True)
 class _Pending:
     claim: Claim
-    heard: set[int] = field(default_factory=set)
+    confirmed_by: set[int] = field(default_factory=set)
 
 
 class Claims:
@@ -41,16 +41,16 @@ class Claims:
         The claim is refused if the lease is not available, or if this node is already claiming the same
         lease.
         """
-        follows = self._leases.follows(claim.name, claim.owner, releasing=not claim.seconds)
-        if any(one.claim.name == claim.name for one in self._pending.values()):
+        replaces = self._leases.grant_to_replace(claim.name, claim.owner, releasing=not claim.seconds)
+        if any(pending.claim.name == claim.name for pending in self._pending.values()):
             self._answer(claim, Outcome.CONFLICT, BUSY_TEXT.format(name=claim.name))
-        elif isinstance(follows, Refusal):
-            self._answer(claim, Outcome.CONFLICT, follows.text)
+        elif isinstance(replaces, Refusal):
+            self._answer(claim, Outcome.CONFLICT, replaces.text)
         else:
             self._count += 1
             self._pending[self._count] = _Pending(claim)
             view = self._state.view.number
-            self._outbox.send(Hold(view, self._count, claim.name, claim.owner, claim.seconds, follows))
+            self._outbox.send(Hold(view, self._count, claim.name, claim.owner, claim.seconds, replaces))
 
     def handle(self, sender: int, message: Hold | Held, members: frozenset[int]) -> None:
         """Handle a lease message of the current view."""
@@ -73,16 +73,16 @@ class Claims:
         """Record a member's confirmation of a claim. Answer the caller once all members have confirmed it."""
         pending = self._pending.get(held.claim)
         if pending is not None:
-            pending.heard.add(sender)
-            if pending.heard >= members:
+            pending.confirmed_by.add(sender)
+            if pending.confirmed_by >= members:
                 del self._pending[held.claim]
                 self._answer(pending.claim, Outcome.DONE)
 
     def give_up(self) -> None:
         """Fail all pending claims with ``Outcome.UNKNOWN``, because the view has ended."""
-        pending, self._pending = self._pending, {}
-        for one in pending.values():
-            self._answer(one.claim, Outcome.UNKNOWN, LOST_TEXT)
+        failed, self._pending = self._pending, {}
+        for pending_claim in failed.values():
+            self._answer(pending_claim.claim, Outcome.UNKNOWN, LOST_TEXT)
 
     def _answer(self, claim: Claim, outcome: Outcome, text: str = "") -> None:
         self._outbox.effects.append(Answer(claim.id, outcome, text=text))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.store.api import Change as Seen
+from kvorum.store.api import Change as PathChange
 from kvorum.store.api import File
 from kvorum.store.names import check_operations
 from kvorum.store.protocol import messages, requests
@@ -36,7 +36,7 @@ class Stored:
 class Applied(msgspec.Struct, frozen=True):
     """The result of an applied change: the new and the previous content of each changed path."""
 
-    changes: tuple[Seen, ...]
+    changes: tuple[PathChange, ...]
     before: tuple[File | None, ...]
 
 
@@ -69,8 +69,8 @@ class Entries:
 
     def knows(self, change: messages.Change) -> bool:
         """Returns whether this request was applied or refused before."""
-        known = self.origins.get(change.origin)
-        return known is not None and change.request_number <= known.request_number
+        origin = self.origins.get(change.origin)
+        return origin is not None and change.request_number <= origin.request_number
 
     def apply(self, change: messages.Change) -> Applied | Refused:
         """Apply or refuse a request. Either outcome is recorded, so that a duplicate can be ignored."""
@@ -79,24 +79,24 @@ class Entries:
             changes, before = self.tree.apply(change.operations, change.expect, self.version + 1, change.time)
         except (Conflict, ParameterError) as conflict:
             self.origins = requests.note_refused(self.origins, change)
-            number = conflict.errno if isinstance(conflict, TreeConflict) else errno.EEXIST
-            return Refused(str(conflict), number)
+            error_number = conflict.errno if isinstance(conflict, TreeConflict) else errno.EEXIST
+            return Refused(str(conflict), error_number)
         self.version += 1
         self.checksums.update(changes)
         self.origins = requests.note_applied(self.origins, change, self.version)
         return Applied(changes, before)
 
-    def sync_from_leader(self, lead: messages.State, fetched: Fetched | None) -> Applied:
-        """Replace this member's history by the leader's. ``lead`` is the leader's ``State``.
+    def sync_from_leader(self, leader: messages.State, fetched: Fetched | None) -> Applied:
+        """Replace this member's history by the leader's. ``leader`` is the leader's ``State``.
 
         ``fetched`` is the difference between this member's tree and the leader's, or ``None`` if the trees
         are equal. Raises ``AssertionError`` if the trees still differ afterwards.
         """
-        changes, before = fetched.patch(self.tree, lead.version) if fetched else ((), ())
+        changes, before = fetched.patch(self.tree, leader.version) if fetched else ((), ())
         self.checksums.update(changes)
-        if changes and self.root != lead.root:
+        if changes and self.root != leader.root:
             raise AssertionError(
-                f"this node's files still differ from those of {lead.name} after fetching the changes"
+                f"this node's files still differ from those of {leader.name} after fetching the changes"
             )
-        self.version, self.last_view, self.origins = lead.version, lead.last_view, dict(lead.applied)
+        self.version, self.last_view, self.origins = leader.version, leader.last_view, dict(leader.applied)
         return Applied(changes, before)

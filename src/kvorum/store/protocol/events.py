@@ -21,7 +21,7 @@ class MembersChanged(msgspec.Struct, frozen=True):
     members: frozenset[tuple[int, int]]
     now: float
     """The time of the change in Unix seconds, for display only."""
-    reach: bytes = b""
+    endpoint: bytes = b""
     """This node's datagram address and encryption key, valid until the next membership change. Empty if this
     node can't receive datagrams.
     """
@@ -106,7 +106,7 @@ class Request(msgspec.Struct, frozen=True):
     @property
     def size(self) -> int:
         """The total size in bytes of the contents that the request writes."""
-        return sum(len(one.data) for one in self.operations if isinstance(one, Write))
+        return sum(len(operation.data) for operation in self.operations if isinstance(operation, Write))
 
 
 class Cancel(msgspec.Struct, frozen=True):
@@ -181,10 +181,10 @@ class SendDatagram(msgspec.Struct, frozen=True):
 class SetPeers(msgspec.Struct, frozen=True):
     """Set the nodes with which this node exchanges datagrams.
 
-    ``reach`` maps each node id to that node's address and encryption key.
+    ``endpoints`` maps each node id to that node's address and encryption key.
     """
 
-    reach: dict[int, bytes]
+    endpoints: dict[int, bytes]
 
 
 class Record(msgspec.Struct, frozen=True):

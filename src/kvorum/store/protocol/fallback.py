@@ -24,19 +24,19 @@ The period grows to this length if datagrams never get through.
 class MulticastFallback:
     """Tracks for each member of one view whether it gets datagrams or multicast."""
 
-    def __init__(self, reached: Iterable[int] = ()) -> None:
-        """Start by using datagrams for the members in ``reached``, and multicast for all others."""
-        self._reached = frozenset(reached)
-        self._until: dict[int, tuple[int, int]] = {}
+    def __init__(self, datagram_members: Iterable[int] = ()) -> None:
+        """Start by using datagrams for the members in ``datagram_members``, and multicast for all others."""
+        self._datagram_members = frozenset(datagram_members)
+        self._periods: dict[int, tuple[int, int]] = {}
         """Maps a member to its latest multicast period, as (last sequence number, length)."""
 
     def uses_datagrams(self, member: int, seqno: int) -> bool:
         """Returns whether to use a datagram for ``member`` at the sequence number ``seqno``."""
-        return member in self._reached and seqno > self._until.get(member, (-1, 0))[0]
+        return member in self._datagram_members and seqno > self._periods.get(member, (-1, 0))[0]
 
     def mark_lost(self, member: int, seqno: int) -> None:
         """Start a multicast period for ``member``, which missed a datagram at sequence number ``seqno``."""
-        until, span = self._until.get(member, (-1, 0))
-        again = span and seqno <= until + FALLBACK_LENGTH
-        span = min(2 * span, FALLBACK_MAX) if again else FALLBACK_LENGTH
-        self._until[member] = seqno + span, span
+        until, length = self._periods.get(member, (-1, 0))
+        lost_again = length and seqno <= until + FALLBACK_LENGTH
+        length = min(2 * length, FALLBACK_MAX) if lost_again else FALLBACK_LENGTH
+        self._periods[member] = seqno + length, length

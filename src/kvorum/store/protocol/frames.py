@@ -36,12 +36,12 @@ def split(message: bytes, version: int) -> tuple[bytes, ...]:
     if len(message) < _PACK_BYTES:
         return (_SINGLE_FRAME_HEADERS[version] + message,)
     packed = _pack(message)
-    kind = 0 if packed is None else _PACKED
+    packed_flag = 0 if packed is None else _PACKED
     message = message if packed is None else packed
     starts = range(0, len(message), FRAME_BYTES)
     last = starts[-1]
     return tuple(
-        bytes((version, kind | (_FIRST if start == 0 else 0) | (_LAST if start == last else 0)))
+        bytes((version, packed_flag | (_FIRST if start == 0 else 0) | (_LAST if start == last else 0)))
         + message[start : start + FRAME_BYTES]
         for start in starts
     )
@@ -115,11 +115,11 @@ def _pack(message: bytes) -> bytes | None:
 
 
 def _unpack(packed: bytes) -> bytes:
-    unpacking = zlib.decompressobj()
+    decompressor = zlib.decompressobj()
     try:
-        message = unpacking.decompress(packed, MESSAGE_BYTES)
+        message = decompressor.decompress(packed, MESSAGE_BYTES)
     except zlib.error as error:
         raise ValueError(f"a packed message of {len(packed)} bytes is damaged: {error}") from error
-    if unpacking.unconsumed_tail or not unpacking.eof or unpacking.unused_data:
+    if decompressor.unconsumed_tail or not decompressor.eof or decompressor.unused_data:
         raise ValueError(f"a packed message of {len(packed)} bytes is damaged or too large")
     return message

@@ -74,7 +74,7 @@ class Leases:
             self._paused_until += now
         self._now = now
 
-    def follows(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
+    def grant_to_replace(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
         """Returns the grant number that ``owner`` must name in a claim for the lease ``name``.
 
         This is the number of the lease's last grant, or 0 if the lease has no owner. Returns a ``Refusal``
@@ -83,23 +83,25 @@ class Leases:
         Pass ``releasing=True`` if the claim releases the lease. An owner may release its lease even while
         granting is paused.
         """
-        held = self._leases.get(name)
-        if held is not None and held.owner == owner and (releasing or not self.forgotten_for):
-            return held.number
-        if left := self.forgotten_for:
+        lease = self._leases.get(name)
+        if lease is not None and lease.owner == owner and (releasing or not self.pause_seconds):
+            return lease.number
+        if remaining := self.pause_seconds:
             return Refusal(
-                f"'{name}' is not available for another {left:.0f} s, because its last holder is unknown"
+                f"'{name}' is not available for another {remaining:.0f} s, because its last holder is unknown"
             )
-        if held is None:
+        if lease is None:
             if len(self._leases) >= LEASES_MAX:
                 return Refusal(
                     f"there are already {LEASES_MAX} leases, which is the limit; '{name}' can't be added"
                 )
             return 0
-        left = self._renewed_at[name] + held.seconds + MARGIN_SECONDS - self._now
-        if left > 0:
-            return Refusal(f"'{name}' is held by {held.owner} for another {left:.0f} s, unless it is renewed")
-        return held.number
+        remaining = self._renewed_at[name] + lease.seconds + MARGIN_SECONDS - self._now
+        if remaining > 0:
+            return Refusal(
+                f"'{name}' is held by {lease.owner} for another {remaining:.0f} s, unless it is renewed"
+            )
+        return lease.number
 
     def take(self, hold: Hold) -> bool:
         """Apply a claim that the group has delivered; returns whether it succeeded.
@@ -107,14 +109,14 @@ class Leases:
         The claim fails if another claim for the same lease came first. A claim for 0 seconds releases the
         lease.
         """
-        held = self._leases.get(hold.name)
-        if hold.follows != (held.number if held else 0):
+        lease = self._leases.get(hold.name)
+        if hold.replaces != (lease.number if lease else 0):
             return False
         self.count += 1
         if hold.seconds > 0:
             # A renewal never shortens the lease. The owner may miss the confirmation of the renewal, and
             # would then still rely on the previous duration.
-            before = held.seconds if held is not None and held.owner == hold.owner else 0.0
+            before = lease.seconds if lease is not None and lease.owner == hold.owner else 0.0
             seconds = max(before, hold.seconds)
             self._leases[hold.name] = Lease(hold.name, hold.owner, seconds, self.count)
             self._renewed_at[hold.name] = self._now
@@ -124,18 +126,16 @@ class Leases:
         return True
 
     @property
-    def forgotten_for(self) -> float:
-        """The remaining seconds of a pause in granting leases (see ``pause_grants``), or 0 if there is no
-        pause.
-        """
+    def pause_seconds(self) -> float:
+        """The seconds until leases are granted again (see ``pause_grants``), or 0 if there is no pause."""
         return max(0.0, self._paused_until - self._now)
 
-    def replace_all(self, leases: Iterable[Lease], count: int, forgotten_for: float) -> None:
+    def replace_all(self, leases: Iterable[Lease], count: int, pause_seconds: float) -> None:
         """Replace this replica's leases with those of the leader. Each lease counts as renewed just now."""
         self._leases = {lease.name: lease for lease in leases}
         self._renewed_at = dict.fromkeys(self._leases, self._now)
         self.count = count
-        self._paused_until = self._now + forgotten_for
+        self._paused_until = self._now + pause_seconds
 
     def pause_grants(self) -> None:
         """Pause the granting of leases, because this replica may not know all earlier leases.

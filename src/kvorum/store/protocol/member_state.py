@@ -33,7 +33,9 @@ class MemberState:
         """Record that all members of the current view were still connected to each other at ``date``."""
         self.view = replace(self.view, time=max(self.view.time, date))
 
-    def state_message(self, tag: Tag, direct: bool, ballot: Ballot, *, time: float, reach: bytes) -> State:
+    def state_message(
+        self, tag: Tag, kept_quorum: bool, ballot: Ballot, *, time: float, endpoint: bytes
+    ) -> State:
         """Returns the ``State`` message that this member sends at the start of a view change.
 
         The parameters become the message's fields of the same names.
@@ -45,14 +47,14 @@ class MemberState:
             last_view=self.entries.last_view,
             version=self.entries.version,
             root=self.entries.root,
-            direct=direct,
+            kept_quorum=kept_quorum,
             ballot=ballot,
             applied=self.entries.origins,
             time=time,
             leases=self.leases.leases,
             lease_count=self.leases.count,
-            forgotten_for=self.leases.forgotten_for,
-            reach=reach,
-            speaks=self.wire.speaks,
+            pause_seconds=self.leases.pause_seconds,
+            endpoint=endpoint,
+            versions=self.wire.versions,
             package=self.wire.package,
         )

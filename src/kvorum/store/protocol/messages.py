@@ -48,8 +48,8 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
 class Origin(msgspec.Struct, frozen=True, array_like=True):
     """Records which requests of one daemon process are part of the history.
 
-    All requests up to ``request_number`` were processed. ``failed`` lists the numbers of
-    the refused requests, and the rest were applied.
+    All requests up to ``request_number`` were processed. ``failed`` lists the numbers of the refused
+    requests, and the rest were applied.
     """
 
     request_number: int
@@ -93,18 +93,18 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     version: int
     root: bytes
     """The checksum of the whole tree."""
-    direct: bool
+    kept_quorum: bool
     """Whether the sender was a member of the view in ``view``, and has had quorum ever since."""
     ballot: Ballot
     applied: dict[str, Origin]
     time: float
     leases: tuple[Lease, ...] = ()
     lease_count: int = 0
-    forgotten_for: float = 0.0
+    pause_seconds: float = 0.0
     """The remaining seconds of the sender's pause in granting leases, or 0 (see ``Leases.pause_grants``)."""
-    reach: bytes = b""
+    endpoint: bytes = b""
     """The sender's address and key for datagrams; empty when it has no datagram transport."""
-    speaks: tuple[int, int] = (3, 3)
+    versions: tuple[int, int] = (3, 3)
     """The oldest and the newest protocol version that the sender speaks (``wire``)."""
     package: str = ""
     """The version of the sender's Kvorum package, for display only. Version 0.1.0 leaves it empty."""
@@ -208,7 +208,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=10):
     name: str
     owner: str
     seconds: float
-    follows: int
+    replaces: int
     """The number of the lease's last grant, which this claim replaces; 0 if the lease has no owner."""
 
 
@@ -235,9 +235,7 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
     view: int
     seqno: int
-    """The message's sequence number, called ``seqno`` elsewhere. The numbers start at 1 in each view and have
-    no gaps.
-    """
+    """The message's sequence number. The numbers start at 1 in each view and have no gaps."""
     sender: int
     changes: tuple[Change, ...]
 

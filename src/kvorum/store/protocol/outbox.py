@@ -26,10 +26,10 @@ DATAGRAM_BYTES = 32 * 1024
 class Outbox:
     """Collects the effects of the current event in order, and numbers the records and timers."""
 
-    def __init__(self, watched: stall.StallDetector, wire: Wire) -> None:
+    def __init__(self, stalls: stall.StallDetector, wire: Wire) -> None:
         """Start with no effects.
 
-        The stall detector ``watched`` is told of every record that goes to the disk. ``wire`` encodes the
+        The stall detector ``stalls`` is told of every record that goes to the disk. ``wire`` encodes the
         messages.
         """
         self.effects: list[Effect] = []
@@ -38,7 +38,7 @@ class Outbox:
         """The serial number of the last record."""
         self.timer = 0
         """The number of the most recently started timer. Earlier timers are ignored when they expire."""
-        self._stalls = watched
+        self._stalls = stalls
         self._wire = wire
 
     def send(self, message: messages.Message) -> None:
@@ -58,7 +58,7 @@ class Outbox:
     def persist(
         self,
         entries: Entries,
-        done: Applied,
+        applied: Applied,
         *,
         time: float,
         view: View | None = None,
@@ -69,7 +69,7 @@ class Outbox:
     ) -> None:
         """Write one ``Record`` to disk.
 
-        The record takes its version from ``entries``, and the changed paths from ``done``. The other
+        The record takes its version from ``entries``, and the changed paths from ``applied``. The other
         parameters become its fields of the same names.
         """
         self.serial += 1
@@ -80,8 +80,8 @@ class Outbox:
             version=entries.version,
             last_view=entries.last_view,
             view=view,
-            changes=done.changes,
-            before=done.before,
+            changes=applied.changes,
+            before=applied.before,
             origins=None if origins is None else dict(origins),
             origin=origin,
             who=who,

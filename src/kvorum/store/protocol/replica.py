@@ -157,13 +157,13 @@ class Replica:
 
     # Views
 
-    def _begin_view(self, members: frozenset[int], reach: dict[int, bytes]) -> None:
+    def _begin_view(self, members: frozenset[int], endpoints: dict[int, bytes]) -> None:
         """Start replicating in a new view, and resume the pending requests.
 
         Called once all members have written the leader's history and the new view to disk.
         """
         self._refusing = False
-        self._replication = Replication(self._state, self._requests, members, reach)
+        self._replication = Replication(self._state, self._requests, members, endpoints)
         self._requests.resume(self._state.entries.origins.get(self._requests.origin), self.version)
 
     def _end_view(self) -> None:
@@ -183,7 +183,7 @@ class Replica:
             return
         if isinstance(event, Left):
             self._view_change.persist_connected()
-            self._view_change.leave_group(event.reason, changing=False, patience=REJOIN_AFTER)
+            self._view_change.leave_group(event.reason, changing=False, refuse_after=REJOIN_AFTER)
         elif self.phase is not Phase.ALONE:
             self._withdrawal.leave_and_rejoin(event.reason)
 

@@ -128,14 +128,14 @@ class Requests:
         if request_number in self._pending:
             self._pending[request_number].version, self._pending[request_number].seqno = version, seqno
 
-    def mark_refused(self, request_number: int, text: str, number: int, seqno: int) -> None:
+    def mark_refused(self, request_number: int, text: str, error_number: int, seqno: int) -> None:
         """Record that the request ``request_number`` was refused because of a conflict.
 
-        ``text`` is the error message, and ``number`` is the errno that the file system returns. ``seqno`` is
-        the sequence number of the message that carried the request.
+        ``text`` is the error message, and ``error_number`` is the errno that the file system returns.
+        ``seqno`` is the sequence number of the message that carried the request.
         """
         if (pending := self._pending.get(request_number)) is not None:
-            pending.seqno, pending.refusal, pending.errno = seqno, text, number
+            pending.seqno, pending.refusal, pending.errno = seqno, text, error_number
 
     def mark_sequenced(self, request_number: int, seqno: int) -> None:
         """Record that one of this node's messages was applied with the sequence number ``seqno``.
@@ -159,11 +159,13 @@ class Requests:
             if pending.seqno is None or pending.seqno > seqno:
                 break
             del self._pending[pending.request_number]
-            number = pending.request.id
+            request_id = pending.request.id
             if pending.refusal:
-                answers.append(Answer(number, Outcome.CONFLICT, text=pending.refusal, errno=pending.errno))
+                answers.append(
+                    Answer(request_id, Outcome.CONFLICT, text=pending.refusal, errno=pending.errno)
+                )
             else:
-                answers.append(Answer(number, Outcome.DONE, version=pending.version))
+                answers.append(Answer(request_id, Outcome.DONE, version=pending.version))
         return answers
 
     @property

@@ -38,12 +38,10 @@ class SequenceBuffer:
         self._early: dict[int, Append] = {}
         self._numbered = 0
         self._admitted = dict.fromkeys(members, 0)
-        """The highest request number (``request_number``) that the sequencer has accepted from
-        each member.
-        """
+        """The highest request number that the sequencer has accepted from each member."""
         self._waiting: dict[int, dict[int, Propose]] = {member: {} for member in members}
         """Maps each member to its messages that arrived out of order, keyed by ``Propose.after``."""
-        self._kept: dict[int, deque[RetainedMessage]] = {
+        self._retained: dict[int, deque[RetainedMessage]] = {
             member: deque(maxlen=MAX_IN_FLIGHT) for member in members
         }
 
@@ -58,30 +56,34 @@ class SequenceBuffer:
         waiting = self._waiting[sender]
         if message.after >= self._admitted[sender] and len(waiting) < MAX_IN_FLIGHT:
             waiting[message.after] = message
-        while (turn := waiting.pop(self._admitted[sender], None)) is not None:
-            self._admitted[sender] = turn.changes[-1].request_number
+        while (proposal := waiting.pop(self._admitted[sender], None)) is not None:
+            self._admitted[sender] = proposal.changes[-1].request_number
             self._numbered += 1
-            kept = RetainedMessage(Append(view, self._numbered, sender, turn.changes))
-            self._kept[sender].append(kept)
-            yield kept
+            retained = RetainedMessage(Append(view, self._numbered, sender, proposal.changes))
+            self._retained[sender].append(retained)
+            yield retained
 
     def to_resend(self, seqno: int) -> list[RetainedMessage]:
         """Returns the messages to resend to a member whose last sequence number is ``seqno``, in order.
 
         Messages that were already multicast are left out, because they can't have been lost.
         """
-        kept = [one for each in self._kept.values() for one in each]
+        candidates = [retained for queue in self._retained.values() for retained in queue]
         return sorted(
-            (one for one in kept if one.message.seqno > seqno and not one.multicast),
-            key=lambda one: one.message.seqno,
+            (
+                retained
+                for retained in candidates
+                if retained.message.seqno > seqno and not retained.multicast
+            ),
+            key=lambda retained: retained.message.seqno,
         )
 
     # For every member
 
-    def take(self, ordered: Append) -> Iterator[Append]:
-        """Buffer the message ``ordered``, and yield all buffered messages that are next in sequence."""
-        if self.seqno < ordered.seqno <= self.seqno + MAX_IN_FLIGHT * len(self._kept):
-            self._early[ordered.seqno] = ordered
-        while (turn := self._early.pop(self.seqno + 1, None)) is not None:
+    def take(self, message: Append) -> Iterator[Append]:
+        """Buffer ``message``, and yield all buffered messages that are next in sequence."""
+        if self.seqno < message.seqno <= self.seqno + MAX_IN_FLIGHT * len(self._retained):
+            self._early[message.seqno] = message
+        while (next_message := self._early.pop(self.seqno + 1, None)) is not None:
             self.seqno += 1
-            yield turn
+            yield next_message

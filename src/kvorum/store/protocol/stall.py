@@ -69,9 +69,9 @@ class StallDetector:
         """Returns how many seconds the oldest overdue record has waited, or 0 if no record is overdue."""
         if self._now is None:
             return 0.0
-        for handed in self._unsynced:
-            if handed.since is None:
-                handed.since = self._now
-            if self._now - handed.since > handed.limit:
-                return self._now - handed.since
+        for write in self._unsynced:
+            if write.since is None:
+                write.since = self._now
+            if self._now - write.since > write.limit:
+                return self._now - write.since
         return 0.0

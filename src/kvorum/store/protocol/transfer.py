@@ -24,13 +24,13 @@ def pieces(
     ``ours`` has the leader's checksums by path, and ``theirs`` has the member's.
     """
     deleted = [path for path in theirs if path not in ours]
-    wanted = [path for path, value in ours.items() if theirs.get(path) != value]
+    changed = [path for path, value in ours.items() if theirs.get(path) != value]
     for start in range(0, len(deleted), PIECE_ENTRIES):
         yield Piece(tag, to, last=False, deleted=tuple(deleted[start : start + PIECE_ENTRIES]))
     files: list[File] = []
     directories: list[str] = []
     size = 0
-    for path in wanted:
+    for path in changed:
         file = tree.read(path)
         if file is None:
             directories.append(path)

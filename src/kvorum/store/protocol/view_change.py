@@ -87,11 +87,11 @@ class ViewChange:
         self._round = ViewChangeRound(Tag((0, 0), (), 0), frozenset())
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
-        self._direct = False
+        self._kept_quorum = False
         """Whether this node has had quorum without interruption since the start of the newest view that it
         knows. False if this node was not a member of that view.
         """
-        self._reach = b""
+        self._endpoint = b""
         """This node's datagram address and encryption key, valid until the next membership change."""
         self._now = 0.0
         """The time of the last membership change, in Unix seconds."""
@@ -119,21 +119,21 @@ class ViewChange:
             case messages.Ready():
                 self._on_ready(sender, message)
 
-    def leave_group(self, reason: str, *, changing: bool, patience: float) -> None:
+    def leave_group(self, reason: str, *, changing: bool, refuse_after: float) -> None:
         """End the current view or view change, because this node is no longer in the group.
 
-        Requests wait for ``patience`` seconds before they are refused.
+        Requests wait for ``refuse_after`` seconds before they are refused.
         """
         if self.phase is Phase.ACTIVE:
             self._state.mark_connected(self._state.date)
         self.phase = Phase.ALONE
         self._on_interrupted()
-        self._direct = False
+        self._kept_quorum = False
         self._round = ViewChangeRound(self._round.tag, frozenset())
         self._ballots = {}
         self._wire.reset()
         self._set_status(False, changing, reason)
-        self._outbox.start_timer(patience)
+        self._outbox.start_timer(refuse_after)
 
     def members_changed(self, change: MembersChanged) -> None:
         ring, members = change.ring, change.members
@@ -141,15 +141,15 @@ class ViewChange:
         # Corosync reports each change twice, once for the group and once for the ring. No ballots arrive
         # between the two reports, so the last known ballots are kept for the quorum check below. Each
         # member's ``State`` replaces its ballot before the view change decides anything.
-        here = {node: ballot for node, ballot in self._ballots.items() if node in ids}
-        if not views.count(here).quorate:
-            self._direct = False
+        ballots = {node: ballot for node, ballot in self._ballots.items() if node in ids}
+        if not views.count(ballots).quorate:
+            self._kept_quorum = False
         if self._ballot.qdevice:
             self._ballot = replace(self._ballot, settled=False)
         if self.phase is Phase.ACTIVE:  # the view change writes this time to disk
             self._state.mark_connected(change.now)
-        self._now, self._reach = change.now, change.reach
-        self._ballots = here
+        self._now, self._endpoint = change.now, change.endpoint
+        self._ballots = ballots
         self._wire.reset()
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
@@ -164,15 +164,15 @@ class ViewChange:
         view = self._state.view
         self._outbox.persist(self._entries, Applied((), ()), view=view, time=view.time)
 
-    def _start_round(self, begun: ViewChangeRound) -> None:
-        self._round = begun
+    def _start_round(self, attempt: ViewChangeRound) -> None:
+        self._round = attempt
         self.phase = Phase.GATHERING
         self._on_interrupted()
         self._set_status(False, True, "the members of the cluster changed; comparing their states")
         self._outbox.start_timer(VIEW_CHANGE_TIMEOUT)
         self._outbox.send(
             self._state.state_message(
-                begun.tag, self._direct, self._ballot, time=self._now, reach=self._reach
+                attempt.tag, self._kept_quorum, self._ballot, time=self._now, endpoint=self._endpoint
             )
         )
 
@@ -183,7 +183,7 @@ class ViewChange:
             # The sender has sent two states with the same tag. This happens when a process leaves and rejoins
             # within one ring: the first state belongs to an earlier view change. All members see the second
             # state before the view change can end, so they all start a new attempt.
-            self._start_round(self._round.again())
+            self._start_round(self._round.next_attempt())
             return
         self._round.states[sender] = state
         self._ballots[sender] = state.ballot
@@ -205,37 +205,37 @@ class ViewChange:
         self._wire.use(version)
         verdict, history = self._round.judge(self._ballots)
         self.phase = Phase.SYNCING
-        self._outbox.effects.append(SetPeers(self._round.reach))
+        self._outbox.effects.append(SetPeers(self._round.endpoints))
         if not verdict.count.quorate:
-            self._direct = False
+            self._kept_quorum = False
         if verdict.newest.number > self._state.view.number:
             # Another member knows a newer view. This member stores that view, so that it still knows the view
-            # after a restart. It did not take part in the view, so ``_direct`` becomes false.
-            known = verdict.newest
-            self._state.view = View(known.number, known.members, known.time, history)
-            self._direct = False
+            # after a restart. It did not take part in the view, so ``_kept_quorum`` becomes false.
+            newest = verdict.newest
+            self._state.view = View(newest.number, newest.members, newest.time, history)
+            self._kept_quorum = False
         elif self._state.view.history != history:
             self._state.view = replace(self._state.view, history=history)
-        if self._entries.root == self._round.lead.root:
+        if self._entries.root == self._round.leader_state.root:
             self._adopt_leader_history()
         else:
             self._round.begin_fetching()
             self._outbox.send(messages.Index(self._round.tag, self._entries.checksums.entries))
 
     def _on_index(self, sender: int, index: messages.Index) -> None:
-        leads = self._state.me == self._round.leader
-        if leads and index.tag == self._round.tag and self.phase is Phase.SYNCING:
+        is_leader = self._state.me == self._round.leader
+        if is_leader and index.tag == self._round.tag and self.phase is Phase.SYNCING:
             self._outbox.send(self._round.first_piece(self._entries, sender, index))
 
     def _on_piece(self, sender: int, piece: messages.Piece) -> None:
-        begun = self._round
-        if piece.tag != begun.tag or self.phase is not Phase.SYNCING or sender != begun.leader:
+        attempt = self._round
+        if piece.tag != attempt.tag or self.phase is not Phase.SYNCING or sender != attempt.leader:
             return
         if sender == self._state.me:
-            following = begun.next_piece(piece.to)
-            if following is not None:
-                self._outbox.send(following)
-        elif piece.to == self._state.me and begun.fetched is not None and begun.fetched.add(piece):
+            next_piece = attempt.next_piece(piece.to)
+            if next_piece is not None:
+                self._outbox.send(next_piece)
+        elif piece.to == self._state.me and attempt.fetched is not None and attempt.fetched.add(piece):
             self._adopt_leader_history()
 
     def _adopt_leader_history(self) -> None:
@@ -244,27 +244,27 @@ class ViewChange:
         Called when this member's tree already equals the leader's, or when the last piece of the difference
         has arrived.
         """
-        begun = self._round
-        taken = self._entries.sync_from_leader(begun.lead, begun.fetched)
-        begun.fetched = None
-        if begun.forming is not None:
+        attempt = self._round
+        applied = self._entries.sync_from_leader(attempt.leader_state, attempt.fetched)
+        attempt.fetched = None
+        if attempt.forming is not None:
             # This member now has the leader's history, so it may count itself as part of the new view. But
-            # ``_direct`` is only set when the view begins. Until then, another member may not have the new
-            # view on disk. That member could continue alone from the previous view, which did not include
-            # this member.
-            self._state.view, begun.forming = begun.forming, None
-        who = f"fetched from {begun.lead.name}" if taken.changes else ""
+            # ``_kept_quorum`` is only set when the view begins. Until then, another member may not have the
+            # new view on disk. That member could continue alone from the previous view, which did not
+            # include this member.
+            self._state.view, attempt.forming = attempt.forming, None
+        who = f"fetched from {attempt.leader_state.name}" if applied.changes else ""
         view, origins = self._state.view, self._entries.origins
-        self._outbox.persist(self._entries, taken, view=view, origins=origins, who=who, time=self._now)
-        begun.ready_at = self._outbox.serial
-        if taken.changes:
-            self._outbox.effects.append(Changed(self._entries.version, taken.changes, self._entries.root))
+        self._outbox.persist(self._entries, applied, view=view, origins=origins, who=who, time=self._now)
+        attempt.ready_serial = self._outbox.serial
+        if applied.changes:
+            self._outbox.effects.append(Changed(self._entries.version, applied.changes, self._entries.root))
 
     def on_disk_synced(self, serial: int) -> None:
         """Handle a disk sync: send ``Ready`` if the leader's history and the new view are now on disk."""
-        ready_at = self._round.ready_at
-        if self.phase is Phase.SYNCING and ready_at is not None and serial >= ready_at:
-            self._round.ready_at = None
+        ready_serial = self._round.ready_serial
+        if self.phase is Phase.SYNCING and ready_serial is not None and serial >= ready_serial:
+            self._round.ready_serial = None
             self._outbox.send(messages.Ready(self._round.tag))
 
     def _on_ready(self, sender: int, ready: messages.Ready) -> None:
@@ -289,18 +289,18 @@ class ViewChange:
 
         Called once all members have written the leader's history and the new view to disk.
         """
-        entries, leases, lead = self._entries, self._state.leases, self._round.lead
+        entries, leases, leader = self._entries, self._state.leases, self._round.leader_state
         self.phase = Phase.ACTIVE
-        self._direct = True
+        self._kept_quorum = True
         self._ballot = replace(self._ballot, adopt=False)
         entries.version = max(state.version for state in self._round.states.values()) + 1
         entries.last_view = self._state.view.number
-        leases.replace_all(lead.leases, lead.lease_count, lead.forgotten_for)
+        leases.replace_all(leader.leases, leader.lease_count, leader.pause_seconds)
         if any(ballot.adopt for ballot in self._ballots.values()):
             leases.pause_grants()
         self._outbox.persist(entries, Applied((), ()), node=self._state.name, time=self._now)
         self._outbox.effects.append(Changed(entries.version, (), entries.root))
-        self._on_begin(self._round.ids, self._round.reach)
+        self._on_begin(self._round.ids, self._round.endpoints)
         self._set_status(True, False, "")
 
     def ballot_changed(self, ballot: Ballot) -> None:
@@ -314,13 +314,13 @@ class ViewChange:
         self._ballots[sender] = ballot
         votes = views.count(self._ballots)
         if not votes.quorate:
-            self._direct = False
-        decided = self._round.verdict
-        if decided is None:
+            self._kept_quorum = False
+        verdict = self._round.verdict
+        if verdict is None:
             return
-        adopt = ballot.adopt and not decided.writable
-        if votes.exclusive_majority != decided.count.exclusive_majority or adopt:
-            self._start_round(self._round.again())
+        adopt = ballot.adopt and not verdict.writable
+        if votes.exclusive_majority != verdict.count.exclusive_majority or adopt:
+            self._start_round(self._round.next_attempt())
 
     def mark_unknown_version(self, member: int, version: int) -> None:
         """Record that ``member`` sent a message in a protocol version that this node does not support.
@@ -328,7 +328,7 @@ class ViewChange:
         The sender may run an incompatible version of Kvorum. Or the message may be left over from an earlier
         view, in which all members supported that protocol version.
         """
-        self._round.unknown[member] = version
+        self._round.unsupported_versions[member] = version
 
     def report_unfinished(self) -> None:
         """Report this node as read-only if the view change has still not finished.

@@ -32,14 +32,14 @@ class ViewChangeRound:
     """
     fetched: transfer.Fetched | None = None
     """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
-    ready_at: int | None = None
+    ready_serial: int | None = None
     """The serial number of the record that must be on disk before this member sends ``Ready``."""
-    unknown: dict[int, int] = field(default_factory=dict)
+    unsupported_versions: dict[int, int] = field(default_factory=dict)
     """The members that have sent a message in an unsupported protocol version, as {node id: version}."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
 
     @property
-    def lead(self) -> messages.State:
+    def leader_state(self) -> messages.State:
         """The leader's state."""
         return self.states[self.leader]
 
@@ -54,11 +54,11 @@ class ViewChangeRound:
         return self.ready == self.ids
 
     @property
-    def reach(self) -> dict[int, bytes]:
+    def endpoints(self) -> dict[int, bytes]:
         """Maps node ids to datagram addresses and keys. Members that can't receive datagrams are left out."""
-        return {node: state.reach for node, state in self.states.items() if state.reach}
+        return {node: state.endpoint for node, state in self.states.items() if state.endpoint}
 
-    def again(self) -> ViewChangeRound:
+    def next_attempt(self) -> ViewChangeRound:
         """Returns the next attempt at this view change.
 
         It has the same members and a higher attempt number.
@@ -78,8 +78,8 @@ class ViewChangeRound:
         if verdict.writable:
             members = {node: state.name for node, state in self.states.items()}
             when = max(state.time for state in self.states.values())
-            begun = f"{self.lead.name}-{when:.0f}-{self.tag.ring[0]}.{self.tag.ring[1]}"
-            self.forming = View(verdict.newest.number + 1, members, when, history or begun)
+            new_history = f"{self.leader_state.name}-{when:.0f}-{self.tag.ring[0]}.{self.tag.ring[1]}"
+            self.forming = View(verdict.newest.number + 1, members, when, history or new_history)
         return verdict, history
 
     def begin_fetching(self) -> None:
@@ -107,16 +107,20 @@ class ViewChangeRound:
         If ``states`` is true, the awaited answer is ``State``. If it is false, the awaited answer is
         ``Ready``. ``names`` maps node ids to names, as far as they are known.
         """
-        there = self.states.keys() if states else self.ready
-        missing = sorted(self.ids - set(there))
+        answered = self.states.keys() if states else self.ready
+        missing = sorted(self.ids - set(answered))
         if not missing:
             return ""
-        known = {node: names.get(node, f"node id {node}") for node in missing}
-        unknown = [f"{known[node]} uses {self.unknown[node]}" for node in missing if node in self.unknown]
-        if unknown:
+        labels = {node: names.get(node, f"node id {node}") for node in missing}
+        incompatible = [
+            f"{labels[node]} uses {self.unsupported_versions[node]}"
+            for node in missing
+            if node in self.unsupported_versions
+        ]
+        if incompatible:
             return (
                 "other nodes use versions of the store's protocol that this node does not support "
-                f"({', '.join(unknown)}); install the same version of the package 'kvorum' on all nodes"
+                f"({', '.join(incompatible)}); install the same version of the package 'kvorum' on all nodes"
             )
-        listed = ", ".join(known.values())
+        listed = ", ".join(labels.values())
         return f"waiting for the store (pve-cluster) on {listed}, which does not answer"

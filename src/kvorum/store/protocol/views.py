@@ -102,28 +102,30 @@ def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ba
     A member with an empty history is never foreign, because it may have stored an obsolete name. This happens
     if the cluster's first view fails before it begins, and the next attempt chooses a new name.
     """
-    sides: dict[str, list[int]] = {}
+    groups: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
         if state.last_view:
-            sides.setdefault(state.view.history, []).append(node)
-    if len(sides) < 2:
+            groups.setdefault(state.view.history, []).append(node)
+    if len(groups) < 2:
         return {}
-    stays = max(sides, key=lambda side: (sum(ballots[n].votes for n in sides[side]), -min(sides[side])))
-    there = ", ".join(states[node].name for node in sides[stays])
+    own_history = max(
+        groups, key=lambda name: (sum(ballots[n].votes for n in groups[name]), -min(groups[name]))
+    )
+    own_nodes = ", ".join(states[node].name for node in groups[own_history])
     return {
-        node: f"this node has the configuration of another cluster than {there}; to join their cluster, stop "
-        "pve-cluster, move its database away and start it again"
-        for side, nodes in sides.items()
-        if side != stays
+        node: f"this node has the configuration of another cluster than {own_nodes}; to join their cluster, "
+        "stop pve-cluster, move its database away and start it again"
+        for name, nodes in groups.items()
+        if name != own_history
         for node in nodes
     }
 
 
 def history(states: Mapping[int, State], newest: View) -> str:
     """Returns the unique name of the cluster's history (``View.history``), or "" if it has no name yet."""
-    lead = states[leader(states)]
-    if lead.last_view:
-        return lead.view.history
+    leader_state = states[leader(states)]
+    if leader_state.last_view:
+        return leader_state.view.history
     named = sorted(s.view.history for s in states.values() if s.view.number == newest.number)
     return named[-1]
 
@@ -133,20 +135,22 @@ def judge(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> Verdict
     votes = count(ballots)
     number = max(state.view.number for state in states.values())
     newest = [state.view for state in states.values() if state.view.number == number]
-    known = {node: name for view in newest for node, name in view.members.items()}
-    view = View(number, known, max(view.time for view in newest))
+    members = {node: name for view in newest for node, name in view.members.items()}
+    view = View(number, members, max(view.time for view in newest))
     if not votes.quorate:
         return Verdict(False, votes, _no_majority(states, votes), view)
     if not votes.exclusive_majority:
         reason = "the QDevice has only just given its vote; waiting until no other node can still rely on it"
         return Verdict(False, votes, reason, view)
-    agreed = all(other.members == known for other in newest)
-    direct = agreed and any(state.direct and state.view.number == number for state in states.values())
+    agreed = all(other.members == members for other in newest)
+    kept_quorum = agreed and any(
+        state.kept_quorum and state.view.number == number for state in states.values()
+    )
     adopted = any(ballot.adopt for ballot in ballots.values())
-    missing = [name for node, name in sorted(known.items()) if node not in states]
-    if direct or votes.majority_of_members or (known and not missing) or adopted:
+    missing = [name for node, name in sorted(members.items()) if node not in states]
+    if kept_quorum or votes.majority_of_members or (members and not missing) or adopted:
         return Verdict(True, votes, "", view)
-    reason = _waiting(missing, view) if known else _NEVER_MET
+    reason = _waiting(missing, view) if members else _NEVER_MET
     return Verdict(False, votes, reason, view, adoptable=True)
 
 

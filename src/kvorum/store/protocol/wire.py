@@ -56,10 +56,10 @@ class Wire:
         ``package`` is this node's version of Kvorum. Error messages on other nodes may show it.
         """
         self.package = package
-        self.speaks = min(formats), max(formats)
+        self.versions = min(formats), max(formats)
         self._formats = {HANDSHAKE_VERSION: _HANDSHAKE_FORMAT, **formats}
         self._assembly = frames.Assembly()
-        self.use(self.speaks[0])
+        self.use(self.versions[0])
 
     def use(self, version: int) -> None:
         """Send messages in ``version`` from now on."""
@@ -83,9 +83,9 @@ class Wire:
         to another version. Raises ``UnknownVersion`` for an unsupported version, and ``ValueError`` for
         damaged data.
         """
-        spoken = self._format_of(frame)
+        wire_format = self._format_of(frame)
         data = self._assembly.add(sender, frame)
-        return None if data is None else spoken.decode(data)
+        return None if data is None else wire_format.decode(data)
 
     def decode_whole(self, frame: bytes) -> Message:
         """Returns the message in ``frame``, which must be the message's only frame.
@@ -96,16 +96,16 @@ class Wire:
         return self._format_of(frame).decode(frames.unwrap_single(frame))
 
     def _format_of(self, frame: bytes) -> Format:
-        spoken = self._formats.get(frame[0]) if frame else _HANDSHAKE_FORMAT
-        if spoken is None:
+        wire_format = self._formats.get(frame[0]) if frame else _HANDSHAKE_FORMAT
+        if wire_format is None:
             raise UnknownVersion(frame[0])
-        return spoken
+        return wire_format
 
 
 def common_version(states: Mapping[int, State]) -> int:
     """Returns the newest version that all members speak, or 0 if they have none in common."""
-    newest = min(state.speaks[1] for state in states.values())
-    return newest if newest >= max(state.speaks[0] for state in states.values()) else 0
+    newest = min(state.versions[1] for state in states.values())
+    return newest if newest >= max(state.versions[0] for state in states.values()) else 0
 
 
 def incompatible_message(states: Mapping[int, State]) -> str:
@@ -113,8 +113,8 @@ def incompatible_message(states: Mapping[int, State]) -> str:
 
     The message names the nodes to upgrade.
     """
-    latest = max(states.values(), key=lambda state: (state.speaks, state.name))
-    old = [state for _, state in sorted(states.items()) if state.speaks[1] < latest.speaks[0]]
+    latest = max(states.values(), key=lambda state: (state.versions, state.name))
+    old = [state for _, state in sorted(states.items()) if state.versions[1] < latest.versions[0]]
     names = ", ".join(f"{state.name} (now {state.package or '0.1.0'})" for state in old)
     return (
         "the nodes' versions of Kvorum are too different to make changes together; upgrade the package "

@@ -30,25 +30,25 @@ class Withdrawal:
     def clock(self, now: float, date: float) -> None:
         """Handle a ``Clock`` event. Leave the group if this process was frozen or the disk is slow."""
         pause = self._state.stalls.advance_clock(now)
-        late = self._state.stalls.overdue_seconds()
+        overdue = self._state.stalls.overdue_seconds()
         self._state.date = date
         if self.withdrawn:
             return
         if pause > stall.PAUSE_SECONDS and self._view_change.phase is not Phase.ALONE:
             self.leave_and_rejoin(f"the store was paused for {pause:.1f} s and is joining its group again")
-        elif late:
+        elif overdue:
             self.leave(
-                f"this node's disk has not completed a write for {late:.0f} s, so the node is read-only "
+                f"this node's disk has not completed a write for {overdue:.0f} s, so the node is read-only "
                 "until it does; the other nodes continue"
             )
         elif date - self._state.view.time > PERSIST_CONNECTED_EVERY:
             self._view_change.persist_connected()
 
-    def leave(self, reason: str, *, patience: float = REFUSE_AFTER, changing: bool = False) -> None:
+    def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
         """Leave the group temporarily. This member may rejoin once all pending records are on disk."""
         if self._permanent:
             return
-        self._view_change.leave_group(reason, changing=changing, patience=patience)
+        self._view_change.leave_group(reason, changing=changing, refuse_after=refuse_after)
         if not self.withdrawn:
             self.withdrawn = True
             self._state.outbox.effects.append(Withdraw(reason))
@@ -60,7 +60,7 @@ class Withdrawal:
 
     def leave_and_rejoin(self, reason: str) -> None:
         """Leave the group, and rejoin it as soon as all pending records are on disk."""
-        self.leave(reason, patience=REJOIN_AFTER, changing=True)
+        self.leave(reason, refuse_after=REJOIN_AFTER, changing=True)
         self.rejoin()
 
     def rejoin(self) -> None:
