@@ -91,6 +91,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         templates = Templates(manager, storages, paths.state / "templates")
         services.add(Templates, templates)
         half_made = services.get(IncompleteVolumes)
+        half_made.check_name = unfinished.check_name
         settlers = (unfinished, snapshots, hibernator, templates)
         services.add(Leftovers, Leftovers(manager, storages, unfinished, half_made, settlers))
         await manager.registry.read_all()

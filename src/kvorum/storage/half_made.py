@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import msgspec
@@ -46,6 +46,8 @@ class IncompleteVolumes:
         self._storages = storages
         self._intents = IntentLog(directory, Note)
         self.left = self._intents.left
+        self.check_name: Callable[[VolumeId], None] = lambda volume: None
+        """Raises ``StorageError`` if a new volume must not get this name. ``guests.service`` sets it."""
 
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:
@@ -56,6 +58,7 @@ class IncompleteVolumes:
             if volume is None:
                 self.delete_record(made.pop())
             else:
+                self.check_name(volume)
                 made.append(self.begin_record(volume=str(volume)))
 
         try:

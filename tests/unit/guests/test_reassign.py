@@ -11,12 +11,13 @@ from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.reassign import Reassigner, Reassignment, check
 from kvorum.guests.disk_move.rescan import Rescan, rescanned
 from kvorum.guests.errors import GuestError
 from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.storage import StorageError, Volume
+from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.directory import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
@@ -158,6 +159,41 @@ async def test_a_name_that_awaits_its_rename_is_not_used_by_another_reassignment
     await two.node.unfinished.recover_interrupted()
     sizes = [(two.root / f"vz/images/101/vm-101-disk-{n}.raw").stat().st_size for n in range(3)]
     assert sizes == [101 * MIB, 100 * MIB, 7 * MIB] and two.notes == []
+
+
+@pytest.mark.parametrize("way", ["new disk", "import", "pvesm alloc"])
+async def test_a_new_volume_does_not_take_a_name_that_awaits_its_rename(
+    two: Two, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    async def fails(*_: object, **__: object) -> None:
+        raise StorageError("the storage is away")
+
+    node, image = two.node, two.root / "image.raw"
+    image.write_bytes(bytes(MIB))
+
+    async def create() -> None:
+        if way == "pvesm alloc":
+            incomplete = IncompleteVolumes(node.storages, two.root / "incomplete")
+            incomplete.check_name = node.unfinished.check_name
+            async with incomplete.tracking() as reserving:
+                await node.storages.get("local").allocate(101, MIB, "raw", "vm-101-disk-2.raw", reserving)
+                await node.storages.get("local").allocate(101, MIB, "raw", None, reserving)
+            return
+        drive = "local:0.001,format=raw" if way == "new disk" else f"local:0,format=raw,import-from={image}"
+        changes = Changes(node.manager, node.storages, node.unfinished)
+        await changes.make(101, ConfigChange({"scsi2": drive}), who="root@pam")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(DirectoryStorage, "hand_over", fails)
+        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
+    before = two.images
+    with pytest.raises(StorageError, match=r"is reserved for 'local:100/vm-100-disk-0\.raw'"):
+        await create()
+    assert two.images == before
+    await node.unfinished.recover_interrupted()
+    await create()
+    assert (two.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
+    assert "101/vm-101-disk-2.raw" in two.images and two.notes == []
 
 
 def config(vmid: int, text: str) -> GuestConfig:

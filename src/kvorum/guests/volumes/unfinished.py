@@ -33,7 +33,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.in_use import guests_naming
 from kvorum.guests.volumes.settling import Recoverer
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages
+from kvorum.storage import StorageError, Storages
 
 log = logging.getLogger(__name__)
 
@@ -74,9 +74,10 @@ class VolumeOperation:
     Before a storage creates a volume, it calls ``reserving`` to add the volume to the record.
     """
 
-    def __init__(self, intent: Intent[Note], note: Note) -> None:
+    def __init__(self, intent: Intent[Note], note: Note, check_name: Callable[[VolumeId], None]) -> None:
         self.intent = intent
         self.note = note
+        self._check_name = check_name
 
     @property
     def noted(self) -> bool:
@@ -87,8 +88,11 @@ class VolumeOperation:
         """Record a volume before it is created. This call blocks.
 
         Passing ``None`` drops the last volume from the record. A storage does this if it finds that somebody
-        else has taken the volume's name first.
+        else has taken the volume's name first. Raises ``StorageError`` if the name is reserved (see
+        ``Unfinished.check_name``).
         """
+        if volume is not None:
+            self._check_name(volume)
         known = self.note.volumes
         volumes = known[:-1] if volume is None else (*known, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
@@ -173,7 +177,7 @@ class Unfinished(Recoverer):
         )
         said = log or DaemonLog()
         with self._intents.operation(f"{vmid}-{secrets.token_hex(8)}") as intent:
-            under_way = VolumeOperation(intent, note)
+            under_way = VolumeOperation(intent, note, self.check_name)
             if under_way.noted:
                 await durable.in_thread(under_way.write, note)
             try:
@@ -196,6 +200,20 @@ class Unfinished(Recoverer):
         If a record can't be read, an error message takes its place in the pair.
         """
         return await asyncio.to_thread(self._intents.unfinished)
+
+    def check_name(self, volume: VolumeId) -> None:
+        """Raise ``StorageError`` if a reassigned disk is waiting to be renamed to the name of ``volume``.
+
+        The storage considers that name free, but a guest's configuration already uses it. A new volume with
+        the name would take the place of the reassigned disk. This call blocks.
+        """
+        notes = [*self.under_way, *(note for _, note in self._intents.unfinished())]
+        for old, new in (pair for note in notes if not isinstance(note, str) for pair in note.handed):
+            if _storage_and_file(VolumeId.parse(new)) == _storage_and_file(volume):
+                raise StorageError(
+                    f"can't create '{volume}': the name is reserved for '{old}', which was reassigned but "
+                    "has not been renamed yet; run 'qm disk cleanup', then try again"
+                )
 
     async def recover_interrupted(self, said: TaskLog | None = None) -> None:
         """Clean up after the interrupted operations. This needs quorum."""
@@ -232,7 +250,7 @@ class Unfinished(Recoverer):
         self._warned.add(intent.path)
         self.left.set()
         if left != note:
-            await durable.in_thread(VolumeOperation(intent, note).write, left)
+            await durable.in_thread(VolumeOperation(intent, note, self.check_name).write, left)
 
     async def _try_clean_up(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
         """Clean up after one operation.
@@ -328,6 +346,11 @@ class Unfinished(Recoverer):
 def _digest(data: bytes) -> str:
     """Returns the SHA-1 of the data in hex, like ``File.digest``."""
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
+
+
+def _storage_and_file(volume: VolumeId) -> tuple[str, str]:
+    """Returns a volume's storage and its file name, without the base that a linked clone's id includes."""
+    return volume.storage, volume.name.rpartition("/")[2]
 
 
 def _name_suffix(volume: str, vmid: int) -> str:
