@@ -404,6 +404,34 @@ async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_c
         assert node.manager.running(100) is None
 
 
+async def restart_target(world: World) -> None:
+    """Starts the target's recovery anew, without a waiting QEMU, and waits until it has ended."""
+    node = world.nodes["n2"]
+    node.incoming = target_module.Incoming(node.manager, node.storages, node.paths.state)
+    await node.incoming.recover([])
+    await asyncio.wait_for(node.incoming._sessions[100].watcher, 20)
+    await node.incoming.close()
+
+
+async def test_a_target_that_was_cut_off_and_restarted_leaves_the_start_to_the_admin(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The restarted daemon can't tell a commit from a configuration that was moved and unlocked by hand."""
+    monkeypatch.setattr(target_module, "ORPHAN_S", 0.05)
+    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    await begin(world)
+    migration = await die_before_the_commit(world)
+    node = world.nodes["n2"]
+    await asyncio.wait_for(node.incoming._sessions[100].guest.process.ended.wait(), 10)
+    await node.incoming.close()
+    await world.nodes["n1"].manager.end(100, "migrated")
+    await migration._commit()
+    await restart_target(world)
+    assert node.manager.running(100) is None
+    await node.manager.start(100)
+    await assert_at_target(world)
+
+
 @pytest.mark.parametrize("confirms", [True, False])
 async def test_the_log_reports_success_only_if_the_target_confirms(world: World, confirms: bool) -> None:
     await begin(world)
