@@ -432,6 +432,28 @@ async def test_a_target_that_was_cut_off_and_restarted_leaves_the_start_to_the_a
     await assert_at_target(world)
 
 
+async def test_a_template_gets_its_base_volumes_even_if_the_target_rebooted_after_the_commit(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    await create(world, "local")
+    await world.nodes["n1"].templates.make(100, who="root@pam", log=world.log)
+    node, migration = world.nodes["n2"], world.migration()
+    commit = migration._commit
+
+    async def rebooting() -> None:
+        await node.incoming.close()
+        await node.manager.end(100, "the node reboots")
+        await commit()
+
+    migration._commit = rebooting
+    world.peers.fail["resume"] = Unreachable("node 'n2' can't be reached")
+    await migration.run()
+    await restart_target(world)
+    base = node.manager.registry.config(100).disks["scsi0"].volume
+    assert "base-100-disk" in base.name and node.storages.of(base).path(base).exists()
+
+
 @pytest.mark.parametrize("confirms", [True, False])
 async def test_the_log_reports_success_only_if_the_target_confirms(world: World, confirms: bool) -> None:
     await begin(world)

@@ -220,9 +220,10 @@ class Incoming:
                     await guest.monitor.execute("blockdev-del", {"node-name": node_name(key)})
             with contextlib.suppress(KvorumError):
                 guest.config = self._manager.registry.config(guest.vmid)
-        elif guest is not None:
-            await self._manager.end(guest.vmid, "its disks were transferred")
-            if GuestConfig.parse(guest.vmid, session.request.config).template:
+        elif not session.request.online:
+            if guest is not None:  # after a reboot of this node, that QEMU no longer exists
+                await self._manager.end(guest.vmid, "its disks were transferred")
+            if GuestConfig.parse(session.request.vmid, session.request.config).template:
                 for volume in session.volumes.values():
                     await self._storages.of(volume).make_base(volume)
         await self._end(session)
