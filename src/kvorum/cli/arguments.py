@@ -76,7 +76,7 @@ class ParsedArguments:
     def __init__(self) -> None:
         self.parameters: dict[str, str | list[str]] = {}
         self.presentation = Presentation()
-        self.positions: list[str] = []
+        self.positionals: list[str] = []
 
 
 def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = None) -> ParsedArguments:
@@ -86,42 +86,42 @@ def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = N
     gave no value. Raises ``UsageFailure`` for unknown options, missing values, and a wrong number of
     arguments.
     """
-    given = parse_options(entry.method, words, entry.name)
-    _assign_positionals(entry, given)
+    parsed = parse_options(entry.method, words, entry.name)
+    _assign_positionals(entry, parsed)
     for name, value in entry.fixed.items():
-        given.parameters[name] = value
+        parsed.parameters[name] = value
     for name, value in (defaults or {}).items():
         if f"{{{name}}}" in entry.method.path:
-            given.parameters.setdefault(name, value)
-    return given
+            parsed.parameters.setdefault(name, value)
+    return parsed
 
 
-def parse_options(method: MethodEntry, words: list[str], about: str = "") -> ParsedArguments:
-    """Parse the options. Other words are added to ``positions`` in order. Raises ``UsageFailure``."""
-    given, rest = ParsedArguments(), list(words)
+def parse_options(method: MethodEntry, words: list[str], command: str = "") -> ParsedArguments:
+    """Parse the options. Other words are added to ``positionals`` in order. Raises ``UsageFailure``."""
+    parsed, rest = ParsedArguments(), list(words)
     while rest:
         word = rest.pop(0)
         if word == "--":
-            given.positions += rest
+            parsed.positionals += rest
             break
         if not _is_option(method, word):
-            given.positions.append(word)
+            parsed.positionals.append(word)
             continue
         name, equals, text = word.lstrip(f"-{_LONG_DASHES}").partition("=")
-        name = _full_name(method, name, about)
+        name = _full_name(method, name, command)
         # An open method accepts any name, but gets a common option only if it declares that option.
         parameter = method.parameters.get(name) if name in _COMMON else method.parameter(name)
         if parameter is not None:
-            value = text if equals else _value(method, name, rest, about)
-            _put(given, parameter, name, value)
+            value = text if equals else _value(method, name, rest, command)
+            _store_value(parsed, parameter, name, value)
             if name in _SWITCHES and parameter.type == "boolean":
-                given.presentation = _parse_common_option(given.presentation, name, value, [], about)
+                parsed.presentation = _parse_common_option(parsed.presentation, name, value, [], command)
         else:
             value_or_none = text if equals else None
-            given.presentation = _parse_common_option(
-                given.presentation, name, value_or_none, rest, about, method.parameters
+            parsed.presentation = _parse_common_option(
+                parsed.presentation, name, value_or_none, rest, command, method.parameters
             )
-    return given
+    return parsed
 
 
 def _is_option(method: MethodEntry, word: str) -> bool:
@@ -137,25 +137,25 @@ def _is_known(method: MethodEntry, word: str) -> bool:
     return word.startswith("-") and (name in _COMMON or method.parameter(name) is not None)
 
 
-def _full_name(method: MethodEntry, name: str, about: str) -> str:
+def _full_name(method: MethodEntry, name: str, command: str) -> str:
     """Expand an abbreviated option name. Raises ``UsageFailure`` if the abbreviation is ambiguous."""
     if method.parameter(name) is not None or name in _COMMON or not name:
         return name
-    known = {*method.parameters, *_COMMON}
-    low = name.lower()
-    if same := [each for each in known if each.lower() == low]:
-        return same[0]
-    if method.parameter(low) is not None:
-        return low  # a numbered one, such as Net0
-    fitting = sorted(each for each in known if each.lower().startswith(low))
-    if len(fitting) > 1:
-        several = ", ".join(f"--{each}" for each in fitting)
-        raise UsageFailure(f"400 option '{name}' is ambiguous: {several}", about)
+    names = {*method.parameters, *_COMMON}
+    lowered = name.lower()
+    if exact := [option for option in names if option.lower() == lowered]:
+        return exact[0]
+    if method.parameter(lowered) is not None:
+        return lowered  # a numbered option in another case, such as Net0
+    matches = sorted(option for option in names if option.lower().startswith(lowered))
+    if len(matches) > 1:
+        listed = ", ".join(f"--{option}" for option in matches)
+        raise UsageFailure(f"400 option '{name}' is ambiguous: {listed}", command)
     # An option of a numbered family, such as net[n], needs its number.
-    return fitting[0] if fitting and not fitting[0].endswith("[n]") else name
+    return matches[0] if matches and not matches[0].endswith("[n]") else name
 
 
-def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
+def _value(method: MethodEntry, name: str, rest: list[str], command: str) -> str:
     """Remove the value of an option from the front of ``rest``, and return it.
 
     If the user gave no value, the result is "1" for a boolean and ``PROMPT`` for a password. Some methods
@@ -174,11 +174,11 @@ def _value(method: MethodEntry, name: str, rest: list[str], about: str) -> str:
     if name in PASSWORDS and not (rest and not _is_known(method, rest[0])):
         return PROMPT
     if not rest:
-        raise UsageFailure(f"400 option '{name}' requires an argument", about)
+        raise UsageFailure(f"400 option '{name}' requires an argument", command)
     return rest.pop(0)
 
 
-def _put(given: ParsedArguments, parameter: Parameter, name: str, value: str) -> None:
+def _store_value(parsed: ParsedArguments, parameter: Parameter, name: str, value: str) -> None:
     """Store the value of an option.
 
     If an option is repeated, the new value is appended for a list or an array. For all other types, it
@@ -186,13 +186,13 @@ def _put(given: ParsedArguments, parameter: Parameter, name: str, value: str) ->
     """
     if parameter.type == "boolean":
         value = "1" if value.lower() in _TRUE else "0" if value.lower() in _FALSE else value
-    present = given.parameters.get(name)
+    previous = parsed.parameters.get(name)
     if parameter.type == "array":
-        given.parameters[name] = [*(present if isinstance(present, list) else []), value]
-    elif present and name in _LISTS and parameter.type == "string":
-        given.parameters[name] = f"{present},{value}"
+        parsed.parameters[name] = [*(previous if isinstance(previous, list) else []), value]
+    elif previous and name in _LISTS and parameter.type == "string":
+        parsed.parameters[name] = f"{previous},{value}"
     else:
-        given.parameters[name] = value
+        parsed.parameters[name] = value
 
 
 def _parse_common_option(
@@ -200,14 +200,14 @@ def _parse_common_option(
     name: str,
     value: str | None,
     rest: list[str],
-    about: str,
-    known: Iterable[str] = (),
+    command: str,
+    known_options: Iterable[str] = (),
 ) -> Presentation:
     """Parse an option that every command accepts. Raises ``UsageFailure`` for any other option."""
     if name == "output-format":
         text = value if value is not None else rest.pop(0) if rest else ""
         if text not in FORMATS:
-            raise UsageFailure(f"400 output-format '{text}' is not one of {', '.join(FORMATS)}", about)
+            raise UsageFailure(f"400 output-format '{text}' is not one of {', '.join(FORMATS)}", command)
         return presentation._replace(format=text)
     if name in _SWITCHES:
         attribute, when_on = _SWITCHES[name]
@@ -217,17 +217,17 @@ def _parse_common_option(
         changed: dict[str, Any] = {attribute: when_on if on else not when_on}
         return presentation._replace(**changed)
     raise UsageFailure(
-        f"Unknown option: {name}{did_you_mean(name, known)}\n400 unable to parse option", about
+        f"Unknown option: {name}{did_you_mean(name, known_options)}\n400 unable to parse option", command
     )
 
 
-def _assign_positionals(entry: Entry, given: ParsedArguments) -> None:
+def _assign_positionals(entry: Entry, parsed: ParsedArguments) -> None:
     """Assign the positional words to the command's arguments, in order.
 
     An argument is skipped if the user has already given it as an option.
     """
-    words = given.positions
-    by_option = [a.removesuffix("...") for a in entry.arguments if a.removesuffix("...") in given.parameters]
+    words = parsed.positionals
+    by_option = [a.removesuffix("...") for a in entry.arguments if a.removesuffix("...") in parsed.parameters]
     arguments = [a for a in entry.arguments if a.removesuffix("...") not in by_option]
     for index, argument in enumerate(arguments):
         name = argument.removesuffix("...")
@@ -236,7 +236,7 @@ def _assign_positionals(entry: Entry, given: ParsedArguments) -> None:
             rest = words[index:]
             as_array = parameter is not None and parameter.type == "array"
             if rest:
-                given.parameters[name] = list(rest) if as_array else " ".join(rest)
+                parsed.parameters[name] = list(rest) if as_array else " ".join(rest)
             elif parameter is not None and parameter.required:
                 raise UsageFailure("400 not enough arguments", entry.name)
             return
@@ -245,7 +245,7 @@ def _assign_positionals(entry: Entry, given: ParsedArguments) -> None:
                 raise UsageFailure("400 not enough arguments", entry.name)
             return
         as_array = parameter is not None and parameter.type == "array"
-        given.parameters[name] = [words[index]] if as_array else words[index]
+        parsed.parameters[name] = [words[index]] if as_array else words[index]
     if len(words) > len(arguments):
         if by_option:
             raise UsageFailure(

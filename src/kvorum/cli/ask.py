@@ -9,7 +9,7 @@ from kvorum.cli.client import Client
 from kvorum.cli.failures import CommandFailure, UsageFailure
 from kvorum.cli.table import Confirm, MethodEntry, Parameter
 
-Given = Mapping[str, str | list[str]]
+Values = Mapping[str, str | list[str]]
 Read = Callable[[str], str]
 
 
@@ -17,7 +17,7 @@ class NotConfirmed(CommandFailure):
     """The user did not confirm. Nothing was done."""
 
 
-def missing_answers(method: MethodEntry, given: Given, read: Read | None = None) -> dict[str, str]:
+def missing_answers(method: MethodEntry, supplied: Values, read: Read | None = None) -> dict[str, str]:
     """Prompt the user for missing parameters, such as a password, and return the answers by name.
 
     Only parameters that declare a question (``Parameter.ask``) are prompted for. A parameter with
@@ -26,12 +26,14 @@ def missing_answers(method: MethodEntry, given: Given, read: Read | None = None)
 
     Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
     """
-    wanted = [p for p in method.parameters.values() if p.ask and p.name not in given and _is_needed(p, given)]
-    return {parameter.name: _answer(parameter, given, read or _read) for parameter in wanted}
+    missing = [
+        p for p in method.parameters.values() if p.ask and p.name not in supplied and _is_needed(p, supplied)
+    ]
+    return {parameter.name: _answer(parameter, supplied, read or _read) for parameter in missing}
 
 
 def confirmed_values(
-    method: MethodEntry, given: Given, client: Client, read: Read | None = None
+    method: MethodEntry, supplied: Values, client: Client, read: Read | None = None
 ) -> dict[str, str]:
     """Propose values for missing parameters, such as a fingerprint, and ask the user to accept each one.
 
@@ -41,19 +43,19 @@ def confirmed_values(
 
     Raises ``NotConfirmed`` if the user declines. Errors of ``Client.call`` propagate.
     """
-    found: dict[str, str] = {}
+    accepted: dict[str, str] = {}
     for parameter in method.parameters.values():
         confirm = parameter.confirm
-        if confirm is None or parameter.name in given:
+        if confirm is None or parameter.name in supplied:
             continue
-        if any(name not in given and method.parameters[name].default is None for name in confirm.given):
+        if any(name not in supplied and method.parameters[name].default is None for name in confirm.given):
             continue
-        if any(name in given for name in parameter.unless):
+        if any(name in supplied for name in parameter.unless):
             continue
         if read is None and not sys.stdin.isatty():
             continue
-        found[parameter.name] = _confirm(confirm, given, client, read or input)
-    return found
+        accepted[parameter.name] = _confirm(confirm, supplied, client, read or input)
+    return accepted
 
 
 def typed_password(option: str) -> str:
@@ -61,16 +63,16 @@ def typed_password(option: str) -> str:
     return _read(f"Enter {option.replace('-', ' ').title()}: ")
 
 
-def _is_needed(parameter: Parameter, given: Given) -> bool:
+def _is_needed(parameter: Parameter, supplied: Values) -> bool:
     if parameter.unless:
-        return not any(name in given for name in parameter.unless)
+        return not any(name in supplied for name in parameter.unless)
     return parameter.required
 
 
-def _confirm(confirm: Confirm, given: Given, client: Client, read: Read) -> str:
+def _confirm(confirm: Confirm, supplied: Values, client: Client, read: Read) -> str:
     verb, _, path = confirm.method.partition(" ")
-    value = str(client.call(verb, path, {name: given[name] for name in confirm.given if name in given}))
-    print(_filled(confirm.show, {**given, "value": value}))
+    value = str(client.call(verb, path, {name: supplied[name] for name in confirm.given if name in supplied}))
+    print(_filled(confirm.show, {**supplied, "value": value}))
     question = confirm.ask
     while True:
         try:
@@ -84,14 +86,14 @@ def _confirm(confirm: Confirm, given: Given, client: Client, read: Read) -> str:
         question = "Please type 'yes' or 'no': "
 
 
-def _answer(parameter: Parameter, given: Given, read: Read) -> str:
-    answer = read(_filled(parameter.ask, given))
+def _answer(parameter: Parameter, supplied: Values, read: Read) -> str:
+    answer = read(_filled(parameter.ask, supplied))
     if parameter.ask_again and read(parameter.ask_again) != answer:
         raise UsageFailure("the two passwords are different; nothing was changed")
     return answer
 
 
-def _filled(text: str, values: Given) -> str:
+def _filled(text: str, values: Values) -> str:
     """Returns the text with each ``{name}`` replaced by the value of that parameter."""
     for name, value in values.items():
         if isinstance(value, str):

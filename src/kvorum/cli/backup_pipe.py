@@ -37,15 +37,15 @@ def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> in
     Returns the exit status. The parameters must name exactly one VM, and standard output must be redirected,
     or else ``UsageFailure`` is raised. Raises ``CommandFailure`` if no backup was made.
     """
-    others = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
+    remaining = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
     vmids = parameters.get("vmid", ())
     if len(vmids) != 1 or not vmids[0].isdecimal():
         raise UsageFailure("400 --stdout writes the backup of one VM; give one VM id")
     if sys.stdout.isatty():
         raise UsageFailure("400 --stdout writes the backup itself; redirect it to a file or a pipe")
-    place = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _TEMP_DIR)
-    with tempfile.TemporaryDirectory(prefix="vzdump-", dir=place) as folder:
-        if status := run({**others, "dumpdir": folder}):
+    parent = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _TEMP_DIR)
+    with tempfile.TemporaryDirectory(prefix="vzdump-", dir=parent) as folder:
+        if status := run({**remaining, "dumpdir": folder}):
             return status
         archive = next(Path(folder).glob("*.vma*"), None)
         if archive is None:

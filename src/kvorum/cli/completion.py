@@ -63,7 +63,7 @@ _kvorum() {
 
 def script(table: Mapping[str, Any]) -> str:
     """Returns the text of the completion file."""
-    following: dict[str, set[str]] = {}
+    next_words: dict[str, set[str]] = {}
     options: dict[str, str] = {}
     arguments: dict[str, str] = {}
     values: dict[str, str] = {}
@@ -72,9 +72,9 @@ def script(table: Mapping[str, Any]) -> str:
         for name, command in {**commands, **aliases}.items():
             words = [program, *name.split()]
             for depth in range(1, len(words)):
-                following.setdefault(" ".join(words[:depth]), set()).add(words[depth])
+                next_words.setdefault(" ".join(words[:depth]), set()).add(words[depth])
             key = " ".join(words)
-            following.setdefault(key, set())
+            next_words.setdefault(key, set())
             parameters = {
                 **table["methods"][command["method"]].get("parameters", {}),
                 **command.get("options", {}),
@@ -87,11 +87,11 @@ def script(table: Mapping[str, Any]) -> str:
             names = sorted(f"--{n.replace('[n]', '0')}" for n in parameters if n not in hidden)
             options[key] = " ".join([*names, "--help", "--output-format"])
             arguments[key] = " ".join(positional)
-    following["pvesh"] = {"get", "set", "create", "delete", "ls", "usage"}
-    following |= {f"pvesh {command}": set() for command in following["pvesh"]}
+    next_words["pvesh"] = {"get", "set", "create", "delete", "ls", "usage"}
+    next_words |= {f"pvesh {command}": set() for command in next_words["pvesh"]}
     return (
         _HEAD
-        + _array("_kvorum_next", {key: " ".join(sorted(words)) for key, words in following.items()})
+        + _array("_kvorum_next", {key: " ".join(sorted(words)) for key, words in next_words.items()})
         + _array("_kvorum_options", options)
         + _array("_kvorum_arguments", arguments)
         + _array("_kvorum_values", values)

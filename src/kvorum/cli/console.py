@@ -29,20 +29,20 @@ def attach_console(daemon: Path, path: str, offer: object, escape: str = "") -> 
     """
     if not isinstance(offer, dict):
         raise CommandFailure("pvedaemon returned no console")
-    place, _, kind = path.rpartition("/")
+    guest_path, _, kind = path.rpartition("/")
     terminal = kind == "termproxy"
     query = form({"port": str(offer["port"]), "vncticket": str(offer["ticket"])})
-    console = WebSocketClient(daemon, f"/api2/json{place}/vncwebsocket?{query}")
+    console = WebSocketClient(daemon, f"/api2/json{guest_path}/vncwebsocket?{query}")
     try:
         if terminal:
             console.send(f"{offer['user']}:{offer['ticket']}\n".encode())
-            first = _wait_until_accepted(console)
-            ending = escape_character(escape or "^O")
-            hint = f" (press Ctrl+{chr(ending[0] | 0x40)} to exit)" if ending else ""
+            early_output = _wait_until_accepted(console)
+            escape_key = escape_character(escape or "^O")
+            hint = f" (press Ctrl+{chr(escape_key[0] | 0x40)} to exit)" if escape_key else ""
             print(f"starting serial terminal{hint}", file=sys.stderr, flush=True)
-            with _Raw():
-                _write(sys.stdout.fileno(), first)
-                _exchange(console, framed, escape=ending)
+            with _RawMode():
+                _write(sys.stdout.fileno(), early_output)
+                _exchange(console, framed, escape=escape_key)
         else:
             _exchange(console, bytes, escape=b"")
     except ConnectionError as error:
@@ -73,13 +73,13 @@ def framed(keys: bytes) -> bytes:
 
 def _wait_until_accepted(console: WebSocketClient) -> bytes:
     """Wait until the server confirms the connection with ``OK``, and return any output that followed."""
-    said = b""
-    while len(said) < len(_ACCEPTED):
+    received = b""
+    while len(received) < len(_ACCEPTED):
         messages = console.receive()
         if messages is None:
             raise CommandFailure(console.reason or "the console did not accept the connection")
-        said += b"".join(messages)
-    return said.removeprefix(_ACCEPTED)
+        received += b"".join(messages)
+    return received.removeprefix(_ACCEPTED)
 
 
 def _exchange(console: WebSocketClient, wrap: Callable[[bytes], bytes], *, escape: bytes) -> None:
@@ -108,20 +108,20 @@ def _write(descriptor: int, data: bytes) -> None:
         view = view[os.write(descriptor, view) :]
 
 
-class _Raw:
+class _RawMode:
     """Puts the terminal into raw mode while the context is open. Does nothing without a terminal."""
 
     def __enter__(self) -> None:
-        self._before = None
+        self._saved_mode = None
         if sys.stdin.isatty():
             import termios
             import tty
 
-            self._before = termios.tcgetattr(sys.stdin)
+            self._saved_mode = termios.tcgetattr(sys.stdin)
             tty.setraw(sys.stdin)
 
     def __exit__(self, *error: object) -> None:
-        if self._before is not None:
+        if self._saved_mode is not None:
             import termios
 
-            termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._before)
+            termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._saved_mode)

@@ -49,10 +49,10 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
     entries: dict[str, Any] = {}
     commands: dict[str, dict[str, Any]] = {}
     aliases: dict[str, dict[str, str]] = {}
-    shown = [method for method in methods if not isinstance(method.permission, NodeOnly)]
-    for path in directories(shown):
+    public = [method for method in methods if not isinstance(method.permission, NodeOnly)]
+    for path in directories(public):
         entries[f"GET {path}"] = {"summary": "Directory index.", "columns": ["name"]}
-    for method in shown:
+    for method in public:
         key = f"{method.verb} {method.path}"
         entries[key] = _method(method)
         for command in method.commands:
@@ -61,10 +61,10 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
             for alias in command.aliases:
                 aliases.setdefault(program, {})[alias.removeprefix(f"{program} ")] = name
     _check_confirmations(entries)
-    for full_name, own in OPTIONS.items():
+    for full_name, options in OPTIONS.items():
         program, _, name = full_name.partition(" ")
         if name in commands.get(program, ()):
-            commands[program][name]["options"] = {option: dict(part) for option, part in own.items()}
+            commands[program][name]["options"] = {option: dict(part) for option, part in options.items()}
     for local in LOCAL:
         program, _, name = local.name.partition(" ")
         key = f"{VERB} {local.source}"
@@ -162,28 +162,28 @@ def _method(method: Method) -> dict[str, Any]:
 
 def _resolved(part: Mapping[str, Any], schema: Mapping[str, Any]) -> dict[str, Any]:
     """Simplify a JSON schema property: resolve its ``$ref``, and drop ``null`` from its choices."""
-    found = dict(part)
-    if isinstance(reference := found.get("$ref"), str):
-        found = {**schema["$defs"][reference.rpartition("/")[2]], **found}
-    choices = [_resolved(c, schema) for c in found.get("anyOf", ()) if c.get("type") != "null"]
-    return {**choices[0], **found} if choices else found
+    merged = dict(part)
+    if isinstance(reference := merged.get("$ref"), str):
+        merged = {**schema["$defs"][reference.rpartition("/")[2]], **merged}
+    choices = [_resolved(c, schema) for c in merged.get("anyOf", ()) if c.get("type") != "null"]
+    return {**choices[0], **merged} if choices else merged
 
 
 def _parameter(part: Mapping[str, Any], required: bool) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    entry: dict[str, Any] = {}
     kind = part.get("type", "string")
     if kind in ("integer", "number", "boolean", "array"):
-        found["type"] = kind
+        entry["type"] = kind
     if required:
-        found["required"] = True
+        entry["required"] = True
     for key in ("description", "ask", "ask_again", "confirm", "unless"):
         if part.get(key):
-            found[key] = part[key]
+            entry[key] = part[key]
     if isinstance(default := part.get("default"), str | int | float) and default != "":
-        found["default"] = int(default) if isinstance(default, bool) else default
+        entry["default"] = int(default) if isinstance(default, bool) else default
     if choices := part.get("enum") or ([part["const"]] if "const" in part else None):
-        found["enum"] = [str(choice) for choice in choices if choice is not None]
-    return found
+        entry["enum"] = [str(choice) for choice in choices if choice is not None]
+    return entry
 
 
 def fold_families(parameters: Mapping[str, Any]) -> dict[str, Any]:

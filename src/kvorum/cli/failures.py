@@ -20,12 +20,12 @@ class CommandFailure(Exception):
 class UsageFailure(CommandFailure):
     """The arguments are invalid.
 
-    ``about`` names the command whose usage is printed. It is empty if the command was not recognised.
+    ``command`` names the command whose usage is printed. It is empty if the command was not recognised.
     """
 
-    def __init__(self, text: str, about: str = "") -> None:
+    def __init__(self, text: str, command: str = "") -> None:
         super().__init__(text)
-        self.about = about
+        self.command = command
 
 
 class DaemonSilent(CommandFailure):
@@ -47,9 +47,9 @@ class CallRefused(CommandFailure):
         super().__init__("\n".join(lines))
 
 
-def did_you_mean(word: str, known: Iterable[str], prefix: str = "--") -> str:
+def did_you_mean(word: str, choices: Iterable[str], prefix: str = "--") -> str:
     """Returns a suggestion for a misspelled word, such as ``; did you mean --memory?``, or ""."""
     from difflib import get_close_matches
 
-    near = get_close_matches(word, known, 1, 0.7)
-    return f"; did you mean {prefix}{near[0]}?" if near else ""
+    matches = get_close_matches(word, choices, 1, 0.7)
+    return f"; did you mean {prefix}{matches[0]}?" if matches else ""

@@ -62,8 +62,8 @@ def _content(name: str, value: str) -> str:
         text = plain_text.decode(Path(value).expanduser().read_bytes())
         return plain_text.readable(plain_text.split_bom(text)[1])
     except (OSError, UnicodeDecodeError, RuntimeError) as error:
-        why = getattr(error, "strerror", None) or error
-        raise UsageFailure(f"400 {name}: can't read the file '{value}': {why}") from error
+        reason = getattr(error, "strerror", None) or error
+        raise UsageFailure(f"400 {name}: can't read the file '{value}': {reason}") from error
 
 
 def _absolute(name: str) -> str:

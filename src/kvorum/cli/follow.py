@@ -25,7 +25,7 @@ DAEMON_RESTART_S = 30.0
 """Seconds that the command waits for an unreachable daemon. The daemon restarts at an upgrade or a join."""
 LINES_PER_CALL = 500
 
-OK, FAILED, LEFT = 0, 255, 130
+OK, FAILED, INTERRUPTED = 0, 255, 130
 
 
 class Bar(Protocol):
@@ -46,28 +46,28 @@ def follow(
     upid: str,
     *,
     quiet: bool = False,
-    lines: TextIO | None = None,
-    pause: Callable[[float], None] = time.sleep,
+    log_stream: TextIO | None = None,
+    sleep: Callable[[float], None] = time.sleep,
 ) -> int:
     """Print a task's log until the task ends, and return the exit status.
 
-    The log goes to the stream ``lines``, by default stdout. With ``quiet``, only errors are printed, to
+    The log goes to the stream ``log_stream``, by default stdout. With ``quiet``, only errors are printed, to
     stderr. The status is 0 if the task succeeded (with or without warnings), 255 if it failed, and 130 if the
     user left it running. Raises ``DaemonSilent`` if the daemon is unreachable for longer than
     ``DAEMON_RESTART_S``.
     """
-    watched = _TaskFollower(client, upid, pause, lines or sys.stdout)
+    follower = _TaskFollower(client, upid, sleep, log_stream or sys.stdout)
     with _bar() as bar:
         try:
-            return _exit_status(watched.run(bar, quiet))
+            return _exit_status(follower.run(bar, quiet))
         except KeyboardInterrupt:
             print("asking the task to stop (press Ctrl-C again to leave it running)", file=sys.stderr)
         try:
-            watched.stop()
-            return _exit_status(watched.run(bar, quiet))
+            follower.stop()
+            return _exit_status(follower.run(bar, quiet))
         except KeyboardInterrupt:
             print(f"the task keeps running: {upid}", file=sys.stderr)
-            return LEFT
+            return INTERRUPTED
 
 
 def _exit_status(status: str) -> int:
@@ -81,17 +81,17 @@ def _exit_status(status: str) -> int:
 class _TaskFollower:
     """Follows one task, and remembers how many of its log lines were printed."""
 
-    def __init__(self, client: Client, upid: str, pause: Callable[[float], None], lines: TextIO) -> None:
+    def __init__(self, client: Client, upid: str, sleep: Callable[[float], None], log_stream: TextIO) -> None:
         parts = upid.split(":")
         if len(parts) != 9:
             raise CommandFailure(f"the daemon answered '{upid}', which is not a task id")
         self._client = client
         self._upid = upid
         self._path = f"/nodes/{quote(parts[1])}/tasks/{quote(upid)}"
-        self._pause = pause
-        self._lines = lines
-        self._shown = 0
-        self._streams = True
+        self._sleep = sleep
+        self._log_stream = log_stream
+        self._printed = 0
+        self._can_stream = True
 
     def stop(self) -> None:
         """Ask the daemon to stop the task."""
@@ -101,58 +101,58 @@ class _TaskFollower:
         """Print the task's log until the task has ended, and return the task's status."""
         pause_s = FIRST_PAUSE_S
         while True:
-            if (ended := self._listen(bar, quiet)) is not None:
-                return ended
+            if (final_status := self._listen(bar, quiet)) is not None:
+                return final_status
             status = self._get_with_retry(self._path + "/status")
             assert isinstance(status, dict)
-            new = self._show(quiet)
+            has_new_lines = self._print_new_lines(quiet)
             if status.get("status") == "stopped":
                 return str(status.get("exitstatus", "unexpected status"))
             if isinstance(fraction := status.get("progress"), int | float):
                 bar.update(float(fraction), str(status.get("doing", "")))
-            pause_s = FIRST_PAUSE_S if new else min(pause_s * 1.5, LONGEST_PAUSE_S)
-            self._pause(pause_s)
+            pause_s = FIRST_PAUSE_S if has_new_lines else min(pause_s * 1.5, LONGEST_PAUSE_S)
+            self._sleep(pause_s)
 
     def _listen(self, bar: Bar, quiet: bool) -> str | None:
         """Print the task's event stream. Returns the final status, or ``None`` if the caller must poll."""
-        if not self._streams:
+        if not self._can_stream:
             return None
         try:
-            for name, data in task_events(self._client.path, self._upid, self._shown):
+            for name, data in task_events(self._client.path, self._upid, self._printed):
                 match name:
                     case "log":
-                        self._line(data, quiet)
+                        self._print_line(data, quiet)
                     case "progress" if isinstance(fraction := data.get("progress"), int | float):
                         bar.update(float(fraction), str(data.get("doing", "")))
                     case "end":
                         return str(data.get("exitstatus", "unexpected status"))
-        except NoStream as gone:
-            self._streams = not gone.forever
+        except NoStream as error:
+            self._can_stream = not error.permanent
         return None
 
-    def _line(self, row: dict[str, object], quiet: bool) -> None:
+    def _print_line(self, row: dict[str, object], quiet: bool) -> None:
         """Print a line that was not printed before."""
         number, text = int(str(row.get("n", 0))), str(row.get("t", ""))
-        if number <= self._shown:
+        if number <= self._printed:
             return
-        self._shown = number
+        self._printed = number
         if quiet and text.startswith("ERROR:"):
             print(text, file=sys.stderr, flush=True)
         elif not quiet and not text.startswith(("TASK OK", "TASK ERROR:", "TASK WARNINGS:")):
-            print(text, file=self._lines, flush=True)
+            print(text, file=self._log_stream, flush=True)
 
-    def _show(self, quiet: bool) -> bool:
-        """Print the new lines; returns whether there were any."""
-        before = self._shown
+    def _print_new_lines(self, quiet: bool) -> bool:
+        """Print the task's new log lines. Returns whether there were any."""
+        before = self._printed
         while True:
             rows = self._get_with_retry(
-                self._path + "/log", {"start": str(self._shown), "limit": str(LINES_PER_CALL)}
+                self._path + "/log", {"start": str(self._printed), "limit": str(LINES_PER_CALL)}
             )
             lines = [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
             for row in lines:
-                self._line(row, quiet)
+                self._print_line(row, quiet)
             if len(lines) < LINES_PER_CALL:
-                return self._shown > before
+                return self._printed > before
 
     def _get_with_retry(self, path: str, parameters: dict[str, str] | None = None) -> object:
         """Make a call, and repeat it while the daemon restarts.
@@ -169,7 +169,7 @@ class _TaskFollower:
             except CallRefused as refusal:
                 if refusal.code not in (595, 596) or waited_s >= DAEMON_RESTART_S:
                     raise
-            self._pause(LONGEST_PAUSE_S)
+            self._sleep(LONGEST_PAUSE_S)
             waited_s += LONGEST_PAUSE_S
 
 

@@ -27,16 +27,16 @@ REFERENCE = DOCS / "api"
 def texts() -> dict[Path, str]:
     """Returns the generated files with their content."""
     methods = all_methods()
-    commands, described = build(methods), openapi.document(methods, kvorum.__version__)
-    found = {
+    commands, document = build(methods), openapi.document(methods, kvorum.__version__)
+    files = {
         table.FILE: render(commands),
         COMPLETION: script(commands),
-        OPENAPI: openapi.render(described),
+        OPENAPI: openapi.render(document),
     }
     if DOCS.is_dir():
-        found[DOCS / "reference" / "commands.md"] = commands_reference.page(table.Table(commands))
-        found |= {REFERENCE / name: text for name, text in reference.pages(described).items()}
-    return found
+        files[DOCS / "reference" / "commands.md"] = commands_reference.page(table.Table(commands))
+        files |= {REFERENCE / name: text for name, text in reference.pages(document).items()}
+    return files
 
 
 def main(argv: Sequence[str]) -> int:

@@ -71,6 +71,6 @@ def text(source: str, parameters: Mapping[str, object]) -> str:
     from importlib import import_module
 
     module, _, function = source.partition(":")
-    make: Callable[..., str] = getattr(import_module(module), function)
-    made = make(**parameters).rstrip("\n")
-    return f"{made}\n" if made else ""
+    run: Callable[..., str] = getattr(import_module(module), function)
+    output = run(**parameters).rstrip("\n")
+    return f"{output}\n" if output else ""

@@ -41,7 +41,7 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
         return command.run()
     except UsageFailure as failure:
         print(failure, file=sys.stderr)
-        print(_usage_after(program, failure.about), file=sys.stderr, end="")
+        print(_usage_after(program, failure.command), file=sys.stderr, end="")
         return failure.exit_status
     except CommandFailure as failure:
         print(failure, file=sys.stderr)
@@ -76,7 +76,7 @@ def local_node() -> str:
     return os.uname().nodename.partition(".")[0]
 
 
-def _usage_after(program: str, about: str) -> str:
+def _usage_after(program: str, command_name: str) -> str:
     """Returns the usage text to print after the message about an invalid command line."""
     if program in small_programs.USAGE:
         return small_programs.USAGE[program]
@@ -85,9 +85,9 @@ def _usage_after(program: str, about: str) -> str:
 
         return USAGE
     table = Table.load()
-    if about in table.names(program):
-        return usage.synopsis(table.entry(program, about)) + "\n"
-    return usage.program_help(table, program, f"{about} " if about else "")
+    if command_name in table.names(program):
+        return usage.synopsis(table.entry(program, command_name)) + "\n"
+    return usage.program_help(table, program, f"{command_name} " if command_name else "")
 
 
 class _Run:
@@ -135,9 +135,9 @@ class _Run:
             try:
                 text = usage.command_help(table.find(self._program, words)[0])
             except UsageFailure as failure:
-                if not failure.about:
+                if not failure.command:
                     raise
-                text = usage.program_help(table, self._program, f"{failure.about} ", verbose=verbose)
+                text = usage.program_help(table, self._program, f"{failure.command} ", verbose=verbose)
         print(text, end="")
         return 0
 
@@ -148,37 +148,38 @@ class _Run:
         if {"--help", "-h", "-help"} & set(before_dashes):
             print(usage.command_help(entry), end="")
             return 0
-        given = parse(entry, rest, {"node": local_node()})
+        parsed = parse(entry, rest, {"node": local_node()})
         if entry.method.verb == local.VERB:
-            print(local.text(entry.method.path, given.parameters), end="")
+            print(local.text(entry.method.path, parsed.parameters), end="")
             return 0
-        given.parameters = resolve_files(self._program, given.parameters)
-        for name in (name for name in PASSWORDS if given.parameters.get(name) == PROMPT):
+        parsed.parameters = resolve_files(self._program, parsed.parameters)
+        for name in (name for name in PASSWORDS if parsed.parameters.get(name) == PROMPT):
             from kvorum.cli.ask import typed_password
 
-            given.parameters[name] = typed_password(name)
-        entry = own_options.converted(table, entry, given)
-        if given.parameters.get("archive") == "-":
+            parsed.parameters[name] = typed_password(name)
+        entry = own_options.converted(table, entry, parsed)
+        if parsed.parameters.get("archive") == "-":
             from kvorum.cli import backup_pipe
 
-            with backup_pipe.read_backup(given.parameters) as parameters:
-                return self._call(entry, parameters, given.presentation)
-        if self._program == "vzdump" and given.parameters.get("stdout") == "1":
+            with backup_pipe.read_backup(parsed.parameters) as parameters:
+                return self._call(entry, parameters, parsed.presentation)
+        if self._program == "vzdump" and parsed.parameters.get("stdout") == "1":
             from kvorum.cli import backup_pipe
 
             return backup_pipe.write_backup(
-                given.parameters, lambda p: self._call(entry, dict(p), given.presentation, lines=sys.stderr)
+                parsed.parameters,
+                lambda p: self._call(entry, dict(p), parsed.presentation, log_stream=sys.stderr),
             )
-        return self._call(entry, given.parameters, given.presentation)
+        return self._call(entry, parsed.parameters, parsed.presentation)
 
     def _call(
         self,
         entry: Entry,
         parameters: dict[str, str | list[str]],
         presentation: Presentation,
-        lines: TextIO | None = None,
+        log_stream: TextIO | None = None,
     ) -> int:
-        """Call the command's method and show its answer. The log of a task goes to ``lines``."""
+        """Call the command's method and show its answer. The log of a task goes to ``log_stream``."""
         client = Client(node_paths().daemon_socket)
         if any(parameter.ask or parameter.confirm for parameter in entry.method.parameters.values()):
             from kvorum.cli.ask import confirmed_values, missing_answers
@@ -186,59 +187,61 @@ class _Run:
             parameters |= confirmed_values(entry.method, parameters, client)
             parameters |= missing_answers(entry.method, parameters)
         escape = str(parameters.pop("escape", "")) if entry.output == "console" else ""
-        path, others = fill(entry.method, parameters)
-        answer = client.call(entry.method.verb, path, others)
+        path, remaining = fill(entry.method, parameters)
+        answer = client.call(entry.method.verb, path, remaining)
         if entry.output == "console":
             from kvorum.cli import console
 
             return console.attach_console(client.path, path, answer, escape)
-        return self._finish(client, entry, answer, presentation._replace(columns=entry.method.columns), lines)
+        return self._finish(
+            client, entry, answer, presentation._replace(columns=entry.method.columns), log_stream
+        )
 
     def _pvesh(self, command: str, words: list[str]) -> int:
         from kvorum.cli import pvesh
 
         table, client = Table.load(), Client(node_paths().daemon_socket)
-        known = [name for name in (*pvesh.VERBS, "ls", "usage") if name.startswith(command)]
-        if len(known) != 1:
+        matches = [name for name in (*pvesh.VERBS, "ls", "usage") if name.startswith(command)]
+        if len(matches) != 1:
             raise UsageFailure(
                 f"unknown command 'pvesh {command}'{did_you_mean(command, pvesh.VERBS, 'pvesh ')}"
             )
-        if known[0] == "usage":
+        if matches[0] == "usage":
             print(pvesh.usage(table, words), end="")
             return 0
-        if known[0] == "ls":
+        if matches[0] == "ls":
             print(pvesh.listing(table, client, words[0] if words else "/"), end="")
             return 0
-        method, answer, shown = pvesh.call(table, client, known[0], words, local_node())
-        return self._finish(client, Entry("pvesh", known[0], method), answer, shown)
+        method, answer, presentation = pvesh.call(table, client, matches[0], words, local_node())
+        return self._finish(client, Entry("pvesh", matches[0], method), answer, presentation)
 
     def _finish(
         self,
         client: Client,
         entry: Entry,
         answer: object,
-        shown: Presentation,
-        lines: TextIO | None = None,
+        presentation: Presentation,
+        log_stream: TextIO | None = None,
     ) -> int:
         """Follow the task that was started, or print the result."""
         if entry.method.task and isinstance(answer, str) and answer.startswith("UPID:"):
             from kvorum.cli.follow import follow
 
             self.started_task = True
-            if self._program != "pvesh" or shown.format == "text":
-                return follow(client, answer, quiet=shown.quiet, lines=lines)
+            if self._program != "pvesh" or presentation.format == "text":
+                return follow(client, answer, quiet=presentation.quiet, log_stream=log_stream)
             # Programs read the answer from stdout, so the task's lines go to stderr.
             from kvorum.cli.output import render
 
-            print(render(entry, answer, shown), end="", flush=True)
-            return follow(client, answer, quiet=shown.quiet, lines=sys.stderr)
-        if not shown.quiet:
+            print(render(entry, answer, presentation), end="", flush=True)
+            return follow(client, answer, quiet=presentation.quiet, log_stream=sys.stderr)
+        if not presentation.quiet:
             from kvorum.cli.output import render, result_warnings
 
             encoding = (sys.stdout.encoding or "").lower().replace("-", "")
-            print(render(entry, answer, shown._replace(box=encoding == "utf8")), end="", flush=True)
-            for remark in result_warnings(entry, answer):
-                print(remark, file=sys.stderr)
+            print(render(entry, answer, presentation._replace(box=encoding == "utf8")), end="", flush=True)
+            for warning in result_warnings(entry, answer):
+                print(warning, file=sys.stderr)
         return 0
 
 
@@ -250,17 +253,17 @@ def fill(
     A missing ``storage`` is taken from the volume id (``STORAGE:NAME``). Raises ``UsageFailure`` if a
     placeholder has no value.
     """
-    others, parts = dict(parameters), []
-    if "{storage}" in method.path and isinstance(volume := others.get("volume"), str) and ":" in volume:
-        others.setdefault("storage", volume.partition(":")[0])
+    remaining, parts = dict(parameters), []
+    if "{storage}" in method.path and isinstance(volume := remaining.get("volume"), str) and ":" in volume:
+        remaining.setdefault("storage", volume.partition(":")[0])
     for part in method.path.split("/")[1:]:
         if part.startswith("{"):
-            value = others.pop(part[1:-1], None)
+            value = remaining.pop(part[1:-1], None)
             if not isinstance(value, str) or not value:
                 raise UsageFailure(f"400 Parameter verification failed.\n{part[1:-1]}: property is missing")
             part = quote(value)
         parts.append(part)
-    return "/" + "/".join(parts), others
+    return "/" + "/".join(parts), remaining
 
 
 if __name__ == "__main__":

@@ -45,8 +45,8 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the man page of each program, by the program's name.
 
-    The table lacks the commands of the ``kvorum`` program. The caller gets these commands from
-    ``lab.manual``, and passes them as the last argument.
+    ``kvorum`` contains the commands of the program ``kvorum``, which are not in the table. The caller gets
+    them from ``lab.manual``.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)
@@ -63,14 +63,14 @@ def commands(table: Table, program: str) -> list[Command]:
         return [
             Command(usage.replace(" [FORMAT_OPTIONS]", ""), pvesh.ABOUT[usage.split()[1]]) for usage in usages
         ]
-    found = []
+    result = []
     for name in table.names(program):
         entry = table.entry(program, name)
-        arguments = [entry.method.parameter(each.removesuffix("...")) for each in entry.arguments]
-        described = {f"<{each.name}>": text for each in arguments if each and (text := _description(each))}
-        described |= {f"--{each.name} {kind(each)}": _description(each) for each in options(entry)}
-        found.append(Command(synopsis(entry), entry.method.summary, described))
-    return found
+        arguments = [entry.method.parameter(item.removesuffix("...")) for item in entry.arguments]
+        descriptions = {f"<{item.name}>": text for item in arguments if item and (text := _description(item))}
+        descriptions |= {f"--{item.name} {kind(item)}": _description(item) for item in options(entry)}
+        result.append(Command(synopsis(entry), entry.method.summary, descriptions))
+    return result
 
 
 def page(name: str, program: Program, commands: Sequence[Command], version: str) -> str:
@@ -103,8 +103,8 @@ def page(name: str, program: Program, commands: Sequence[Command], version: str)
         lines += _list({"1": "The path has no such method."})
     if program.files:
         lines += [".SH FILES", *_list(program.files)]
-    others = ", ".join(f"\\fB{_escaped(other)}\\fR({SECTION})" for other in program.related)
-    return "\n".join([*lines, ".SH SEE ALSO", others, ".PP", _escaped(f"{DOCUMENTS}/{program.manual}"), ""])
+    related = ", ".join(f"\\fB{_escaped(other)}\\fR({SECTION})" for other in program.related)
+    return "\n".join([*lines, ".SH SEE ALSO", related, ".PP", _escaped(f"{DOCUMENTS}/{program.manual}"), ""])
 
 
 def _description(parameter: Parameter) -> str:

@@ -58,5 +58,5 @@ MESSAGES: Mapping[str, str] = {
 
 def unsupported_message(program: str, words: Sequence[str]) -> str:
     """Returns the message for an unsupported command, or "" if ``words`` don't begin with one."""
-    found = (MESSAGES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
-    return next((text for text in found if text), "")
+    messages = (MESSAGES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
+    return next((text for text in messages if text), "")

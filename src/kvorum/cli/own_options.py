@@ -27,17 +27,20 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
     **{
         name: {
             option: {
-                "description": f"Has no effect: {why}.",
+                "description": f"Has no effect: {reason}.",
                 **({"type": "boolean"} if option in _FLAGS else {}),
             }
-            for option, why in options.items()
+            for option, reason in options.items()
         }
         for name, options in _WITHOUT_EFFECT.items()
     },
     "pvesm prune-backups": {
         "dry-run": {"type": "boolean", "description": "Only show what would be removed."},
         "keep-all": {"type": "boolean", "description": "Remove nothing."},
-        **{f"keep-{each}": {"type": "integer", "description": "Keep this many backups."} for each in _KEEP},
+        **{
+            f"keep-{period}": {"type": "integer", "description": "Keep this many backups."}
+            for period in _KEEP
+        },
     },
     "pveum user tfa list": {"userid": {"description": "Without a user, all users are listed."}},
     "qm guest exec": {
@@ -53,31 +56,31 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
 }
 
 
-def _prune(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
-    kept = [f"keep-{each}" for each in ("all", *_KEEP)]
-    rules = [f"{name}={given.parameters.pop(name)}" for name in kept if name in given.parameters]
+def _prune(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    keep_options = [f"keep-{period}" for period in ("all", *_KEEP)]
+    rules = [f"{name}={parsed.parameters.pop(name)}" for name in keep_options if name in parsed.parameters]
     if rules:
-        given.parameters["prune-backups"] = ",".join(rules)
-    if given.parameters.pop("dry-run", "0") == "0":
+        parsed.parameters["prune-backups"] = ",".join(rules)
+    if parsed.parameters.pop("dry-run", "0") == "0":
         return entry
     return entry._replace(method=table.method("GET", entry.method.path))
 
 
-def _factors(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
+def _factors(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
     return (
-        entry if "userid" in given.parameters else entry._replace(method=table.method("GET", "/access/tfa"))
+        entry if "userid" in parsed.parameters else entry._replace(method=table.method("GET", "/access/tfa"))
     )
 
 
-def _execute(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
-    if given.parameters.pop("pass-stdin", "0") == "1":
-        given.parameters["input-data"] = sys.stdin.read()
+def _execute(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    if parsed.parameters.pop("pass-stdin", "0") == "1":
+        parsed.parameters["input-data"] = sys.stdin.read()
     return entry
 
 
-def _terminal(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
-    if port := given.parameters.pop("iface", None):
-        given.parameters["serial"] = port
+def _terminal(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    if port := parsed.parameters.pop("iface", None):
+        parsed.parameters["serial"] = port
     return entry
 
 
@@ -89,15 +92,15 @@ _CONVERTERS: Mapping[str, Callable[[Table, Entry, ParsedArguments], Entry]] = {
 }
 
 
-def converted(table: Table, entry: Entry, given: ParsedArguments) -> Entry:
-    """Translate the command-line-only options in ``given`` to API parameters, in place.
+def converted(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    """Translate the command-line-only options in ``parsed`` to API parameters, in place.
 
     Returns the entry of the command to run. An option can change the entry's API method. For example, ``pvesm
     prune-backups --dry-run`` sends a GET, which only lists what would be removed.
     """
     name = f"{entry.program} {entry.name}"
-    for option, why in _WITHOUT_EFFECT.get(name, {}).items():
-        if given.parameters.pop(option, "0") != "0":
-            print(f"WARN: --{option} has no effect: {why}", file=sys.stderr)
+    for option, reason in _WITHOUT_EFFECT.get(name, {}).items():
+        if parsed.parameters.pop(option, "0") != "0":
+            print(f"WARN: --{option} has no effect: {reason}", file=sys.stderr)
     convert = _CONVERTERS.get(name)
-    return convert(table, entry, given) if convert else entry
+    return convert(table, entry, parsed) if convert else entry

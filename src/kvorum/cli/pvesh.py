@@ -52,10 +52,10 @@ def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, 
     If several methods match, a literal path segment wins over a placeholder. For example, in
     ``/cluster/ha/status/current``, "current" is not taken as the name of a resource.
     """
-    wanted, best = segments(path), None
-    for found_verb, template in table.templates():
+    path_parts, best = segments(path), None
+    for method_verb, template in table.templates():
         parts = segments(template)
-        if found_verb == verb and (bound := _bind(parts, wanted)) is not None:
+        if method_verb == verb and (bound := _bind(parts, path_parts)) is not None:
             rank = [part.startswith("{") for part in parts]
             if best is None or rank < best[0]:
                 best = (rank, template, bound)
@@ -90,24 +90,24 @@ def call(
     """
     if not words or words[0].startswith("-"):
         raise UsageFailure("400 not enough arguments", command)
-    found = resolve(table, VERBS[command], words[0])
-    if found is None:
+    match = resolve(table, VERBS[command], words[0])
+    if match is None:
         raise NoSuchHandler(f"No '{command}' handler defined for '{words[0]}'")
-    method, bound = found
-    given = parse_options(
+    method, bound = match
+    parsed = parse_options(
         method, [word for word in words[1:] if word not in ("--noproxy", "-noproxy")], command
     )
-    if given.positions:
+    if parsed.positionals:
         raise UsageFailure("400 too many arguments", command)
-    for name in (name for name in PASSWORDS if given.parameters.get(name) == PROMPT):
+    for name in (name for name in PASSWORDS if parsed.parameters.get(name) == PROMPT):
         from kvorum.cli.ask import typed_password
 
-        given.parameters[name] = typed_password(name)
+        parsed.parameters[name] = typed_password(name)
     if bound.get("node") == "localhost":
         bound["node"] = node
     path = "".join(f"/{quote(bound.get(p[1:-1], p))}" for p in segments(method.path))
-    answer = client.call(method.verb, path, given.parameters)
-    return method, answer, given.presentation._replace(columns=method.columns)
+    answer = client.call(method.verb, path, parsed.parameters)
+    return method, answer, parsed.presentation._replace(columns=method.columns)
 
 
 def listing(table: Table, client: Client, path: str) -> str:
@@ -118,23 +118,23 @@ def listing(table: Table, client: Client, path: str) -> str:
 
     Raises ``NoSuchHandler`` if the path does not exist.
     """
-    wanted = segments(path)
-    below: dict[str, set[str]] = {}
-    deeper: set[str] = set()
+    path_parts = segments(path)
+    children: dict[str, set[str]] = {}
+    with_children: set[str] = set()
     for verb, template in table.templates():
         parts = segments(template)
-        if len(parts) > len(wanted) and _bind(parts[: len(wanted)], wanted) is not None:
-            child = parts[len(wanted)]
-            if len(parts) == len(wanted) + 1:
-                below.setdefault(child, set()).add(verb)
+        if len(parts) > len(path_parts) and _bind(parts[: len(path_parts)], path_parts) is not None:
+            child = parts[len(path_parts)]
+            if len(parts) == len(path_parts) + 1:
+                children.setdefault(child, set()).add(verb)
             else:
-                below.setdefault(child, set())
-                deeper.add(child)
-    if not below and resolve(table, "GET", path) is None:
+                children.setdefault(child, set())
+                with_children.add(child)
+    if not children and resolve(table, "GET", path) is None:
         raise NoSuchHandler(f"No 'ls' handler defined for '{path}'")
     rows: dict[str, str] = {}
-    for child, verbs in below.items():
-        flags = ("D" if child in deeper else "-") + "".join(
+    for child, verbs in children.items():
+        flags = ("D" if child in with_children else "-") + "".join(
             letter if verb in verbs else "-"
             for verb, letter in (("GET", "r"), ("PUT", "w"), ("POST", "c"), ("DELETE", "d"))
         )
@@ -172,22 +172,22 @@ def usage(table: Table, words: list[str]) -> str:
     ``--verbose``. ``--returns`` adds the JSON schema of the answer. Raises ``UsageFailure`` for invalid
     arguments, and ``NoSuchHandler`` if no method matches.
     """
-    asked = parse_options(_USAGE, words, "usage")
-    if len(asked.positions) != 1:
-        raise UsageFailure(f"400 {'not enough' if not asked.positions else 'too many'} arguments", "usage")
-    path, named = asked.positions[0], asked.parameters.get("command")
-    commands = [str(named)] if named else list(VERBS)
+    parsed = parse_options(_USAGE, words, "usage")
+    if len(parsed.positionals) != 1:
+        raise UsageFailure(f"400 {'not enough' if not parsed.positionals else 'too many'} arguments", "usage")
+    path, only_command = parsed.positionals[0], parsed.parameters.get("command")
+    commands = [str(only_command)] if only_command else list(VERBS)
     if unknown := [command for command in commands if command not in VERBS]:
         raise UsageFailure(f"400 command: '{unknown[0]}' is not one of {', '.join(VERBS)}", "usage")
     texts = []
     for command in commands:
-        if found := resolve(table, VERBS[command], path):
-            method = found[0]
-            shown = {n: p for n, p in method.parameters.items() if f"{{{n}}}" not in method.path}
-            entry = Entry("pvesh", f"{command} {path}", method._replace(parameters=shown))
-            verbose = asked.presentation.verbose or named is not None
+        if match := resolve(table, VERBS[command], path):
+            method = match[0]
+            parameters = {n: p for n, p in method.parameters.items() if f"{{{n}}}" not in method.path}
+            entry = Entry("pvesh", f"{command} {path}", method._replace(parameters=parameters))
+            verbose = parsed.presentation.verbose or only_command is not None
             text = command_help(entry) if verbose else f"USAGE: {synopsis(entry)}\n"
-            if asked.parameters.get("returns") == "1":
+            if parsed.parameters.get("returns") == "1":
                 text += f"\nReturns: {_response_schema(method)}\n"
             texts.append(text)
     if not texts:

@@ -23,21 +23,21 @@ Event: TypeAlias = tuple[str, dict[str, object]]
 
 
 class NoStream(Exception):
-    """Raised if the event stream can't be opened or breaks off. ``forever`` means a retry won't help."""
+    """Raised if the event stream can't be opened or breaks off. ``permanent`` means a retry won't help."""
 
-    def __init__(self, text: str, *, forever: bool = False) -> None:
+    def __init__(self, text: str, *, permanent: bool = False) -> None:
         super().__init__(text)
-        self.forever = forever
+        self.permanent = permanent
 
 
-def task_events(path: Path, upid: str, shown: int) -> Iterator[Event]:
-    """Yields a task's events, skipping the first ``shown`` log lines. Raises ``NoStream`` on failure."""
+def task_events(path: Path, upid: str, skip_lines: int) -> Iterator[Event]:
+    """Yields a task's events, skipping the first ``skip_lines`` log lines. Raises ``NoStream`` on failure."""
     request = [
         f"GET /api2/events?task={quote(upid)} HTTP/1.1",
         "Host: localhost",
         "Connection: close",
         "Accept: text/event-stream",
-        f"Last-Event-ID: {shown}",
+        f"Last-Event-ID: {skip_lines}",
     ]
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(IDLE_TIMEOUT_S)
@@ -60,27 +60,27 @@ def _body(answer: BinaryIO) -> Iterator[bytes]:
     while (line := answer.readline(_MAX_LINE).strip().lower()) != b"":
         chunked = chunked or line == b"transfer-encoding: chunked"
     if code != [b"200"]:
-        away = code in ([b"595"], [b"596"], [])
-        raise NoStream(f"the daemon answered {code}", forever=not away)
+        temporary = code in ([b"595"], [b"596"], [])
+        raise NoStream(f"the daemon answered {code}", permanent=not temporary)
     while not chunked:
-        if not (piece := answer.readline(_MAX_LINE)):
+        if not (chunk := answer.readline(_MAX_LINE)):
             return
-        yield piece
+        yield chunk
     while size := int(answer.readline(_MAX_LINE).partition(b";")[0], 16):
-        piece = answer.read(size)
+        chunk = answer.read(size)
         answer.readline(_MAX_LINE)
-        yield piece
+        yield chunk
 
 
-def _events(pieces: Iterator[bytes]) -> Iterator[Event]:
+def _events(chunks: Iterator[bytes]) -> Iterator[Event]:
     """Parse a server-sent event stream (WHATWG HTML, 9.2), and yield each event's name and data.
 
     Comments are skipped, and so is an event whose data is not a JSON object. Invalid JSON raises
     ``ValueError``.
     """
     rest = b""
-    for piece in pieces:
-        *blocks, rest = (rest + piece).split(b"\n\n")
+    for chunk in chunks:
+        *blocks, rest = (rest + chunk).split(b"\n\n")
         for block in blocks:
             fields = dict(line.partition(b": ")[::2] for line in block.split(b"\n"))
             if b"data" in fields:

@@ -134,9 +134,9 @@ class Table:
         """Returns the command with this full name. Raises ``KeyError``."""
         raw = self._commands[program][name]
         method = self.method(*raw["method"].split(" ", 1))
-        if own := raw.get("options"):
-            own = {option: _parameter(option, part) for option, part in own.items()}
-            method = method._replace(parameters={**method.parameters, **own})
+        if options := raw.get("options"):
+            options = {option: _parameter(option, part) for option, part in options.items()}
+            method = method._replace(parameters={**method.parameters, **options})
         return Entry(
             program=program,
             name=name,
@@ -152,8 +152,8 @@ class Table:
         A subcommand may be shortened to any unique prefix. Raises ``UsageFailure`` if the command is unknown
         or ambiguous, and ``CommandFailure`` for a Proxmox VE command that Kvorum does not have.
         """
-        if sentence := missing_commands.unsupported_message(program, words):
-            raise CommandFailure(sentence)
+        if message := missing_commands.unsupported_message(program, words):
+            raise CommandFailure(message)
         names = {tuple(name.split()): name for name in self._commands.get(program, {})}
         names |= {tuple(alias.split()): name for alias, name in self._aliases.get(program, {}).items()}
         return self._descend(program, names, words)
@@ -163,18 +163,18 @@ class Table:
     ) -> tuple[Entry, list[str]]:
         depth = 0
         while True:
-            if whole := [target for parts, target in names.items() if len(parts) == depth]:
-                return self.entry(program, whole[0]), words[depth:]
+            if complete := [target for parts, target in names.items() if len(parts) == depth]:
+                return self.entry(program, complete[0]), words[depth:]
             if depth == len(words) or words[depth].startswith("-"):
-                about = " ".join(words[:depth])
+                command = " ".join(words[:depth])
                 typed = " ".join([program, *words[:depth]])
-                raise UsageFailure(f"no command specified after '{typed}'", about)
+                raise UsageFailure(f"no command specified after '{typed}'", command)
             word = words[depth]
-            fitting = {p: t for p, t in names.items() if p[depth].startswith(word)}
-            exact = {p: t for p, t in fitting.items() if p[depth] == word}
-            near, names = {parts[depth] for parts in names}, exact or fitting
+            matches = {p: t for p, t in names.items() if p[depth].startswith(word)}
+            exact = {p: t for p, t in matches.items() if p[depth] == word}
+            choices, names = {parts[depth] for parts in names}, exact or matches
             if not names:
-                hint = did_you_mean(word, sorted(near), " ".join([program, *words[:depth], ""]))
+                hint = did_you_mean(word, sorted(choices), " ".join([program, *words[:depth], ""]))
                 raise UsageFailure(f"unknown command '{program} {' '.join(words[: depth + 1])}'{hint}")
             if len(heads := {p[depth] for p in names}) > 1 and len(set(names.values())) > 1:
                 raise UsageFailure(

@@ -22,7 +22,7 @@ def delete(userid: str, id: str | None = None) -> str:
         client.call("DELETE", f"{path}/{quote(id)}")
         return ""
     rows = client.call("GET", path)
-    found = [str(row["id"]) for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
-    for each in found:
-        client.call("DELETE", f"{path}/{quote(each)}")
-    return "\n".join(f"removed '{each}'" for each in found) or f"user '{userid}' has no second factor"
+    ids = [str(row["id"]) for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
+    for factor in ids:
+        client.call("DELETE", f"{path}/{quote(factor)}")
+    return "\n".join(f"removed '{factor}'" for factor in ids) or f"user '{userid}' has no second factor"

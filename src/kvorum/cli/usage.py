@@ -11,11 +11,11 @@ def synopsis(entry: Entry) -> str:
     for argument in entry.arguments:
         name = argument.removesuffix("...")
         parameter = entry.method.parameter(name)
-        shown = f"<{name}>" + ("..." if argument.endswith("...") else "")
-        words.append(shown if parameter is None or parameter.required else f"[{shown}]")
-    given = options(entry)
-    words += [f"--{p.name} {kind(p)}" for p in given if p.required and not p.ask]
-    return " ".join(words + (["[OPTIONS]"] if any(not p.required for p in given) else []))
+        label = f"<{name}>" + ("..." if argument.endswith("...") else "")
+        words.append(label if parameter is None or parameter.required else f"[{label}]")
+    parameters = options(entry)
+    words += [f"--{p.name} {kind(p)}" for p in parameters if p.required and not p.ask]
+    return " ".join(words + (["[OPTIONS]"] if any(not p.required for p in parameters) else []))
 
 
 def command_help(entry: Entry) -> str:
@@ -62,10 +62,10 @@ def kind(parameter: Parameter) -> str:
     return "<1|0>" if parameter.type == "boolean" else f"<{parameter.type}>"
 
 
-def _describe(shown: str, parameter: Parameter) -> list[str]:
+def _describe(label: str, parameter: Parameter) -> list[str]:
     """Returns the name, type and default of a parameter in one line, and its description below."""
     default = f"   (default={parameter.default})" if parameter.default not in (None, "", []) else ""
-    lines = [f"  {shown:<12} {kind(parameter)}{default}"]
+    lines = [f"  {label:<12} {kind(parameter)}{default}"]
     if parameter.description:
         lines += [f"             {line}" for line in parameter.description.splitlines()]
     return [*lines, ""]

@@ -29,7 +29,7 @@ class WebSocketClient:
         """Open ``target`` (path and query, percent-encoded). Raises ``CallRefused`` or ``DaemonSilent``."""
         self.reason = ""
         """The reason that the other side gave for closing, if any."""
-        self._rest = bytearray()
+        self._buffer = bytearray()
         self.is_closed = False
         """Whether the other side has sent its close frame."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -81,33 +81,33 @@ class WebSocketClient:
         """
         if self.is_closed or not (data := self._socket.recv(1 << 16)):
             return None
-        self._rest += data
-        found: list[bytes] = []
+        self._buffer += data
+        payloads: list[bytes] = []
         while (frame := self._frame()) is not None:
-            code, content = frame
-            if code == _PING:
+            opcode, content = frame
+            if opcode == _PING:
                 self._send(_PONG, content)
-            elif code == _CLOSE:
+            elif opcode == _CLOSE:
                 self.reason = content[2:].decode("utf-8", "replace")
                 self.is_closed = True
                 break
-            elif code in (_CONTINUED, _TEXT, _BINARY):
-                found.append(content)
-        return found
+            elif opcode in (_CONTINUED, _TEXT, _BINARY):
+                payloads.append(content)
+        return payloads
 
     def _read_handshake(self) -> None:
-        while b"\r\n\r\n" not in self._rest:
+        while b"\r\n\r\n" not in self._buffer:
             # Read a 101 response byte by byte, so that the frames after it stay in the socket for ``select``.
-            data = self._socket.recv(1 if _SWITCHING.startswith(self._rest[: len(_SWITCHING)]) else 1 << 16)
-            if not data or len(self._rest) > _MAX_HEAD_BYTES:
+            data = self._socket.recv(1 if _SWITCHING.startswith(self._buffer[: len(_SWITCHING)]) else 1 << 16)
+            if not data or len(self._buffer) > _MAX_HEAD_BYTES:
                 raise DaemonSilent("pvedaemon ended during its answer; see 'systemctl status pvedaemon'")
-            self._rest += data
-        head, _, rest = bytes(self._rest).partition(b"\r\n\r\n")
+            self._buffer += data
+        head, _, body = bytes(self._buffer).partition(b"\r\n\r\n")
         status = head.split(b"\r\n", 1)[0].decode("utf-8", "replace").split(" ", 2)
         if status[1:2] != ["101"]:
-            code = int(status[1]) if status[1:2] and status[1].isdigit() else 500
-            raise CallRefused(code, _error_message(rest) or " ".join(status[2:]))
-        self._rest.clear()
+            status_code = int(status[1]) if status[1:2] and status[1].isdigit() else 500
+            raise CallRefused(status_code, _error_message(body) or " ".join(status[2:]))
+        self._buffer.clear()
 
     def _frame(self) -> tuple[int, bytes] | None:
         """Remove the first frame from the buffer, and return its opcode and payload.
@@ -115,24 +115,24 @@ class WebSocketClient:
         Returns ``None`` if the frame is still incomplete. No unmasking is needed, because servers don't mask
         their frames.
         """
-        rest = self._rest
-        if len(rest) < 2:
+        buffered = self._buffer
+        if len(buffered) < 2:
             return None
-        length, at = rest[1] & 0x7F, 2
+        length, header_size = buffered[1] & 0x7F, 2
         if length >= 126:
-            at = 4 if length == 126 else 10
-            if len(rest) < at:
+            header_size = 4 if length == 126 else 10
+            if len(buffered) < header_size:
                 return None
-            length = int.from_bytes(rest[2:at])
+            length = int.from_bytes(buffered[2:header_size])
         if length > _MAX_FRAME_BYTES:
             raise ConnectionAbortedError(f"a message of {length} bytes")
-        if len(rest) < at + length:
+        if len(buffered) < header_size + length:
             return None
-        frame = rest[0] & 0x0F, bytes(rest[at : at + length])
-        del rest[: at + length]
+        frame = buffered[0] & 0x0F, bytes(buffered[header_size : header_size + length])
+        del buffered[: header_size + length]
         return frame
 
-    def _send(self, code: int, data: bytes) -> None:
+    def _send(self, opcode: int, data: bytes) -> None:
         """Send one frame. It is masked, as RFC 6455 requires of clients."""
         length = len(data)
         if length < 126:
@@ -144,7 +144,7 @@ class WebSocketClient:
         mask = os.urandom(4)
         pad = int.from_bytes((mask * (length // 4 + 1))[:length])
         masked = (int.from_bytes(data) ^ pad).to_bytes(length)
-        self._socket.sendall(bytes([0x80 | code]) + size + mask + masked)
+        self._socket.sendall(bytes([0x80 | opcode]) + size + mask + masked)
 
 
 def _error_message(body: bytes) -> str:

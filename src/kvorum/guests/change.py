@@ -39,7 +39,7 @@ from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +72,8 @@ class Growth:
     """The plan for growing a disk: its volume, its current size and its requested size."""
 
     volume: VolumeId
-    present_bytes: int
-    wanted_bytes: int
+    old_bytes: int
+    new_bytes: int
 
 
 class Changes:
@@ -87,7 +87,7 @@ class Changes:
 
     async def make(
         self, vmid: int, options: ConfigChange, *, who: str, digest: str = "", skiplock: bool = False,
-        say: Say = lambda text: None,
+        log_line: LogLine = lambda text: None,
     ) -> None:  # fmt: skip
         """Change a guest's settings in the store and, if the guest is running, in its QEMU.
 
@@ -105,26 +105,26 @@ class Changes:
             running = guest is not None
             if guest is not None:
                 _check_revert(config, options.revert & {*guest.record.leaving})
-            going = options.delete & config.unused.keys()
-            going |= _cloudinit_drives(config, options.delete | options.changes.keys())
+            dropped_keys = options.delete & config.unused.keys()
+            dropped_keys |= _cloudinit_drives(config, options.delete | options.changes.keys())
             if not running:
-                going |= config.to_destroy | (options.delete if options.destroy else frozenset())
+                dropped_keys |= config.to_destroy | (options.delete if options.destroy else frozenset())
             async with self._unfinished.operation(
-                vmid, "change of the configuration", volumes=_volumes(config, going)
-            ) as under_way:
-                made = await VolumeCreator(
-                    self._storages, vmid, under_way, say, options.rates_kib_s
+                vmid, "change of the configuration", volumes=_volumes(config, dropped_keys)
+            ) as operation:
+                settings = await VolumeCreator(
+                    self._storages, vmid, operation, log_line, options.rates_kib_s
                 ).create_volumes(options.changes)
                 if "boot" not in options.delete:
-                    order, sentence = boot_order_for_new_disk(config, made)
-                    made |= order
-                    if sentence:
-                        say(sentence)
-                options = replace(options, changes=made)
+                    order, notice = boot_order_for_new_disk(config, settings)
+                    settings |= order
+                    if notice:
+                        log_line(notice)
+                options = replace(options, changes=settings)
                 changed = staged(config, options) if running else applied_to_stopped(config, options)
                 await self._registry.replace(config, changed, who=who, digest=digest)
             if running:
-                await self._hotplug_pending(changed, made.keys() | options.delete, who, say)
+                await self._hotplug_pending(changed, settings.keys() | options.delete, who, log_line)
 
     async def check_growth(
         self, vmid: int, key: str, size: str, *, digest: str = "", skiplock: bool = False
@@ -139,23 +139,23 @@ class Changes:
         self._manager.check_unlocked(config, skiplock)
         disk = config.disks.get(key)
         if disk is None:
-            listed = ", ".join(config.disks) or "none"
-            raise ParameterError({"disk": f"disk '{key}' does not exist; VM {vmid} has {listed}"})
+            keys = ", ".join(config.disks) or "none"
+            raise ParameterError({"disk": f"disk '{key}' does not exist; VM {vmid} has {keys}"})
         if (volume := disk.volume) is None or disk.is_cdrom:
             raise GuestError(f"you can't resize a CD drive or a path: {key} is '{disk.file}'")
         if key in STATE_DISKS:
             raise GuestError(f"{key} can't be resized: it has the size that the firmware or the TPM needs")
-        present = await self._storages.of(volume).size(volume)
-        wanted = -(-parse_size(size.removeprefix("+")) // 1024) * 1024
-        wanted += present if size.startswith("+") else 0
-        if wanted < present:
-            shown = f"{render_size(present)} to {render_size(wanted)}"
-            raise GuestError(f"shrinking disks is not supported: {key} would go from {shown}")
-        return config, Growth(volume, present, wanted)
+        old_size = await self._storages.of(volume).size(volume)
+        new_size = -(-parse_size(size.removeprefix("+")) // 1024) * 1024
+        new_size += old_size if size.startswith("+") else 0
+        if new_size < old_size:
+            sizes = f"{render_size(old_size)} to {render_size(new_size)}"
+            raise GuestError(f"shrinking disks is not supported: {key} would go from {sizes}")
+        return config, Growth(volume, old_size, new_size)
 
     async def grow(
         self, vmid: int, key: str, size: str, *, who: str, digest: str = "", skiplock: bool = False,
-        say: Say = lambda text: None,
+        log_line: LogLine = lambda text: None,
     ) -> None:  # fmt: skip
         """Grow a disk, even while its guest runs. ``size`` is the new size, or an increase (``+4G``).
 
@@ -163,28 +163,28 @@ class Changes:
         """
         async with self._manager.exclusive(vmid, "resize"):
             config, growth = await self.check_growth(vmid, key, size, digest=digest, skiplock=skiplock)
-            volume, wanted = growth.volume, growth.wanted_bytes
+            volume, new_size = growth.volume, growth.new_bytes
             kind, guest = self._storages.of(volume), self._manager.running(vmid)
-            if wanted > growth.present_bytes and guest is not None:
-                await kind.before_growing(volume, wanted)
-                await self._grow_running(guest, key, config.disks[key], wanted)
-            elif wanted > growth.present_bytes:
-                await kind.grow(volume, wanted)
-            say(f"{key}: '{volume}' now has {render_size(wanted)}")
-            await self._registry.replace(config, replaced(config, volume, volume, wanted), who=who)
+            if new_size > growth.old_bytes and guest is not None:
+                await kind.before_growing(volume, new_size)
+                await self._grow_running(guest, key, config.disks[key], new_size)
+            elif new_size > growth.old_bytes:
+                await kind.grow(volume, new_size)
+            log_line(f"{key}: '{volume}' now has {render_size(new_size)}")
+            await self._registry.replace(config, replaced(config, volume, volume, new_size), who=who)
 
     async def _grow_running(self, guest: RunningGuest, key: str, disk: Disk, size_bytes: int) -> None:
         node = await block_nodes.current(guest.monitor, key)
-        grown = {"node-name": node, "size": size_bytes}
+        arguments = {"node-name": node, "size": size_bytes}
         try:
-            await guest.monitor.execute("block_resize", grown)
+            await guest.monitor.execute("block_resize", arguments)
         except QmpRefused as error:
             if "fixed-size" not in str(error):
                 raise
             drive = await self._manager.starter.drive(guest.vmid, key, disk)
             assert drive is not None
             await block_nodes.remove_size_limit(guest.monitor, node, blockdev(key, disk, drive))
-            await guest.monitor.execute("block_resize", grown)
+            await guest.monitor.execute("block_resize", arguments)
 
     async def renew_cloudinit(self, vmid: int, *, who: str) -> None:
         """Regenerate a guest's cloud-init drive from the current settings, even while the guest runs.
@@ -202,10 +202,10 @@ class Changes:
                 after = await CloudInit(self._storages).refresh(config)
             else:
                 # Remove the medium and insert it again, so that the guest notices the change.
-                hotplug, without = Hotplug(self._manager.starter, guest), config.edit(empty)
-                await hotplug.change(config, without, key)
+                hotplug, ejected = Hotplug(self._manager.starter, guest), config.edit(empty)
+                await hotplug.change(config, ejected, key)
                 await CloudInit(self._storages).write(config, key)
-                await hotplug.change(without, config, key)
+                await hotplug.change(ejected, config, key)
                 after = with_written_settings(config)
             if after is not config:
                 await self._registry.replace(config, after, who=who)
@@ -227,14 +227,16 @@ class Changes:
             hotplug = Hotplug(self._manager.starter, guest)
             for key in {*guest.record.leaving} - config.settings.keys() - {"memory", "vcpus"}:
                 await hotplug.clean(key)
-            lost = await hotplug.lost(config)
-            for key in sorted(lost & _pending_or_unplugging(config, guest)):
+            released = await hotplug.lost(config)
+            for key in sorted(released & _pending_or_unplugging(config, guest)):
                 self._manager.check_unlocked(config)
-                then = await self._apply_setting(guest, config, key, late=True)
-                config = await self._save_hotplugged(guest, config, then, key, "root@pam")
+                after = await self._apply_setting(guest, config, key, late=True)
+                config = await self._save_hotplugged(guest, config, after, key, "root@pam")
                 log.info("VM %d: %s: the guest has released the device", guest.vmid, key)
 
-    async def _hotplug_pending(self, config: GuestConfig, keys: Iterable[str], who: str, say: Say) -> None:
+    async def _hotplug_pending(
+        self, config: GuestConfig, keys: Iterable[str], who: str, log_line: LogLine
+    ) -> None:
         """Apply pending changes to the running QEMU, as far as possible."""
         errors: dict[str, str] = {}
         guest = self._manager.need_running(config.vmid)
@@ -245,7 +247,7 @@ class Changes:
             ):
                 continue
             try:
-                then = await self._apply_setting(guest, config, key)
+                after = await self._apply_setting(guest, config, key)
             except RemovalRequested as error:
                 errors[key] = f"hotplug problem - {error}"
             except (KvorumError, TimeoutError) as error:
@@ -253,9 +255,9 @@ class Changes:
                     f"hotplug problem - {error}; the change is pending and takes effect at the next start"
                 )
             else:
-                config = await self._save_hotplugged(guest, config, then, key, who)
+                config = await self._save_hotplugged(guest, config, after, key, who)
                 continue
-            say(f"{key}: {errors[key]}")
+            log_line(f"{key}: {errors[key]}")
         if errors:
             raise ParameterError(errors)
 
@@ -267,28 +269,28 @@ class Changes:
         Set ``late`` to complete an earlier hotplug that timed out, now that the guest has released the old
         device. Raises ``KvorumError``.
         """
-        then = promoted(config, key) if _is_pending(config, key) else config
-        if key in then.disks and is_cloudinit(then.disks[key]):
-            await CloudInit(self._storages).write(then, key)
-            then = with_written_settings(then)
+        after = promoted(config, key) if _is_pending(config, key) else config
+        if key in after.disks and is_cloudinit(after.disks[key]):
+            await CloudInit(self._storages).write(after, key)
+            after = with_written_settings(after)
         hotplug = Hotplug(self._manager.starter, guest)
-        await (hotplug.catch_up if late else hotplug.change)(config, then, key)
-        return then
+        await (hotplug.catch_up if late else hotplug.change)(config, after, key)
+        return after
 
     async def _save_hotplugged(
-        self, guest: RunningGuest, config: GuestConfig, then: GuestConfig, key: str, who: str
+        self, guest: RunningGuest, config: GuestConfig, after: GuestConfig, key: str, who: str
     ) -> GuestConfig:
         """Save the configuration after the setting ``key`` has been hotplugged.
 
-        ``config`` is the old configuration, and ``then`` is the new one. If the change destroys a drive or
+        ``config`` is the old configuration, and ``after`` is the new one. If the change destroys a drive or
         replaces a cloud-init drive, the old volume is removed too.
         """
-        if then is not config:
-            doomed = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
-            async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=doomed):
-                await self._registry.replace(config, then, who=who)
-        guest.config = then
-        return then
+        if after is not config:
+            old_volumes = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
+            async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=old_volumes):
+                await self._registry.replace(config, after, who=who)
+        guest.config = after
+        return after
 
 
 def _is_pending(config: GuestConfig, key: str) -> bool:
@@ -313,16 +315,16 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
             )
 
 
-def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
+def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
     It is too late once the guest has been asked to release a device, because that request can't be withdrawn.
-    Of the keys that the user wants to revert, ``leaving`` contains those whose devices are being unplugged.
+    ``unplugging`` contains the keys to revert whose devices are being unplugged.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
         f"set '{key}' again afterwards"
-        for key in sorted(leaving)
+        for key in sorted(unplugging)
         if _is_pending(config, key)
     }
     if errors:
@@ -332,8 +334,8 @@ def _check_revert(config: GuestConfig, leaving: Set[str]) -> None:
 def _volumes(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
     """Returns the guest's own volumes that are set under ``keys``, such as ``scsi0`` or ``unused0``."""
     drives = {**config.disks, **config.unused}
-    found = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
-    return [volume for volume in found if volume is not None]
+    volumes = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
+    return [volume for volume in volumes if volume is not None]
 
 
 def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
@@ -343,14 +345,14 @@ def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
 
 def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
-    now = reverted(config, options.revert)
-    pending = now.pending.stage(options.changes, options.delete)
-    bare = now.with_pending(pending.left())
-    protects = options.changes.get("protection") == "1"
-    destroy = (frozenset() if protects else now.to_destroy) | (
+    current = reverted(config, options.revert)
+    pending = current.pending.stage(options.changes, options.delete)
+    base = current.with_pending(pending.left())
+    enables_protection = options.changes.get("protection") == "1"
+    destroy = (frozenset() if enables_protection else current.to_destroy) | (
         options.delete if options.destroy else frozenset()
     )
-    return with_dropped_as_unused(now, bare.changed(pending.changes, frozenset(pending.delete), destroy))
+    return with_dropped_as_unused(current, base.changed(pending.changes, frozenset(pending.delete), destroy))
 
 
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
@@ -358,23 +360,23 @@ def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
 
     Changes that affect QEMU are only added as pending. All others are applied directly.
     """
-    now = reverted(config, options.revert)
-    pending = now.pending
-    free: dict[str, str] = {}
-    gone: set[str] = set()
+    current = reverted(config, options.revert)
+    pending = current.pending
+    immediate: dict[str, str] = {}
+    deleted: set[str] = set()
     for key, value in options.changes.items():
-        if apply_mode(now, key, value) is ApplyMode.FREE:
-            free[key] = value
+        if apply_mode(current, key, value) is ApplyMode.FREE:
+            immediate[key] = value
             pending = pending.revert({key})
         else:
             pending = pending.stage({key: value}, ())
     for key in options.delete:
-        if key not in now.settings or apply_mode(now, key, None) is ApplyMode.FREE:
-            gone.add(key)
+        if key not in current.settings or apply_mode(current, key, None) is ApplyMode.FREE:
+            deleted.add(key)
             pending = pending.revert({key})
         else:
             pending = pending.stage({}, {key}, force=options.destroy)
-    return with_dropped_as_unused(now, now.with_pending(pending).edit(free, frozenset(gone)))
+    return with_dropped_as_unused(current, current.with_pending(pending).edit(immediate, frozenset(deleted)))
 
 
 def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
@@ -391,11 +393,11 @@ def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConf
     For example, ``before`` has a new disk as a pending change, and ``after`` no longer mentions the disk's
     volume. The entry keeps that volume from being forgotten. Only the guest's own volumes get an entry.
     """
-    waiting = before.pending.changes
-    named = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
-    named |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
-    for disk in (Disk.parse(value) for key, value in sorted(waiting.items()) if is_disk_key(key)):
-        if disk.file not in named and owned(before.vmid, disk) is not None:
+    old_pending = before.pending.changes
+    used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
+    used_files |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
+    for disk in (Disk.parse(value) for key, value in sorted(old_pending.items()) if is_disk_key(key)):
+        if disk.file not in used_files and owned(before.vmid, disk) is not None:
             after = after.with_unused(disk)
     return after
 
@@ -403,8 +405,8 @@ def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConf
 def promoted(config: GuestConfig, key: str) -> GuestConfig:
     """Returns the configuration with the pending change of ``key`` applied."""
     pending = config.pending
-    rest = config.with_pending(pending.revert({key}))
+    base = config.with_pending(pending.revert({key}))
     if key in pending.delete:
-        going = frozenset({key})
-        return rest.changed({}, going, going & config.to_destroy)
-    return rest.changed({key: pending.changes[key]}, frozenset())
+        deleted = frozenset({key})
+        return base.changed({}, deleted, deleted & config.to_destroy)
+    return base.changed({key: pending.changes[key]}, frozenset())

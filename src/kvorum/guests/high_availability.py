@@ -35,7 +35,7 @@ class HaRequest:
 class HighAvailability:
     """The interface to HA. This default implementation manages no guest; ``kvorum.ha`` overrides it."""
 
-    def work(self, wanted: HaRequest) -> Work | None:
+    def work(self, request: HaRequest) -> Work | None:
         """Returns the task that passes the request to HA, or ``None`` if HA does not manage the guest.
 
         Raises ``KvorumError`` if HA can't carry out the request.

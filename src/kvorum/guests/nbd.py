@@ -88,6 +88,8 @@ class NbdClient:
     Set ``by_blocks`` if the server may answer wrongly when a request spans several blocks. The client then
     reads only one block of ``GRANULARITY`` bytes per request. It also double-checks every reported hole, one
     block at a time.
+
+    ``max_writes`` is how many writes ``write_behind`` and ``zero_behind`` may have in flight.
     """
 
     def __init__(
@@ -96,16 +98,16 @@ class NbdClient:
         export: str,
         context: str = ALLOCATION,
         *,
-        behind: int = WRITES_BEHIND,
+        max_writes: int = WRITES_BEHIND,
         by_blocks: bool = False,
     ) -> None:
         self.export = export
-        self._behind = behind
+        self._max_writes = max_writes
         self._by_blocks = by_blocks
         self._path = path
         self._context = context
         self._connections = [_Connection(path, export, context)]
-        self._turn = 0
+        self._next_writer = 0
         self.size = self._connections[0].size
 
     def __enter__(self) -> NbdClient:
@@ -116,58 +118,58 @@ class NbdClient:
 
     def close(self) -> None:
         """Close the connections."""
-        for lane in self._connections:
-            lane.close()
+        for connection in self._connections:
+            connection.close()
 
     def extents(self, start: int = 0, end: int | None = None) -> Iterator[Extent]:
         """Yields the extents from ``start`` to ``end`` in order, merging adjacent ones of the same kind."""
-        found = self._status(start, self.size if end is None else end)
+        extents = self._status(start, self.size if end is None else end)
         if self._by_blocks and self._context == ALLOCATION:
-            found = self._with_checked_holes(found)
-        for data, run in itertools.groupby(found, lambda each: each.data):
-            length = sum(each.length for each in run)
+            extents = self._with_checked_holes(extents)
+        for data, run in itertools.groupby(extents, lambda extent: extent.data):
+            length = sum(extent.length for extent in run)
             yield Extent(start, length, data)
             start += length
 
     def read(self, offset: int, length: int) -> bytes:
         """Returns the bytes of a range. The result is held in memory, so read only a few MiB at a time."""
-        places = list(self._chunks(offset, length))
-        while len(self._connections) < min(MAX_CONNECTIONS, len(places)):
+        chunks = list(self._chunks(offset, length))
+        while len(self._connections) < min(MAX_CONNECTIONS, len(chunks)):
             self._connections.append(_Connection(self._path, self.export, self._context))
         parts: list[bytes | bytearray] = []
-        for first in range(0, len(places), MAX_CONNECTIONS):
-            asked = places[first : first + MAX_CONNECTIONS]
-            for lane, chunk in zip(self._connections, asked, strict=False):
-                lane.send(_READ, *chunk)
-            parts += [lane.receive() for lane, _ in zip(self._connections, asked, strict=False)]
+        for first in range(0, len(chunks), MAX_CONNECTIONS):
+            batch = chunks[first : first + MAX_CONNECTIONS]
+            for connection, chunk in zip(self._connections, batch, strict=False):
+                connection.send(_READ, *chunk)
+            parts += [connection.receive() for connection, _ in zip(self._connections, batch, strict=False)]
         return b"".join(parts)
 
-    def read_ahead(self, pieces: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
+    def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
         """Yields the offset and the data of each piece. Requests the next pieces in advance.
 
         Each piece is held in memory, so it should be a few MiB at most. Do not use the client for anything
         else until the last piece has been yielded.
         """
-        chunks = (chunk for piece in pieces for chunk in self._chunks(piece.offset, piece.length))
-        count = sum(-(-piece.length // CHUNK_BYTES) for piece in pieces)
+        chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
+        count = sum(-(-extent.length // CHUNK_BYTES) for extent in ranges)
         while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
             self._connections.append(_Connection(self._path, self.export, self._context))
-        asked = deque[_Connection]()
+        in_flight = deque[_Connection]()
 
-        def ask(lane: _Connection) -> None:
+        def request_next(connection: _Connection) -> None:
             if chunk := next(chunks, None):
-                lane.send(_READ, *chunk)
-                asked.append(lane)
+                connection.send(_READ, *chunk)
+                in_flight.append(connection)
 
-        for lane in self._connections:
-            ask(lane)
-        for piece in pieces:
+        for connection in self._connections:
+            request_next(connection)
+        for extent in ranges:
             parts = []
-            for _ in self._chunks(piece.offset, piece.length):
-                lane = asked.popleft()
-                parts.append(lane.receive())
-                ask(lane)
-            yield piece.offset, b"".join(parts)
+            for _ in self._chunks(extent.offset, extent.length):
+                connection = in_flight.popleft()
+                parts.append(connection.receive())
+                request_next(connection)
+            yield extent.offset, b"".join(parts)
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
@@ -178,17 +180,17 @@ class NbdClient:
 
         Before ``flush``, the server may write the ranges in any order, so they must not overlap.
         """
-        self._send_behind(_WRITE, offset, len(data), data)
+        self._send_async(_WRITE, offset, len(data), data)
 
     def zero_behind(self, offset: int, length: int) -> None:
         """Like ``write_zeroes``, but do not wait for the answer. The rules of ``write_behind`` apply."""
-        self._send_behind(_WRITE_ZEROES, offset, length)
+        self._send_async(_WRITE_ZEROES, offset, length)
 
     def write_zeroes(self, offset: int, length: int) -> None:
         """Fill a range with zeroes. The range takes up no space if the image supports holes."""
-        most = 1 << 30
-        for at in range(offset, offset + length, most):
-            self._connections[0].ask(_WRITE_ZEROES, at, min(most, offset + length - at))
+        max_length = 1 << 30
+        for position in range(offset, offset + length, max_length):
+            self._connections[0].ask(_WRITE_ZEROES, position, min(max_length, offset + length - position))
 
     def forget(self, offset: int, length: int) -> None:
         """Trim a range of a point-in-time export, to tell the server that the range will not be read again.
@@ -200,13 +202,13 @@ class NbdClient:
         if not self._connections[0].can_trim:
             return
         start, end = -(-offset // GRANULARITY) * GRANULARITY, (offset + length) // GRANULARITY * GRANULARITY
-        for at in range(start, end, _MAX_TRIM_BYTES):
-            self._connections[0].ask(_TRIM, at, min(_MAX_TRIM_BYTES, end - at))
+        for position in range(start, end, _MAX_TRIM_BYTES):
+            self._connections[0].ask(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
 
     def finish(self) -> None:
         """Wait until the server has answered all writes. The data is not durable before ``flush``."""
-        for lane in self._connections:
-            lane.settle()
+        for connection in self._connections:
+            connection.finish_write()
 
     def flush(self) -> None:
         """Make all written data durable."""
@@ -238,17 +240,17 @@ class NbdClient:
             if extent.data:
                 yield extent
                 continue
-            for at, length in self._chunks(extent.offset, extent.length):
-                yield from self._status(at, at + length)
+            for position, length in self._chunks(extent.offset, extent.length):
+                yield from self._status(position, position + length)
 
-    def _send_behind(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
-        if self._turn == len(self._connections):
+    def _send_async(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
+        if self._next_writer == len(self._connections):
             self._connections.append(_Connection(self._path, self.export, self._context))
-        lane = self._connections[self._turn]
-        self._turn = (self._turn + 1) % self._behind
-        lane.settle()
-        lane.send(command, offset, length, data)
-        lane.is_behind = True
+        connection = self._connections[self._next_writer]
+        self._next_writer = (self._next_writer + 1) % self._max_writes
+        connection.finish_write()
+        connection.send(command, offset, length, data)
+        connection.has_pending_write = True
 
 
 class _Connection:
@@ -259,9 +261,9 @@ class _Connection:
         self._path = path
         self._context = context
         self._cookie = 0
-        self._asked = (0, 0, 0)
+        self._request = (0, 0, 0)
         self.can_trim = False
-        self.is_behind = False
+        self.has_pending_write = False
         """Whether a write was sent without waiting, and its answer has not been read yet."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -277,8 +279,8 @@ class _Connection:
             self.size = self._negotiate()
         except OSError as error:
             self._socket.close()
-            why = f"can't connect to disk '{export}' at '{path}': {_reason(error)}"
-            raise NbdError(why, path) from error
+            message = f"can't connect to disk '{export}' at '{path}': {_reason(error)}"
+            raise NbdError(message, path) from error
         except BaseException:
             self._socket.close()
             raise
@@ -301,31 +303,31 @@ class _Connection:
     def send(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
         """Send a request. Call ``receive`` next. Raises ``NbdError``."""
         self._cookie += 1
-        self._asked = (command, offset, length)
+        self._request = (command, offset, length)
         try:
             head = struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, command, self._cookie, offset, length)
             self._socket.sendall(head)
             if data:
                 self._socket.sendall(data)
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._error_for(error) from error
 
-    def settle(self) -> None:
+    def finish_write(self) -> None:
         """Wait for the answer to a write that is still in flight, if there is one. Raises ``NbdError``."""
-        if self.is_behind:
-            self.is_behind = False
+        if self.has_pending_write:
+            self.has_pending_write = False
             self.receive()
 
     def receive(self) -> bytes | bytearray:
         """Read the answer to the last request that was sent. Raises ``NbdError``."""
         try:
-            return self._answer(*self._asked)
+            return self._answer(*self._request)
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._error_for(error) from error
 
-    def _failed(self, error: OSError) -> NbdError:
-        what = "written" if self._asked[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
-        return NbdError(f"disk '{self.export}' can no longer be {what}: {_reason(error)}", self._path)
+    def _error_for(self, error: OSError) -> NbdError:
+        verb = "written" if self._request[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
+        return NbdError(f"disk '{self.export}' can no longer be {verb}: {_reason(error)}", self._path)
 
     def _negotiate(self) -> int:
         greeting = self._receive(18)
@@ -334,12 +336,12 @@ class _Connection:
         self._socket.sendall(struct.pack(">I", 3))
         name = self.export.encode()
         self._option(_STRUCTURED_REPLY, b"")
-        named = struct.pack(">I", len(name)) + name
+        name_field = struct.pack(">I", len(name)) + name
         context = self._context.encode()
-        query = named + struct.pack(">II", 1, len(context)) + context
+        query = name_field + struct.pack(">II", 1, len(context)) + context
         if not any(kind == _META_CONTEXT for kind, _ in self._option(_SET_META_CONTEXT, query)):
             raise NbdError(f"disk '{self.export}' has no '{self._context}'")
-        for kind, data in self._option(_GO, named + struct.pack(">H", 0)):
+        for kind, data in self._option(_GO, name_field + struct.pack(">H", 0)):
             if kind == _INFO and data[:2] == b"\0\0":
                 size, flags = struct.unpack(">QH", data[2:12])
                 self.can_trim = bool(flags & _CAN_TRIM)
@@ -355,37 +357,37 @@ class _Connection:
                 raise NbdError(f"the server of disk '{self.export}' does not speak NBD")
             payload = self._receive(length)
             if kind & (1 << 31):
-                said = payload.decode(errors="replace") or f"error {kind & 0xFF}"
-                raise NbdError(f"disk '{self.export}' can't be opened: {said}")
+                reason = payload.decode(errors="replace") or f"error {kind & 0xFF}"
+                raise NbdError(f"disk '{self.export}' can't be opened: {reason}")
             replies.append((kind, payload))
         return replies
 
     def _answer(self, command: int, offset: int, length: int) -> bytes | bytearray:
         data = bytearray(length) if command == _READ else bytearray()
-        failed = 0
+        error_code = 0
         while True:
             (magic,) = struct.unpack(">I", self._receive(4))
             if magic == _SIMPLE_MAGIC:
-                failed, _ = struct.unpack(">IQ", self._receive(12))
-                if not failed and command == _READ:
+                error_code, _ = struct.unpack(">IQ", self._receive(12))
+                if not error_code and command == _READ:
                     return self._receive(length)
                 break
             if magic != _CHUNK_MAGIC:
                 raise NbdError(f"the NBD server of disk '{self.export}' sent an unexpected answer")
             flags, kind, _, size = struct.unpack(">HHQI", self._receive(16))
             if kind & _ERROR:
-                failed = int(struct.unpack(">I", self._receive(size)[:4])[0]) or errno.EIO
+                error_code = int(struct.unpack(">I", self._receive(size)[:4])[0]) or errno.EIO
             elif kind == _DATA:
-                (at,) = struct.unpack(">Q", self._receive(8))
-                self._receive_into(memoryview(data)[at - offset : at - offset + size - 8])
+                (position,) = struct.unpack(">Q", self._receive(8))
+                self._receive_into(memoryview(data)[position - offset : position - offset + size - 8])
             else:
                 payload = self._receive(size)  # holes stay zeroes
                 if kind == _STATUS:
                     data += payload[4:]
             if flags & _DONE:
                 break
-        if failed:
-            raise OSError(failed, errno.errorcode.get(failed, "an error"))
+        if error_code:
+            raise OSError(error_code, errno.errorcode.get(error_code, "an error"))
         return data
 
     def _receive(self, length: int) -> bytes:

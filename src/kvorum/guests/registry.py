@@ -35,8 +35,8 @@ def lock_of(text: str) -> str:
 
 def owners(guests: Mapping[str, str]) -> dict[int, str]:
     """Maps each guest's id to its node, sorted by id. ``guests`` is the result of ``Store.guests``."""
-    found = {int(match[2]): match[1] for path in guests.values() if (match := _PATH.fullmatch(path))}
-    return dict(sorted(found.items()))
+    nodes = {int(match[2]): match[1] for path in guests.values() if (match := _PATH.fullmatch(path))}
+    return dict(sorted(nodes.items()))
 
 
 class Registry:

@@ -47,7 +47,7 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 SETTLE_DEADLINE_S = 10.0
-_STOPPED = "interrupted migrations of stopped guests"
+_STOPPED_MIGRATIONS = "interrupted migrations of stopped guests"
 
 
 @asynccontextmanager
@@ -90,47 +90,54 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         services.add(Clones, Clones(manager, storages, unfinished))
         templates = Templates(manager, storages, paths.state / "templates")
         services.add(Templates, templates)
-        half_made = services.get(IncompleteVolumes)
-        half_made.check_name = unfinished.check_name
-        settlers = (unfinished, snapshots, hibernator, templates)
-        services.add(Leftovers, Leftovers(manager, storages, unfinished, half_made, settlers))
+        incomplete = services.get(IncompleteVolumes)
+        incomplete.check_name = unfinished.check_name
+        recoverers = (unfinished, snapshots, hibernator, templates)
+        services.add(Leftovers, Leftovers(manager, storages, unfinished, incomplete, recoverers))
         await manager.registry.read_all()
         waiting = await manager.attach()
         await _end_earlier_operations(manager, hibernator, points)
         if isinstance(resources, SystemHostResources):
             await asyncio.to_thread(_kill_leftover_processes)
-        await _quietly("interrupted volume operations", half_made.remove_leftovers(), SETTLE_DEADLINE_S)
+        await _log_errors("interrupted volume operations", incomplete.remove_leftovers(), SETTLE_DEADLINE_S)
         if store.membership.quorate:
             # Clean up before serving requests, so that a user who repeats an interrupted operation does not
             # run into its leftovers.
-            await _recover_operations(settlers)
+            await _recover_operations(recoverers)
         recovery = Recovery(store.watch_membership)
-        recovery.register("interrupted volume operations", half_made.remove_leftovers, half_made.left)
-        for settler in settlers:
-            recovery.register(settler.settles, settler.recover_interrupted, settler.left)
+        recovery.register("interrupted volume operations", incomplete.remove_leftovers, incomplete.left)
+        for recoverer in recoverers:
+            recovery.register(recoverer.label, recoverer.recover_interrupted, recoverer.left)
         stack.push_async_callback(manager.detach)
         stack.push_async_callback(incoming.close)
 
-        async def settle_at_boot() -> None:
-            await _recover_operations(settlers)
-            await _quietly(_STOPPED, recover_stopped(manager), SETTLE_DEADLINE_S)
+        async def recover_at_boot() -> None:
+            await _recover_operations(recoverers)
+            await _log_errors(_STOPPED_MIGRATIONS, recover_stopped(manager), SETTLE_DEADLINE_S)
 
         def ha() -> HighAvailability:
             return services.find(HighAvailability) or HighAvailability()
 
-        host = HostGuests(manager, services.get(TaskRunner), paths.run / "guests-at-boot", settle_at_boot, ha)
+        host = HostGuests(
+            manager, services.get(TaskRunner), paths.run / "guests-at-boot", recover_at_boot, ha
+        )
         services.add(HostGuests, host)
         stack.callback(host.leave)
-        taken_up = [guest for guest in manager.all_running() if not guest.record.incoming]
-        recoveries = {f"VM {guest.vmid}": _recover(manager, hibernator, points, guest) for guest in taken_up}
+        attached = [guest for guest in manager.all_running() if not guest.record.incoming]
+        recoveries = {
+            f"VM {guest.vmid}": _recover_guest(manager, hibernator, points, guest) for guest in attached
+        }
         recoveries["interrupted migrations to this node"] = incoming.recover(waiting)
-        recoveries[_STOPPED] = recover_stopped(manager)
-        work = [
+        recoveries[_STOPPED_MIGRATIONS] = recover_stopped(manager)
+        tasks = [
             keep_running("recovery of guests", recovery.run),
             keep_running("guests' statistics", manager.publish_forever),
-            *(asyncio.create_task(_quietly(what, each), name=what) for what, each in recoveries.items()),
+            *(
+                asyncio.create_task(_log_errors(label, coroutine), name=label)
+                for label, coroutine in recoveries.items()
+            ),
         ]
-        async with cancelled_on_exit(*work):
+        async with cancelled_on_exit(*tasks):
             yield
 
 
@@ -140,19 +147,19 @@ async def _end_earlier_operations(
     """Clean up what an earlier daemon's interrupted operations have left in the running QEMUs.
 
     Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
-    paused. Skips guests whose QEMU does not answer. ``_recover`` handles those later.
+    paused. Skips guests whose QEMU does not answer. ``_recover_guest`` handles those later.
     """
-    answering = [guest for guest in manager.all_running() if guest.responsive.is_set()]
-    for guest in answering:
-        await _quietly(f"VM {guest.vmid}", points.remove_stale_nodes(guest), SETTLE_DEADLINE_S)
-        await _quietly(f"VM {guest.vmid}", cancel_stale_clone_jobs(manager, guest), SETTLE_DEADLINE_S)
-    await _quietly("paused guests", hibernator.resume_left_paused(answering), SETTLE_DEADLINE_S)
+    responsive = [guest for guest in manager.all_running() if guest.responsive.is_set()]
+    for guest in responsive:
+        await _log_errors(f"VM {guest.vmid}", points.remove_stale_nodes(guest), SETTLE_DEADLINE_S)
+        await _log_errors(f"VM {guest.vmid}", cancel_stale_clone_jobs(manager, guest), SETTLE_DEADLINE_S)
+    await _log_errors("paused guests", hibernator.resume_left_paused(responsive), SETTLE_DEADLINE_S)
 
 
-async def _recover_operations(settlers: Iterable[Recoverer]) -> None:
+async def _recover_operations(recoverers: Iterable[Recoverer]) -> None:
     """Finish or undo the operations that an earlier daemon recorded. Failed clean-ups are retried later."""
-    for settler in settlers:
-        await _quietly(settler.settles, settler.recover_interrupted(), SETTLE_DEADLINE_S)
+    for recoverer in recoverers:
+        await _log_errors(recoverer.label, recoverer.recover_interrupted(), SETTLE_DEADLINE_S)
 
 
 def _kill_leftover_processes() -> None:
@@ -165,7 +172,7 @@ def _kill_leftover_processes() -> None:
         end(pid)
 
 
-async def _recover(
+async def _recover_guest(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime, guest: RunningGuest
 ) -> None:
     """Wait until a guest's QEMU answers, then clean up after an earlier daemon's operations on the guest."""
@@ -178,17 +185,17 @@ async def _recover(
     await recover_source(manager, guest)
 
 
-async def _quietly(what: str, work: Awaitable[None], deadline_s: float | None = None) -> None:
+async def _log_errors(label: str, work: Awaitable[None], deadline_s: float | None = None) -> None:
     """Run one clean-up and log its errors instead of raising them, so that the other clean-ups continue."""
     try:
         async with asyncio.timeout(deadline_s):
             await work
     except KvorumError as error:
-        log.error("%s: clean-up after the restart failed: %s", what, error)
+        log.error("%s: clean-up after the restart failed: %s", label, error)
     except TimeoutError:
-        log.error("%s: clean-up after the restart takes longer than %g s", what, deadline_s)
+        log.error("%s: clean-up after the restart takes longer than %g s", label, deadline_s)
     except Exception:
-        log.exception("%s: clean-up after the restart failed", what)
+        log.exception("%s: clean-up after the restart failed", label)
 
 
 async def _facts(paths: Paths) -> NodeFacts:

@@ -83,7 +83,7 @@ def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Ex
 def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: RateLimiter, *, flush: bool) -> int:
     """Copy pieces of a disk. Returns the number of bytes. This call blocks."""
     total = 0
-    with disk.open() as source, NbdClient(target, disk.key, behind=WRITES) as to:
+    with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as to:
         for at, data in source.read_ahead(wanted):
             if data == bytes(len(data)):
                 to.zero_behind(at, len(data))

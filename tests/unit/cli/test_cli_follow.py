@@ -15,14 +15,14 @@ def log(*lines: str, first: int = 1) -> list[dict[str, object]]:
     return [{"n": first + i, "t": text} for i, text in enumerate(lines)]
 
 
-def run(api, exitstatus: str, pause=lambda seconds: None) -> int:
+def run(api, exitstatus: str, sleep=lambda seconds: None) -> int:
     api.answer(
         f"GET {PATH}/status",
         {"status": "running", "progress": 0.5},
         {"status": "stopped", "exitstatus": exitstatus},
     )
     api.answer(f"GET {PATH}/log", log("one"), log("two", f"TASK {exitstatus}", first=2))
-    return follow(Client(api.socket), UPID, pause=pause)
+    return follow(Client(api.socket), UPID, sleep=sleep)
 
 
 @pytest.mark.parametrize(("exitstatus", "code"), [("OK", 0), ("WARNINGS: 2", 0), ("no space left", 255)])
@@ -68,7 +68,7 @@ def test_an_interrupt_asks_the_task_to_stop_and_goes_on_watching(api, capsys) ->
         f"GET {PATH}/status", {"status": "running"}, {"status": "stopped", "exitstatus": "interrupted"}
     )
     api.answer(f"GET {PATH}/log", log("one"))
-    assert follow(Client(api.socket), UPID, pause=pause) == 255
+    assert follow(Client(api.socket), UPID, sleep=pause) == 255
     assert ("DELETE", PATH.replace("%3A", "%3A"), []) in api.asked
     assert "interrupted" in capsys.readouterr().err
 
@@ -81,7 +81,7 @@ def test_a_second_interrupt_leaves_the_task_running(api, capsys) -> None:
     def pause(seconds: float) -> None:
         raise KeyboardInterrupt
 
-    assert follow(Client(api.socket), UPID, pause=pause) == 130
+    assert follow(Client(api.socket), UPID, sleep=pause) == 130
     assert f"the task keeps running: {UPID}" in capsys.readouterr().err
 
 
@@ -92,7 +92,7 @@ def test_a_daemon_that_is_away_for_a_while_is_waited_for(api) -> None:
         ("200 OK", b'{"data":{"status":"stopped","exitstatus":"OK"}}'),
     ]
     api.answer(f"GET {PATH}/log", [])
-    assert follow(Client(api.socket), UPID, pause=waits.append) == 0
+    assert follow(Client(api.socket), UPID, sleep=waits.append) == 0
     assert len(waits) == 1
 
 

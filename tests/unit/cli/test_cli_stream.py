@@ -68,7 +68,7 @@ def answer(data: object) -> bytes:
 def test_lines_and_the_end_arrive_without_polling(daemon, capsys) -> None:
     told = b": hello\n\n" + frame("log", n=1, t="one") + frame("log", n=2, t="TASK OK")
     path, asked = daemon(HEAD + chunk(told) + chunk(frame("end", exitstatus="OK", endtime=1)) + END)
-    assert follow(Client(path), UPID, pause=lambda seconds: pytest.fail("it was to wait for events")) == 0
+    assert follow(Client(path), UPID, sleep=lambda seconds: pytest.fail("it was to wait for events")) == 0
     assert capsys.readouterr().out == "one\n"
     assert len(asked) == 1
     assert asked[0].startswith(b"GET /api2/events?task=UPID%3An2%3A")
@@ -94,7 +94,7 @@ def test_a_stream_that_breaks_goes_on_after_the_last_line(daemon, capsys) -> Non
         answer([{"n": 1, "t": "one"}, {"n": 2, "t": "two"}]),
         HEAD + chunk(frame("log", n=3, t="three") + frame("end", exitstatus="no space left")) + END,
     )
-    assert follow(Client(path), UPID, pause=lambda seconds: None) == following.FAILED
+    assert follow(Client(path), UPID, sleep=lambda seconds: None) == following.FAILED
     said = capsys.readouterr()
     assert said.out == "one\ntwo\nthree\n"
     assert said.err == "no space left\n"
@@ -110,7 +110,7 @@ def test_a_daemon_without_streams_is_polled_from_then_on(daemon) -> None:
         answer({"status": "stopped", "exitstatus": "OK"}),
         answer([]),
     )
-    assert follow(Client(path), UPID, pause=lambda seconds: None) == 0
+    assert follow(Client(path), UPID, sleep=lambda seconds: None) == 0
     assert len([request for request in asked if b"/events" in request]) == 1
 
 
@@ -125,7 +125,7 @@ def test_an_interrupt_while_listening_asks_the_task_to_stop(daemon, capsys, monk
         return task_events(*arguments)  # type: ignore[arg-type]
 
     monkeypatch.setattr(following, "task_events", interrupted)
-    assert follow(Client(path), UPID, pause=lambda seconds: None) == following.FAILED
+    assert follow(Client(path), UPID, sleep=lambda seconds: None) == following.FAILED
     assert asked[0].startswith(b"DELETE /api2/json/nodes/n2/tasks/")
     assert "asking the task to stop (press Ctrl-C again to leave it running)" in capsys.readouterr().err
 
@@ -135,4 +135,4 @@ def test_an_invalid_stream_is_reported_and_may_be_retried(daemon, broken: bytes)
     path, _ = daemon(broken)
     with pytest.raises(NoStream) as raised:
         list(task_events(path, UPID, 0))
-    assert not raised.value.forever
+    assert not raised.value.permanent

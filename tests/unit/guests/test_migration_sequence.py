@@ -55,7 +55,7 @@ def test_the_guest_never_runs_twice_and_is_never_lost(
 
 
 def test_the_steps_of_a_live_migration_with_local_disks() -> None:
-    names = [do.name for do in begin(online=True, local_disks=True).ahead]
+    names = [do.name for do in begin(online=True, local_disks=True).remaining]
     assert names == [
         "CHECK", "LOCK", "PREPARE", "MIRROR", "SEND", "FINISH_DISKS", "FINISH_MEMORY",
         "COMMIT", "RESUME_TARGET",
@@ -64,7 +64,7 @@ def test_the_steps_of_a_live_migration_with_local_disks() -> None:
 
 
 def test_only_local_disks_need_a_pause_before_the_last_memory_and_a_wait_at_the_end() -> None:
-    names = [do.name for do in begin(online=True, local_disks=False).ahead]
+    names = [do.name for do in begin(online=True, local_disks=False).remaining]
     assert names == ["CHECK", "LOCK", "PREPARE", "SEND", "COMMIT", "RESUME_TARGET"]
 
 

@@ -100,7 +100,7 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     await recover_source(source.manager, source.manager.need_running(100))
     later = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
     await later.recover_interrupted()
-    assert await later.noted() == []
+    assert await later.interrupted() == []
     assert disk.exists()
     assert await source.manager.need_running(100).refresh() == "running"
     migration._carry_out = dead

@@ -131,7 +131,7 @@ async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_cop
 
     def copied() -> list[int]:
         """Returns how many MiB of old content are kept for each disk."""
-        files = reading.points._open[100].scratch
+        files = reading.points._active[100].scratch
         return [os.fstat(file.fileno()).st_blocks * 512 // MIB for file in files]
 
     await reading.node.manager.start(100)

@@ -70,13 +70,13 @@ def printer(entry: Entry) -> Printer:
     2. The function registered for the command's name, such as ``qm list``.
     3. A table for ``pvesh``, or the generic format for all other programs.
     """
-    own = f"{entry.program} {entry.name}"
-    source = _PRINTERS.get(entry.output.replace("_", " ").replace("-", " ")) or _PRINTERS.get(own)
+    command = f"{entry.program} {entry.name}"
+    source = _PRINTERS.get(entry.output.replace("_", " ").replace("-", " ")) or _PRINTERS.get(command)
     if source is None:
         source = "boxes:table" if entry.program == "pvesh" else "plain:generic"
     module, _, function = source.partition(":")
-    found: Printer = getattr(import_module(f"kvorum.cli.output.{module}"), function)
-    return found
+    formatter: Printer = getattr(import_module(f"kvorum.cli.output.{module}"), function)
+    return formatter
 
 
 CONSOLE = "console"
@@ -96,34 +96,34 @@ def result_warnings(entry: Entry, answer: object) -> list[str]:
     only the result, such as ``status: running``.
     """
     if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
-        return [f"WARN: {sentence}" for sentence in answer.get("warnings", ())]
+        return [f"WARN: {warning}" for warning in answer.get("warnings", ())]
     rows = [row for row in (answer if isinstance(answer, list) else [answer]) if isinstance(row, dict)]
-    troubled = [row for row in rows if "kvorum-trouble" in row]
+    with_problems = [row for row in rows if "kvorum-trouble" in row]
     if (entry.program, entry.name) == ("ha-manager", "status"):
         from kvorum.cli.output.ha import failover_message, problem_message
 
-        return [problem_message(row) for row in troubled] + [
+        return [problem_message(row) for row in with_problems] + [
             failover_message(str(row.get("sid")), row["kvorum-failover"])
             for row in rows
             if "kvorum-failover" in row
         ]
     if entry.program == "ha-manager":
-        return [f"Rule '{row.get('rule')}' has no effect: {row['kvorum-trouble']}" for row in troubled]
+        return [f"Rule '{row.get('rule')}' has no effect: {row['kvorum-trouble']}" for row in with_problems]
     if entry.program == "qm" and entry.name in ("list", "status"):
-        return [str(row["kvorum-trouble"]) for row in troubled]
+        return [str(row["kvorum-trouble"]) for row in with_problems]
     return []
 
 
-def render(entry: Entry, answer: object, shown: Presentation) -> str:
+def render(entry: Entry, answer: object, presentation: Presentation) -> str:
     """Returns the text of a result, ending with a newline, or "" for an empty one."""
-    if shown.format != "text":
+    if presentation.format != "text":
         from kvorum.cli.output.formats import encode
 
-        return encode(answer, shown.format)
-    show = printer(entry)
-    if shown.human_readable and show.__module__.endswith((".boxes", ".plain")):
+        return encode(answer, presentation.format)
+    formatter = printer(entry)
+    if presentation.human_readable and formatter.__module__.endswith((".boxes", ".plain")):
         from kvorum.cli.output.human import readable
 
         answer = readable(entry.method.path, answer)
-    text = show(answer, shown)
+    text = formatter(answer, presentation)
     return text if not text or text.endswith("\n") else text + "\n"

@@ -12,16 +12,16 @@ from kvorum.cli.arguments import Presentation
 _NUMBER = re.compile(r"(-?\d+(\.\d+)?[%dhms]?|[KMGTP]?i?B)?")
 
 
-def table(value: object, shown: Presentation) -> str:
+def table(value: object, presentation: Presentation) -> str:
     """Formats a list of objects as a table, an object as key/value rows, and other values one per line."""
     if value is None or value in ([], {}):
         return ""
     if isinstance(value, dict):
         rows = [[str(key), cell(item)] for key, item in sorted(value.items())]
-        return draw(["key", "value"], rows, shown)
+        return draw(["key", "value"], rows, presentation)
     if isinstance(value, list) and all(isinstance(item, dict) for item in value):
-        columns = visible_columns(value, shown.columns)
-        return draw(columns, [[cell(row.get(name)) for name in columns] for row in value], shown)
+        columns = visible_columns(value, presentation.columns)
+        return draw(columns, [[cell(row.get(name)) for name in columns] for row in value], presentation)
     if isinstance(value, list):
         return "".join(f"{cell(item)}\n" for item in value)
     return f"{cell(value)}\n"
@@ -54,38 +54,43 @@ def width(text: str) -> int:
     )
 
 
-def draw(header: Sequence[str], rows: Sequence[Sequence[str]], shown: Presentation) -> str:
+def draw(header: Sequence[str], rows: Sequence[Sequence[str]], presentation: Presentation) -> str:
     """Returns a table. A cell may have several lines, and numbers are right-aligned."""
     blocks = [[text.splitlines() or [""] for text in row] for row in rows]
     widths = [
-        max([width(name) if shown.header else 0, *(width(line) for block in blocks for line in block[i])])
+        max(
+            [
+                width(name) if presentation.header else 0,
+                *(width(line) for block in blocks for line in block[i]),
+            ]
+        )
         for i, name in enumerate(header)
     ]
-    right = [bool(rows) and all(_is_number(row[i]) for row in rows) for i in range(len(header))]
+    right_aligned = [bool(rows) and all(_is_number(row[i]) for row in rows) for i in range(len(header))]
 
     def line(cells: Sequence[str], numbers: bool) -> str:
         padded = []
         for i, text in enumerate(cells):
             blank = " " * (widths[i] - width(text))
-            padded.append(blank + text if numbers and right[i] else text + blank)
-        if not shown.border:
+            padded.append(blank + text if numbers and right_aligned[i] else text + blank)
+        if not presentation.border:
             return "  ".join(padded).rstrip() + "\n"
-        bar = "│" if shown.box else "|"
+        bar = "│" if presentation.box else "|"
         return f"{bar} " + f" {bar} ".join(padded) + f" {bar}\n"
 
     def rule(left: str, middle: str, end: str, stroke: str) -> str:
-        if not shown.border:
+        if not presentation.border:
             return ""
-        if not shown.box:
+        if not presentation.box:
             left = middle = end = "+"
             stroke = "-"
         return left + middle.join(stroke * (w + 2) for w in widths) + end + "\n"
 
     text = rule("┌", "┬", "┐", "─")
-    if shown.header:
+    if presentation.header:
         text += line(header, False) + rule("╞", "╪", "╡", "═")
     for index, block in enumerate(blocks):
-        if index and shown.border:
+        if index and presentation.border:
             text += rule("├", "┼", "┤", "─")
         for number in range(max(len(lines) for lines in block)):
             text += line([lines[number] if number < len(lines) else "" for lines in block], True)

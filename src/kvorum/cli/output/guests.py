@@ -13,12 +13,12 @@ _LIST = "%10s %-20s %-10s %-10s %12s %-10s\n"
 _MIB, _GIB = 1 << 20, 1 << 30
 
 
-def listing(value: object, shown: Presentation) -> str:
+def listing(value: object, presentation: Presentation) -> str:
     """``qm list``: one line per guest, sorted by VM id. The output is empty if there are no guests."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not rows:
         return ""
-    text = _LIST % ("VMID", "NAME", "STATUS", "MEM(MB)", "BOOTDISK(GB)", "PID") if shown.header else ""
+    text = _LIST % ("VMID", "NAME", "STATUS", "MEM(MB)", "BOOTDISK(GB)", "PID") if presentation.header else ""
     for row in sorted(rows, key=lambda r: int(r["vmid"])):
         text += _LIST % (
             row["vmid"],
@@ -31,20 +31,20 @@ def listing(value: object, shown: Presentation) -> str:
     return text
 
 
-def status(value: object, shown: Presentation) -> str:
+def status(value: object, presentation: Presentation) -> str:
     """``qm status``: one line, or everything with ``--verbose``."""
-    if shown.verbose or not isinstance(value, dict):
-        return key_value(value, shown)
+    if presentation.verbose or not isinstance(value, dict):
+        return key_value(value, presentation)
     return f"status: {value.get('status', 'unknown')}\n"
 
 
-def config(value: object, shown: Presentation) -> str:
+def config(value: object, presentation: Presentation) -> str:
     """``qm config``: ``key: value``, sorted, without the digest.
 
     The description is percent-encoded, so that it stays on one line.
     """
     if not isinstance(value, dict):
-        return table(value, shown)
+        return table(value, presentation)
     lines = []
     for key, item in sorted(value.items()):
         if key != "digest" and item is not None:
@@ -58,38 +58,40 @@ def _encode_description(text: str) -> str:
     return "".join(c if " " <= c <= "~" and c not in "%:" else quote(c) if c != ":" else "%3A" for c in text)
 
 
-def agent(value: object, shown: Presentation) -> str:
+def agent(value: object, presentation: Presentation) -> str:
     """``qm guest …``: the agent's answer as formatted JSON, or nothing if it is empty."""
     answer = value.get("result") if isinstance(value, dict) and value.keys() == {"result"} else value
     return encode(answer, "json-pretty") if answer not in (None, {}, [], "") else ""
 
 
-def command_line(value: object, shown: Presentation) -> str:
+def command_line(value: object, presentation: Presentation) -> str:
     """``qm showcmd``: QEMU's command line, quoted for a shell. With ``--pretty``, one option per line."""
     if not isinstance(value, list):
-        return table(value, shown)
+        return table(value, presentation)
     from shlex import join
 
     lines = [join(line if isinstance(line, list) else [str(line)]) for line in value]
     return (" \\\n  " if any(isinstance(line, list) for line in value) else " ").join(lines) + "\n"
 
 
-def pending(value: object, shown: Presentation) -> str:
+def pending(value: object, presentation: Presentation) -> str:
     """``qm pending``: ``cur``, ``new`` and ``del`` lines for the current and the pending values."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
     for row in sorted(rows, key=lambda r: str(r.get("key"))):
-        key, now, new = row.get("key"), row.get("value"), row.get("pending")
+        key, current, new = row.get("key"), row.get("value"), row.get("pending")
         if row.get("delete"):
-            text += f"del {key}: {cell(now)}\n"
+            text += f"del {key}: {cell(current)}\n"
         elif new is not None:
-            text += (f"cur {key}: {cell(now)}\n" if now is not None else "") + f"new {key}: {cell(new)}\n"
+            text += (
+                f"cur {key}: {cell(current)}\n" if current is not None else ""
+            ) + f"new {key}: {cell(new)}\n"
         else:
-            text += f"cur {key}: {cell(now)}\n"
+            text += f"cur {key}: {cell(current)}\n"
     return text
 
 
-def snapshots(value: object, shown: Presentation) -> str:
+def snapshots(value: object, presentation: Presentation) -> str:
     """``qm listsnapshot``: the tree of snapshots, each below its parent, with its time."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     children: dict[str, list[dict[str, object]]] = {}
@@ -101,7 +103,7 @@ def snapshots(value: object, shown: Presentation) -> str:
     while todo:
         row, depth = todo.pop()
         first_line = (str(row.get("description") or "").splitlines() or ["no-description"])[0]
-        time = moment(taken) if isinstance(taken := row.get("snaptime"), int) else ""
+        time = moment(snaptime) if isinstance(snaptime := row.get("snaptime"), int) else ""
         text += (
             f"{' ' * depth}`-> {row.get('name'):<{max(1, 27 - depth)}} {time:<23} {first_line}".rstrip()
             + "\n"
@@ -110,7 +112,7 @@ def snapshots(value: object, shown: Presentation) -> str:
     return text
 
 
-def leftovers(value: object, shown: Presentation) -> str:
+def leftovers(value: object, presentation: Presentation) -> str:
     """``qm disk leftovers``: one line per item left behind by an interrupted operation or a former guest."""
     rows = value if isinstance(value, list) else []
     return (

@@ -14,7 +14,7 @@ _NAMES = ("sid", "rule", "group")
 """The keys that can hold an entry's name. The first one that the entry has is used."""
 
 
-def status(value: object, shown: Presentation) -> str:
+def status(value: object, presentation: Presentation) -> str:
     """``ha-manager status``: one line ``TYPE STATUS`` for each part of HA."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
@@ -36,7 +36,7 @@ _OUTCOME_TEXTS = {
 }
 
 
-def outlook(value: object, shown: Presentation) -> str:
+def outlook(value: object, presentation: Presentation) -> str:
     """``ha-manager outlook``: for each node, what would happen to its guests if it failed."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
@@ -53,7 +53,7 @@ def outlook(value: object, shown: Presentation) -> str:
     return text
 
 
-def sections(value: object, shown: Presentation) -> str:
+def sections(value: object, presentation: Presentation) -> str:
     """``ha-manager config``, ``groupconfig``, ``rules config``: each entry with its settings below."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     return "".join(_section(row) for row in sorted(rows, key=lambda row: str(_name(row))))
@@ -69,8 +69,8 @@ def _name(row: Mapping[str, object]) -> str:
 
 
 def _section(row: Mapping[str, object]) -> str:
-    shown = sorted(row.keys() - _NO_SETTINGS - {_key(row)})
-    settings = {key.removeprefix("kvorum-"): row[key] for key in shown}
+    keys = sorted(row.keys() - _NO_SETTINGS - {_key(row)})
+    settings = {key.removeprefix("kvorum-"): row[key] for key in keys}
     lines = [f"\t{key} {_cell(value)}\n" for key, value in settings.items() if value not in (None, "")]
     return f"{_name(row)}\n{''.join(lines)}\n"
 
@@ -79,18 +79,18 @@ def _cell(value: object) -> str:
     return str(int(value)) if isinstance(value, bool) else str(value)
 
 
-def move(value: object, shown: Presentation) -> str:
+def move(value: object, presentation: Presentation) -> str:
     """``ha-manager migrate`` and ``relocate``: lists the other guests that move along with the given one.
 
     Raises ``CommandFailure`` if the target node has a guest that must stay apart from the given one.
     """
     row = value if isinstance(value, dict) else {}
     sid, node = row.get("sid"), row.get("requested-node")
-    if blocking := [str(each.get("sid")) for each in row.get("blocking-resources", ())]:
+    if blocking := [str(resource.get("sid")) for resource in row.get("blocking-resources", ())]:
         raise CommandFailure(
             f"{sid} can't move to {node}: {', '.join(blocking)} is there, and a rule keeps them apart."
         )
-    return "".join(f"{each} moves to {node} too.\n" for each in row.get("comigrated-resources", ()))
+    return "".join(f"{resource} moves to {node} too.\n" for resource in row.get("comigrated-resources", ()))
 
 
 def problem_message(row: Mapping[str, object]) -> str:
@@ -98,17 +98,17 @@ def problem_message(row: Mapping[str, object]) -> str:
 
     The resource id is prepended if the message does not contain it.
     """
-    sentence, sid = str(row["kvorum-trouble"]), str(row.get("sid", ""))
-    return sentence if sid in sentence else f"{sid}: {sentence}"
+    message, sid = str(row["kvorum-trouble"]), str(row.get("sid", ""))
+    return message if sid in message else f"{sid}: {message}"
 
 
-def failover_message(sid: str, how: Mapping[str, object]) -> str:
+def failover_message(sid: str, failover: Mapping[str, object]) -> str:
     """Returns the message for a guest that failed over to a replica.
 
     The message says how many seconds of the guest's writes were lost.
     """
-    point = time.strftime("%F %T", time.localtime(int(str(how["point"]))))
+    point = time.strftime("%F %T", time.localtime(int(str(failover["point"]))))
     return (
-        f"{sid} continued from its replica of {point}: the last {float(str(how['lost'])):.0f} s before "
-        f"node {how['node']} failed are lost. No other node has a complete replica yet."
+        f"{sid} continued from its replica of {point}: the last {float(str(failover['lost'])):.0f} s before "
+        f"node {failover['node']} failed are lost. No other node has a complete replica yet."
     )

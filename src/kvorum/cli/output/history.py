@@ -8,16 +8,16 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.boxes import table
 
 
-def rows(value: object, shown: Presentation) -> str:
+def rows(value: object, presentation: Presentation) -> str:
     """``pvecm config history``: one line per revision, newest first.
 
     The size is a dash for a revision in which the file did not exist.
     """
-    found = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
-    if not found:
-        return table(value, shown) if not isinstance(value, list) else ""
+    revisions = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+    if not revisions:
+        return table(value, presentation) if not isinstance(value, list) else ""
     cells = [["REVISION", "UNTIL", "SIZE", "NODE", "CHANGED BY"]]
-    for row in found:
+    for row in revisions:
         until = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(float(row.get("until") or 0)))
         size = row.get("size")
         cells.append(
@@ -31,16 +31,16 @@ def rows(value: object, shown: Presentation) -> str:
         )
     width = max(len(row[3]) for row in cells)
     return "".join(
-        f"{number:>8} {until:<19} {size:>8} {node:<{width}} {who}\n"
-        for number, until, size, node, who in cells[0 if shown.header else 1 :]
+        f"{number:>8} {until:<19} {size:>8} {node:<{width}} {user}\n"
+        for number, until, size, node, user in cells[0 if presentation.header else 1 :]
     )
 
 
-def content(value: object, shown: Presentation) -> str:
+def content(value: object, presentation: Presentation) -> str:
     """``pvecm config show``: the file's content at a revision."""
-    return str(value["content"]) if isinstance(value, dict) else table(value, shown)
+    return str(value["content"]) if isinstance(value, dict) else table(value, presentation)
 
 
-def diff(value: object, shown: Presentation) -> str:
+def diff(value: object, presentation: Presentation) -> str:
     """``pvecm config diff``: a unified diff, or nothing if there is no difference."""
-    return str(value["diff"]) if isinstance(value, dict) else table(value, shown)
+    return str(value["diff"]) if isinstance(value, dict) else table(value, presentation)

@@ -13,9 +13,9 @@ _POINT = "%-16s %20s %18s %14s %s\n"
 _STATUS = "%-10s %-10s %-20s %20s %20s %10s %10s %s\n"
 
 
-def replications(value: object, shown: Presentation) -> str:
+def replications(value: object, presentation: Presentation) -> str:
     """``pvesr list``: one line per replication job, sorted by VM id."""
-    text = _LIST % ("JobID", "Target", "Schedule", "Rate", "Enabled") if shown.header else ""
+    text = _LIST % ("JobID", "Target", "Schedule", "Rate", "Enabled") if presentation.header else ""
     for row in _by_guest(value):
         enabled = "no" if row.get("disable") else "yes"
         text += _LIST % (
@@ -25,40 +25,40 @@ def replications(value: object, shown: Presentation) -> str:
     return text
 
 
-def pretty(value: object, shown: Presentation) -> str:
+def pretty(value: object, presentation: Presentation) -> str:
     """``pvesr read``: the job as formatted JSON."""
     return encode(value, "json-pretty")
 
 
-def replication_status(value: object, shown: Presentation) -> str:
+def replication_status(value: object, presentation: Presentation) -> str:
     """``pvesr status``: the last result of each job on this node."""
     head = ("JobID", "Enabled", "Target", "LastSync", "NextSync", "Duration", "FailCount", "State")
-    text = _STATUS % head if shown.header else ""
+    text = _STATUS % head if presentation.header else ""
     for row in _by_guest(value):
         state = "SYNCING" if row.get("pid") else str(row.get("error") or "OK")
         text += _STATUS % (
             row.get("id"), "No" if row.get("disable") else "Yes", f"local/{row.get('target')}",
-            _moment(row.get("last_sync")), _moment(row.get("next_sync"), "pending"),
+            _timestamp(row.get("last_sync")), _timestamp(row.get("next_sync"), "pending"),
             row.get("duration") or "-", row.get("fail_count") or 0, state,
         )  # fmt: skip
     return text
 
 
-def restore_points(value: object, shown: Presentation) -> str:
+def restore_points(value: object, presentation: Presentation) -> str:
     """``pvesr points``: one line per restore point, the newest first."""
-    text = _POINT % ("Point", "Time", "Age", "Space", "Disks") if shown.header else ""
+    text = _POINT % ("Point", "Time", "Age", "Space", "Disks") if presentation.header else ""
     for row in value if isinstance(value, list) else []:
         age = datetime.timedelta(seconds=max(0, int(time.time()) - int(row["time"])))
         size = f"{row['size'] / (1 << 20):.1f} MiB"
-        text += _POINT % (row["point"], _moment(row["time"]), age, size, row["disks"])
+        text += _POINT % (row["point"], _timestamp(row["time"]), age, size, row["disks"])
     return text
 
 
-def _moment(value: object, none: str = "-") -> str:
+def _timestamp(value: object, default: str = "-") -> str:
     return (
         time.strftime("%Y-%m-%d_%H:%M:%S", time.localtime(value))
         if isinstance(value, int) and value
-        else none
+        else default
     )
 
 

@@ -7,7 +7,7 @@ import time
 from kvorum.cli.arguments import Presentation
 
 
-def made(value: object, shown: Presentation) -> str:
+def made(value: object, presentation: Presentation) -> str:
     """Returns the token with instructions.
 
     The QR code is shown only if the terminal supports block characters.
@@ -20,7 +20,7 @@ def made(value: object, shown: Presentation) -> str:
         f"  pvecm add {value['hostname']} --token {value['token']}",
         "",
     ]
-    if shown.box:
+    if presentation.box:
         lines.append(_qr(str(value["token"])))
     return "\n".join(lines)
 
@@ -30,6 +30,6 @@ def _qr(text: str) -> str:
 
     import segno
 
-    drawn = io.StringIO()
-    segno.make(text, error="l", micro=False).terminal(drawn, compact=True, border=2)
-    return drawn.getvalue()
+    buffer = io.StringIO()
+    segno.make(text, error="l", micro=False).terminal(buffer, compact=True, border=2)
+    return buffer.getvalue()

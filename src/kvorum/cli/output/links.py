@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from kvorum.cli.arguments import Presentation
 
 
-def status(value: object, shown: Presentation) -> str:
+def status(value: object, presentation: Presentation) -> str:
     """Returns a table of the links, a table of the clock offsets, and the warnings."""
     links = [
         [
@@ -34,11 +34,11 @@ def status(value: object, shown: Presentation) -> str:
         parts.append(_columns([head, *links]))
     if clocks:
         parts.append(_columns([["Node", "To", "Clock ahead", "Unsure"], *clocks]))
-    said = [str(row.get("sentence")) for row in _rows(value, "warnings")]
-    silent = value.get("silent") if isinstance(value, dict) else None
-    said += [f"{node} has not reported its links and clocks yet." for node in silent or ()]
-    if said:
-        parts.append("".join(f"{line}\n" for line in said))
+    warnings = [str(row.get("sentence")) for row in _rows(value, "warnings")]
+    silent_nodes = value.get("silent") if isinstance(value, dict) else None
+    warnings += [f"{node} has not reported its links and clocks yet." for node in silent_nodes or ()]
+    if warnings:
+        parts.append("".join(f"{line}\n" for line in warnings))
     return "\n".join(parts) or "This node is not in a cluster, or has no information about links yet.\n"
 
 

@@ -6,35 +6,35 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.boxes import cell, table
 
 
-def text(value: object, shown: Presentation) -> str:
+def text(value: object, presentation: Presentation) -> str:
     """Returns a text unchanged."""
     return "" if value is None else str(value)
 
 
-def nothing(value: object, shown: Presentation) -> str:
+def nothing(value: object, presentation: Presentation) -> str:
     """Returns nothing, for commands that are silent if they succeed."""
     return ""
 
 
-def key_value(value: object, shown: Presentation) -> str:
+def key_value(value: object, presentation: Presentation) -> str:
     """Returns an object as sorted ``key: value`` lines, and anything else as a table."""
     if not isinstance(value, dict):
-        return table(value, shown)
+        return table(value, presentation)
     return "".join(f"{key}: {cell(item)}\n" for key, item in sorted(value.items()) if item is not None)
 
 
-def generic(value: object, shown: Presentation) -> str:
+def generic(value: object, presentation: Presentation) -> str:
     """The default format: rows as a table, and an object as ``key: value`` lines."""
-    return key_value(value, shown) if isinstance(value, dict) else table(value, shown)
+    return key_value(value, presentation) if isinstance(value, dict) else table(value, presentation)
 
 
-def certificates(value: object, shown: Presentation) -> str:
+def certificates(value: object, presentation: Presentation) -> str:
     """Returns one ``key: value`` block per certificate, without the PEM text, for comparing fingerprints."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
-    return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, shown) for row in rows)
+    return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, presentation) for row in rows)
 
 
-def log_lines(value: object, shown: Presentation) -> str:
+def log_lines(value: object, presentation: Presentation) -> str:
     """Returns the lines of a task's log."""
     rows = value if isinstance(value, list) else []
     return "".join(f"{row.get('t', '')}\n" for row in rows if isinstance(row, dict))

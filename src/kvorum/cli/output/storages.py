@@ -9,7 +9,7 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.boxes import table
 
 
-def status(value: object, shown: Presentation) -> str:
+def status(value: object, presentation: Presentation) -> str:
     """``pvesm status``: one line per storage, with sizes in KiB. Problems go to stderr."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not rows:
@@ -27,27 +27,27 @@ def status(value: object, shown: Presentation) -> str:
             sys.stderr.write(f"{row['error']}\n")
         if row.get("notice"):
             sys.stderr.write(f"{row['notice']}\n")
-    return _columns(cells[0 if shown.header else 1 :], left=2)
+    return _columns(cells[0 if presentation.header else 1 :], left=2)
 
 
-def allocated(value: object, shown: Presentation) -> str:
+def allocated(value: object, presentation: Presentation) -> str:
     """``pvesm alloc``: a sentence with the id of the new volume."""
     return f"successfully created '{value}'\n"
 
 
-def scanned(value: object, shown: Presentation) -> str:
+def scanned(value: object, presentation: Presentation) -> str:
     """``pvesm scan``: one line for each share, export or pool that was found, starting with its name."""
-    return table(value, shown._replace(border=False, header=False))
+    return table(value, presentation._replace(border=False, header=False))
 
 
-def content(value: object, shown: Presentation) -> str:
+def content(value: object, presentation: Presentation) -> str:
     """``pvesm list``: one line per volume, with sizes in bytes.
 
     If any backup has had a restore test, an extra column shows the last result.
     """
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not rows:
-        return table(value, shown) if not isinstance(value, list) else ""
+        return table(value, presentation) if not isinstance(value, list) else ""
     cells = [["Volid", "Format", "Type", "Size", "VMID"]]
     for row in sorted(rows, key=lambda r: str(r.get("volid"))):
         cells.append([str(row.get(key, "") or "") for key in ("volid", "format", "content", "size", "vmid")])
@@ -57,7 +57,7 @@ def content(value: object, shown: Presentation) -> str:
     ]
     if any(tests):
         cells = [[*row, test] for row, test in zip(cells, ["Restore test", *tests], strict=True)]
-    return _columns(cells[0 if shown.header else 1 :], left=3)
+    return _columns(cells[0 if presentation.header else 1 :], left=3)
 
 
 def _restore_test_summary(result: object) -> str:

@@ -36,7 +36,7 @@ SIZE_DEADLINE_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
-class _Copy:
+class _DriveCopy:
     """The plan for cloning one drive: its source storage, its target storage, and the new volume's format."""
 
     key: str
@@ -56,7 +56,7 @@ class Clones:
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, options: CloneOptions) -> tuple[GuestConfig, list[_Copy]]:
+    def check(self, options: CloneOptions) -> tuple[GuestConfig, list[_DriveCopy]]:
         """Check a clone request, and return the original's configuration and the plan for each drive.
 
         Raises ``KvorumError`` if the guest can't be cloned with these options. Changes nothing.
@@ -73,7 +73,7 @@ class Clones:
             )
         self._manager.check_unused(options.newid)
         copies = [
-            self._copy(options, config, key, disk)
+            self._plan_copy(options, config, key, disk)
             for key, disk in plan.drives(config, options.snapshot).items()
         ]
         if (
@@ -93,27 +93,27 @@ class Clones:
         """Clone the guest. If this fails, removes everything created so far and raises ``KvorumError``."""
         async with (
             self._manager.exclusive(options.newid, f"clone of {options.vmid}"),
-            self._original(options),
-            self._unfinished.operation(options.newid, "clone", created=True, log=log) as under_way,
+            self._hold_original(options),
+            self._unfinished.operation(options.newid, "clone", created=True, log=log) as operation,
         ):
             config, copies = self.check(options)
             clone = plan.clone_of(config, options, self._registry.path(options.newid))
             await self._registry.create(clone, who)
             if options.linked(config):
-                made = await self._create_linked(options, copies, under_way, log)
+                disks = await self._create_linked(options, copies, operation, log)
             elif self._manager.running(options.vmid) is not None and not options.snapshot:
-                made = await self._copy_running(options, copies, under_way, log)
+                disks = await self._copy_running(options, copies, operation, log)
             else:
-                made = await self._copy_offline(options, copies, under_way, log)
-            made |= await self._cloudinit(options, config, under_way)
-            await self._finish(options, clone, made, who)
+                disks = await self._copy_offline(options, copies, operation, log)
+            disks |= await self._create_cloudinit_drives(options, config, operation)
+            await self._finish(options, clone, disks, who)
         if options.pool:
             await put_in_pool(self._store, options.pool, options.newid, who=who)
         where = f" on node '{options.node}'" if options.node else ""
         log.line(f"VM {options.newid} is a clone of VM {options.vmid}{where}")
 
     @contextlib.asynccontextmanager
-    async def _original(self, options: CloneOptions) -> AsyncIterator[None]:
+    async def _hold_original(self, options: CloneOptions) -> AsyncIterator[None]:
         """Hold the original guest's mutex during the ``with`` block, to keep other operations out.
 
         A full clone of a template does not take the mutex, so several such clones can run at the same time.
@@ -125,22 +125,22 @@ class Clones:
         async with self._manager.exclusive(options.vmid, f"clone to {options.newid}"):
             yield
 
-    def _copy(self, options: CloneOptions, config: GuestConfig, key: str, disk: Disk) -> _Copy:
+    def _plan_copy(self, options: CloneOptions, config: GuestConfig, key: str, disk: Disk) -> _DriveCopy:
         volume = disk.volume
         assert volume is not None, "plan.drives gives volumes"
         source = self._storages.of(volume)
         format = source.format(volume)
         if options.linked(config):
-            able = source.capabilities
-            if format not in able.clones or (options.snapshot and not able.snapshot_clones):
-                what = "of a snapshot" if options.snapshot else f"of format {format}"
+            capabilities = source.capabilities
+            if format not in capabilities.clones or (options.snapshot and not capabilities.snapshot_clones):
+                subject = "of a snapshot" if options.snapshot else f"of format {format}"
                 raise GuestError(
-                    f"storage '{source.id}' can't make linked clones {what} ({key} is '{volume}'); "
+                    f"storage '{source.id}' can't make linked clones {subject} ({key} is '{volume}'); "
                     "make a full clone"
                 )
             if not options.snapshot and source.name_as_base(volume) != volume:
                 raise not_a_base_error(source.id, volume)
-            return _Copy(key, disk, source, source, format)
+            return _DriveCopy(key, disk, source, source, format)
         small = key in STATE_DISKS
         if options.snapshot and source.capabilities.snapshots_of(format, small=small) is None:
             raise GuestError(
@@ -149,13 +149,15 @@ class Clones:
         target = self._storages.get(options.storage) if options.storage else source
         if not target.capabilities.formats:
             raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage")
-        wanted = options.format or (format if format in target.capabilities.formats else "")
-        if wanted and wanted not in target.capabilities.formats:
+        new_format = options.format or (format if format in target.capabilities.formats else "")
+        if new_format and new_format not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)
-            raise GuestError(f"storage '{target.id}' does not support format '{wanted}'; allowed: {allowed}")
-        return _Copy(key, disk, source, target, wanted or target.capabilities.formats[0])
+            raise GuestError(
+                f"storage '{target.id}' does not support format '{new_format}'; allowed: {allowed}"
+            )
+        return _DriveCopy(key, disk, source, target, new_format or target.capabilities.formats[0])
 
-    def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_Copy]) -> None:
+    def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_DriveCopy]) -> None:
         """For a clone on another node, check that the clone's storages are shared and available there."""
         if not options.node or options.node == self._store.node:
             return
@@ -170,39 +172,43 @@ class Clones:
         for name in sorted(used):
             entry = self._storages.config().get(name)
             if not (entry.shared and entry.available_on(options.node)):
-                why = "is not available on that node" if entry.shared else "is not shared"
+                reason = "is not available on that node" if entry.shared else "is not shared"
                 raise GuestError(
-                    f"can't clone VM {options.vmid} to node '{options.node}': storage '{name}' {why}; "
+                    f"can't clone VM {options.vmid} to node '{options.node}': storage '{name}' {reason}; "
                     "clone the VM on this node, then migrate the clone"
                 )
 
     async def _create_linked(
-        self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
+        self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
-        made = {}
+        disks = {}
         for copy in copies:
             assert copy.disk.volume is not None
             volume = await copy.source.clone(
-                copy.disk.volume, options.snapshot or None, options.newid, under_way.reserving
+                copy.disk.volume, options.snapshot or None, options.newid, operation.reserving
             )
             log.line(f"{copy.key}: linked clone '{volume}'")
-            made[copy.key] = Disk(str(volume), copy.disk.options)
-        return made
+            disks[copy.key] = Disk(str(volume), copy.disk.options)
+        return disks
 
-    async def _cloudinit(
-        self, options: CloneOptions, config: GuestConfig, under_way: VolumeOperation
+    async def _create_cloudinit_drives(
+        self, options: CloneOptions, config: GuestConfig, operation: VolumeOperation
     ) -> dict[str, Disk]:
         """Create empty cloud-init drives for the clone. They are filled when the clone first starts."""
-        made = {}
+        disks = {}
         for key, disk in plan.cloudinit_drives(config, options.snapshot).items():
             assert disk.volume is not None
             storage = options.storage or disk.volume.storage
-            volume = await CloudInit(self._storages).allocate(options.newid, storage, under_way.reserving)
-            made[key] = Disk(str(volume), disk.options)
-        return made
+            volume = await CloudInit(self._storages).allocate(options.newid, storage, operation.reserving)
+            disks[key] = Disk(str(volume), disk.options)
+        return disks
 
     async def _allocate(
-        self, options: CloneOptions, copy: _Copy, under_way: VolumeOperation, seen: int | None = None
+        self,
+        options: CloneOptions,
+        copy: _DriveCopy,
+        operation: VolumeOperation,
+        visible_size: int | None = None,
     ) -> tuple[Disk, int]:
         """Create the empty target volume for a drive. Returns the new drive and its size in bytes.
 
@@ -210,19 +216,19 @@ class Clones:
         had in that snapshot.
         """
         assert copy.disk.volume is not None
-        size = copy.disk.size_bytes if options.snapshot else seen
+        size = copy.disk.size_bytes if options.snapshot else visible_size
         if size is None:
             async with asyncio.timeout(SIZE_DEADLINE_S):
                 size = await copy.source.size(copy.disk.volume)
         size = guest_visible_bytes(copy.key, size)
-        volume = await copy.target.allocate(options.newid, size, copy.format, reserving=under_way.reserving)
+        volume = await copy.target.allocate(options.newid, size, copy.format, reserving=operation.reserving)
         return copy.disk.with_volume(volume, size), size
 
     async def _copy_offline(
-        self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
+        self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy drives that are not being written to: those of a stopped guest, a template or a snapshot."""
-        new = {copy.key: await self._allocate(options, copy, under_way) for copy in copies}
+        new = {copy.key: await self._allocate(options, copy, operation) for copy in copies}
         total, done = sum(size for _, size in new.values()) or 1, 0
         for copy in copies:
             disk, size = new[copy.key]
@@ -233,7 +239,7 @@ class Clones:
             def progress(fraction: float, before: int = before, size: int = size) -> None:
                 log.progress((before + fraction * size) / total)
 
-            whole = await copy.source.size(copy.disk.volume)
+            volume_size = await copy.source.size(copy.disk.volume)
             async with copy.source.reading(copy.disk.volume, options.snapshot or None) as source:
                 await convert(
                     source.path,
@@ -241,7 +247,9 @@ class Clones:
                     ("-n", "--target-is-zero", "-O", copy.format, str(path)),
                     rate_bytes_s=options.rate_kib_s * 1024,
                     snapshot=source.snapshot,
-                    size_bytes=size if size < whole and copy.key == "efidisk0" and not source.snapshot else 0,
+                    size_bytes=size
+                    if size < volume_size and copy.key == "efidisk0" and not source.snapshot
+                    else 0,
                     progress=progress,
                 )
             await asyncio.to_thread(make_durable, path)
@@ -249,7 +257,7 @@ class Clones:
         return {key: disk for key, (disk, _) in new.items()}
 
     async def _copy_running(
-        self, options: CloneOptions, copies: list[_Copy], under_way: VolumeOperation, log: TaskLog
+        self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
         guest, resources = self._manager.need_running(options.vmid), self._manager.starter.resources
@@ -260,8 +268,8 @@ class Clones:
                     f"QEMU can't write to storage '{copy.target.id}' while VM {options.vmid} runs; shut "
                     "the VM down before you clone it to this storage, or choose another storage"
                 )
-            seen = await block_nodes.size(guest.monitor, copy.key)
-            new[copy.key], size = await self._allocate(options, copy, under_way, seen)
+            visible_size = await block_nodes.size(guest.monitor, copy.key)
+            new[copy.key], size = await self._allocate(options, copy, operation, visible_size)
             volume = new[copy.key].volume
             assert volume is not None
             path = copy.target.path(volume)
@@ -275,18 +283,21 @@ class Clones:
         return new
 
     async def _finish(
-        self, options: CloneOptions, clone: GuestConfig, made: Mapping[str, Disk], who: str
+        self, options: CloneOptions, clone: GuestConfig, disks: Mapping[str, Disk], who: str
     ) -> None:
         """Commit the clone: set its drives, unlock it, and move it to the target node, all in one write."""
-        whole = clone.edit({key: str(disk) for key, disk in made.items()}, frozenset({"lock"}))
+        final = clone.edit({key: str(disk) for key, disk in disks.items()}, frozenset({"lock"}))
         if not options.node or options.node == self._store.node:
-            await self._registry.replace(clone, whole, who=who)
+            await self._registry.replace(clone, final, who=who)
             return
-        here, there = config_path(self._store.node, options.newid), config_path(options.node, options.newid)
-        folder = there.rpartition("/")[0]
+        source_path, target_path = (
+            config_path(self._store.node, options.newid),
+            config_path(options.node, options.newid),
+        )
+        folder = target_path.rpartition("/")[0]
         operations: list[Operation] = []
         if self._store.read(folder) is None and options.node not in self._store.names("nodes"):
             operations.append(MakeDirectory(folder))
-        operations += [Rename(here, there), Write.of(there, whole.document.render())]
+        operations += [Rename(source_path, target_path), Write.of(target_path, final.document.render())]
         file = self._registry.file(options.newid)
-        await self._store.transact(operations, [Expect(here, file.version)], who=who)
+        await self._store.transact(operations, [Expect(source_path, file.version)], who=who)

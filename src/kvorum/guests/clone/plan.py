@@ -14,7 +14,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 
 LOCK = "clone"
-_LEFT_OUT = frozenset({
+_NOT_CLONED = frozenset({
     "description", "lock", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate",
     "snaptime", "template", "vmstate",
 })  # fmt: skip
@@ -52,9 +52,9 @@ class CloneOptions:
     def check(self, config: GuestConfig) -> None:
         """Raise ``GuestError`` if the options contradict each other or do not fit the guest."""
         if self.linked(config) and (self.storage or self.format):
-            what = "storage" if self.storage else "format"
+            option = "storage" if self.storage else "format"
             raise GuestError(
-                f"a linked clone stays on the storage of its original; leave '{what}' out, or make a "
+                f"a linked clone stays on the storage of its original; leave '{option}' out, or make a "
                 "full clone"
             )
         if self.linked(config) and not (config.template or self.snapshot):
@@ -76,8 +76,8 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
     """
     if not snapshot:
         return config.settings
-    found = tree.snapshot(config, snapshot)
-    return {key: value for key, value in found.settings.items() if key not in found.left_out}
+    section = tree.snapshot(config, snapshot)
+    return {key: value for key, value in section.settings.items() if key not in section.left_out}
 
 
 def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
@@ -86,7 +86,7 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     Leaves out CD drives, cloud-init drives and empty drives. Raises ``GuestError`` for a drive that is a path
     instead of a volume on a storage.
     """
-    found = {}
+    disks = {}
     for key, disk in parse_drives(original(config, snapshot)).items():
         if disk.is_cdrom or is_cloudinit(disk) or disk.file == "none":
             continue
@@ -95,8 +95,8 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
                 f"VM {config.vmid} can't be cloned: {key} is the path '{disk.file}', which is not on a "
                 "storage; detach it first"
             )
-        found[key] = disk
-    return found
+        disks[key] = disk
+    return disks
 
 
 def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
@@ -113,11 +113,11 @@ def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConf
     settings = {
         key: value
         for key, value in original(config, options.snapshot).items()
-        if key not in _LEFT_OUT and not re.fullmatch(r"unused\d+", key)
+        if key not in _NOT_CLONED and not re.fullmatch(r"unused\d+", key)
     }
     cards = {key: value for key, value in settings.items() if re.fullmatch(r"net\d+", key)}
-    fresh = {key: str(Nic.parse(cards[key]).with_mac("")) for key in cards}
-    settings |= with_generated_values(options.newid, fresh, options.mac_prefix)
+    without_macs = {key: str(Nic.parse(cards[key]).with_mac("")) for key in cards}
+    settings |= with_generated_values(options.newid, without_macs, options.mac_prefix)
     if "smbios1" in settings:
         settings["smbios1"] = re.sub(r"(?<=uuid=)[0-9a-fA-F-]{36}", str(uuid.uuid4()), settings["smbios1"])
     if len(settings.get("vmgenid", "")) > 1:

@@ -36,15 +36,15 @@ async def copy_running(
     if not nodes:
         return
 
-    def alive() -> None:
+    def check_alive() -> None:
         if guest.process.ended.is_set():
             raise GuestError(f"VM {guest.vmid} stopped while it was being cloned")
 
     try:
-        await mirror_disks(guest.monitor, nodes, alive, log, rate_kib_s)
-        async with Quiesce(manager, guest, log) as still:
-            await still.freeze()
-            await still.pause()
+        await mirror_disks(guest.monitor, nodes, check_alive, log, rate_kib_s)
+        async with Quiesce(manager, guest, log) as quiesce:
+            await quiesce.freeze()
+            await quiesce.pause()
             await finish_disks(guest.monitor, list(nodes))
     except BaseException:
         if not guest.monitor.closed.is_set():

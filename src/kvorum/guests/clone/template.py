@@ -41,7 +41,7 @@ class Conversion(msgspec.Struct, frozen=True):
 class Templates(Recoverer):
     """Converts this node's guests to templates. The caller has checked the permissions."""
 
-    settles = "templates"
+    label = "templates"
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         super().__init__(manager)
@@ -56,28 +56,28 @@ class Templates(Recoverer):
         self._manager.check_unlocked(config)
         if self._manager.running(vmid) is not None:
             raise GuestError(f"you can't convert a VM to template if VM is running: stop VM {vmid} first")
-        if there := tree.snapshots(config):
+        if snapshots := tree.snapshots(config):
             raise GuestError(
                 f"unable to create template, because VM {vmid} contains snapshots "
-                f"({', '.join(sorted(there))}); delete them first"
+                f"({', '.join(sorted(snapshots))}); delete them first"
             )
         check_own(
             config,
             f"VM {vmid} can't become a template",
-            lambda each: not each.key.startswith("unused") and disk in ("", each.key),
+            lambda drive: not drive.key.startswith("unused") and disk in ("", drive.key),
         )
         drives = plan.drives(config.applied(), "")
         if disk and disk not in drives:
             raise GuestError(f"VM {vmid} has no disk '{disk}'; it has: {', '.join(drives) or 'none'}")
-        for key, each in drives.items():
-            if each.volume is not None and disk in ("", key):
-                kind = self._storages.of(each.volume)
-                if kind.format(each.volume) not in kind.capabilities.clones:
+        for key, drive in drives.items():
+            if drive.volume is not None and disk in ("", key):
+                kind = self._storages.of(drive.volume)
+                if kind.format(drive.volume) not in kind.capabilities.clones:
                     raise GuestError(
                         f"{key}: storage '{kind.id}' can't convert disks of format "
-                        f"{kind.format(each.volume)} to template disks ('{each.volume}')"
+                        f"{kind.format(drive.volume)} to template disks ('{drive.volume}')"
                     )
-                kind.name_as_base(each.volume)
+                kind.name_as_base(drive.volume)
         return config
 
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
@@ -90,20 +90,20 @@ class Templates(Recoverer):
             config = await next_start.applied(
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )
-            noted = config.edit({"template": "1", "lock": plan.LOCK})
-            await self._remember(vmid, disk)
+            locked = config.edit({"template": "1", "lock": plan.LOCK})
+            await self._record_disk(vmid, disk)
             try:
-                await self._registry.replace(config, noted, who=who)
-                await self._convert(noted, disk, log)
+                await self._registry.replace(config, locked, who=who)
+                await self._convert(locked, disk, log)
             except BaseException:
                 self.left.set()
                 raise
-            await self._remember(vmid, "")
+            await self._record_disk(vmid, "")
 
     def _intent(self, vmid: int) -> Intent[Conversion]:
         return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)
 
-    async def _remember(self, vmid: int, disk: str) -> None:
+    async def _record_disk(self, vmid: int, disk: str) -> None:
         """Record that only ``disk`` is to be converted. If ``disk`` is empty, remove the guest's record."""
         intent = self._intent(vmid)
         try:
@@ -116,12 +116,12 @@ class Templates(Recoverer):
 
     # Clean-up
 
-    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Complete interrupted conversions. This needs quorum."""
         await self._recover_each(
             "a template",
             self._is_converting,
-            lambda vmid: self._finish_conversion(vmid, said or DaemonLog()),
+            lambda vmid: self._finish_conversion(vmid, task_log or DaemonLog()),
         )
 
     def _is_converting(self, vmid: int) -> bool:
@@ -130,22 +130,22 @@ class Templates(Recoverer):
 
     async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
         """Convert the remaining disks of one guest. If this fails, logs a warning and retries later."""
-        only = ""
+        only_disk = ""
         try:
             if self._is_converting(vmid):
                 if conversion := await asyncio.to_thread(self._intent(vmid).read):
-                    only = conversion.disk
-                await self._convert(self._registry.config(vmid), only, log)
-                await self._remember(vmid, "")
+                    only_disk = conversion.disk
+                await self._convert(self._registry.config(vmid), only_disk, log)
+                await self._record_disk(vmid, "")
         except (KvorumError, TimeoutError) as error:
-            again = self._is_converting(vmid)
-            command = f"qm template {vmid}" + (f" --disk {only}" if only else "")
-            rest = "the node tries again every minute" if again else f"run '{command}' to finish"
-            log.warn(f"VM {vmid} is only partly converted to a template: {error}; {rest}")
-            if again:
+            will_retry = self._is_converting(vmid)
+            command = f"qm template {vmid}" + (f" --disk {only_disk}" if only_disk else "")
+            next_step = "the node tries again every minute" if will_retry else f"run '{command}' to finish"
+            log.warn(f"VM {vmid} is only partly converted to a template: {error}; {next_step}")
+            if will_retry:
                 self.left.set()
 
-    async def _convert(self, config: GuestConfig, only: str, log: TaskLog) -> None:
+    async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog) -> None:
         """Convert the disks to base images, then save their new names and unlock the guest.
 
         If one disk can't be converted, the guest is still unlocked, and the new names of the disks converted
@@ -154,7 +154,7 @@ class Templates(Recoverer):
         bases: dict[str, str] = {}
         try:
             for key, disk in plan.drives(config, "").items():
-                if disk.volume is not None and only in ("", key) and not is_foreign(config.vmid, disk):
+                if disk.volume is not None and only_disk in ("", key) and not is_foreign(config.vmid, disk):
                     base = await self._storages.of(disk.volume).make_base(disk.volume)
                     bases[key] = str(Disk(str(base), disk.options))
                     log.line(f"{key}: '{base}' is now a template disk")

@@ -36,9 +36,9 @@ def job_of(key: str) -> str:
 
 async def jobs(monitor: Monitor) -> dict[str, Mapping[str, Any]]:
     """Returns the block jobs that move disks, by the disks' keys."""
-    found = await monitor.execute("query-block-jobs")
+    all_jobs = await monitor.execute("query-block-jobs")
     prefix = job_of("")
-    return {job["device"].removeprefix(prefix): job for job in found if job["device"].startswith(prefix)}
+    return {job["device"].removeprefix(prefix): job for job in all_jobs if job["device"].startswith(prefix)}
 
 
 async def mirror_until_synced(
@@ -52,26 +52,26 @@ async def mirror_until_synced(
     await monitor.execute("blockdev-add", dict(target))
     job = job_of(key)
     commands = await monitor.execute("query-commands")
-    changes = any(command["name"] == "block-job-change" for command in commands)
+    can_change_mode = any(command["name"] == "block-job-change" for command in commands)
     async with monitor.listen(*_EVENTS) as events:
         arguments: dict[str, object] = {
             "job-id": job,
             "device": await block_nodes.current(monitor, key),
             "target": target["node-name"],
             "sync": "full",
-            "copy-mode": "background" if changes else "write-blocking",
+            "copy-mode": "background" if can_change_mode else "write-blocking",
             "filter-node-name": f"mirror-{key}",
         }
         if rate_kib_s:
             arguments["speed"] = rate_kib_s * 1024
         await monitor.execute("blockdev-mirror", arguments)
         await _until_ready(monitor, events, key, log)
-        if changes:
+        if can_change_mode:
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
             await monitor.execute("block-job-change", change)
-        end = time.monotonic() + SYNC_TIMEOUT_S
+        deadline = time.monotonic() + SYNC_TIMEOUT_S
         while not await _is_synced(monitor, key):  # poll, because QEMU sends no event for this
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise GuestError(f"{key}: the copy was not in sync within {SYNC_TIMEOUT_S:g} s")
             with contextlib.suppress(TimeoutError):
                 event = await events.next(_SYNC_POLL_S)
@@ -105,10 +105,8 @@ async def cancel_job(monitor: Monitor, key: str) -> None:
     the job does not end in time.
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
-        file, present = await block_nodes.current_file(monitor, key), await block_nodes.query_nodes(monitor)
-        copies = {
-            name for name in block_nodes.names(key) if name in present and present[name]["file"] != file
-        }
+        file, nodes = await block_nodes.current_file(monitor, key), await block_nodes.query_nodes(monitor)
+        copies = {name for name in block_nodes.names(key) if name in nodes and nodes[name]["file"] != file}
         await yank.yank_connections(monitor, copies)
         try:
             await monitor.execute("block-job-cancel", {"device": job_of(key), "force": True})
@@ -119,15 +117,15 @@ async def cancel_job(monitor: Monitor, key: str) -> None:
 
 async def close_others(monitor: Monitor, key: str) -> None:
     """Close all block nodes of a disk except the one that the guest's device uses."""
-    on = await block_nodes.current(monitor, key)
+    current = await block_nodes.current(monitor, key)
     for name in block_nodes.names(key):
-        if name != on and name in await block_nodes.query_nodes(monitor):
+        if name != current and name in await block_nodes.query_nodes(monitor):
             await monitor.execute("blockdev-del", {"node-name": name})
 
 
-def free_name(on: str, candidates: Sequence[str]) -> str:
-    """Returns an unused name for the copy's block node. ``on`` is the name of the disk's current node."""
-    return next(name for name in candidates if name != on)
+def free_name(current: str, candidates: Sequence[str]) -> str:
+    """Returns an unused name for the copy's block node. ``current`` names the disk's current node."""
+    return next(name for name in candidates if name != current)
 
 
 async def _until_ready(monitor: Monitor, events: Subscription, key: str, log: TaskLog) -> None:

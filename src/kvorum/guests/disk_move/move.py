@@ -75,21 +75,21 @@ class Mover:
             config = self.check(options)
             old = volume_of(config, key)
             source, target = self._storages.of(old), self._storages.get(options.storage)
-            going = [old] if options.delete and owned(vmid, disk_of(config, key)) is not None else []
-            async with self._unfinished.operation(vmid, "move disk", volumes=going, log=log) as under_way:
+            to_remove = [old] if options.delete and owned(vmid, disk_of(config, key)) is not None else []
+            async with self._unfinished.operation(vmid, "move disk", volumes=to_remove, log=log) as operation:
                 guest = self._manager.running(vmid)
-                plugged = guest is not None and not key.startswith("unused")
+                attached = guest is not None and not key.startswith("unused")
                 size = (
                     await block_nodes.size(guest.monitor, key)
-                    if guest and plugged
+                    if guest and attached
                     else await source.size(old)
                 )
                 size = guest_visible_bytes(key, size)
                 format = self._format(options, source.format(old))
-                new = await target.allocate(vmid, size, format, reserving=under_way.reserving)
+                new = await target.allocate(vmid, size, format, reserving=operation.reserving)
                 log.line(f"moving {key} from '{old}' to '{new}'")
                 after = moved(config, options, new, await target.size(new))
-                if guest and plugged:
+                if guest and attached:
                     await self._mirror(guest, config, after, options, log)
                 else:
                     await self._copy(source, old, target, new, options, log)
@@ -98,16 +98,16 @@ class Mover:
             await self._manager.trim(vmid, log.line)
         log.line(f"{key} is now '{new}'" + (f"; '{old}' is now unused" if not options.delete else ""))
 
-    def _format(self, options: DiskMoveOptions, present: str) -> str:
+    def _format(self, options: DiskMoveOptions, current: str) -> str:
         """Returns the new volume's format.
 
-        A format that the user has requested always wins. Otherwise the disk keeps its current format,
-        ``present``. If the target storage does not support that format, the storage's first format is used.
+        A format that the user has requested always wins. Otherwise the disk keeps the format
+        ``current``. If the target storage does not support that format, the storage's first format is used.
         """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
             raise GuestError(f"storage '{options.storage}' can't store VM disks; choose another storage")
-        return options.format or (present if present in formats else formats[0])
+        return options.format or (current if current in formats else formats[0])
 
     async def _copy(
         self,
@@ -121,13 +121,13 @@ class Mover:
         """Copy a volume with qemu-img. No QEMU may be using ``old``, and ``new`` must contain only zeroes."""
         arguments = ("-n", "--target-is-zero", "-O", target.format(new), str(target.path(new)))
         size = await source.size(old)
-        seen = guest_visible_bytes(options.key, size)
-        async with source.reading(old) as read:
+        visible_size = guest_visible_bytes(options.key, size)
+        async with source.reading(old) as image:
             await convert(
-                read.path,
-                read.format,
+                image.path,
+                image.format,
                 arguments,
-                size_bytes=seen if seen < size else 0,
+                size_bytes=visible_size if visible_size < size else 0,
                 rate_bytes_s=options.rate_kib_s * 1024,
                 progress=log.progress,
             )
@@ -186,19 +186,19 @@ def with_node_name(node: dict[str, object], name: str) -> dict[str, object]:
     """
     file = node["file"]
     assert isinstance(file, dict)
-    below = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
-    return {**node, "node-name": name, "file": below, "discard": "unmap"}
+    file_node = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
+    return {**node, "node-name": name, "file": file_node, "discard": "unmap"}
 
 
 async def _run_to_completion(work: Coroutine[object, object, None]) -> None:
     """Finish ``work`` even if the caller is cancelled meanwhile. The cancellation is raised afterwards."""
     task = asyncio.create_task(work)
-    stopped = False
+    cancelled = False
     while not task.done():
         try:
             await asyncio.wait({task})
         except asyncio.CancelledError:
-            stopped = True
+            cancelled = True
     task.result()
-    if stopped:
+    if cancelled:
         raise asyncio.CancelledError

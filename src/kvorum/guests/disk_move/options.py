@@ -30,8 +30,8 @@ def disk_of(config: GuestConfig, key: str) -> Disk:
     """Returns a drive or an unused volume of a guest. Raises ``GuestError`` if it does not exist."""
     disk = {**config.disks, **config.unused}.get(key)
     if disk is None:
-        has = ", ".join([*config.disks, *config.unused]) or "none"
-        raise GuestError(f"disk '{key}' does not exist; VM {config.vmid} has {has}")
+        keys = ", ".join([*config.disks, *config.unused]) or "none"
+        raise GuestError(f"disk '{key}' does not exist; VM {config.vmid} has {keys}")
     return disk
 
 
@@ -46,18 +46,18 @@ def volume_of(config: GuestConfig, key: str) -> VolumeId:
 
 def snapshots_with(config: GuestConfig, volume: VolumeId) -> list[str]:
     """Returns the names of the guest's snapshots that refer to ``volume``."""
-    found = []
+    names = []
     for name in config.document.sections:
         settings = {key: setting.value for key, setting in config.document.settings(name).items()}
         if name != "PENDING" and any(disk.file == str(volume) for disk in parse_drives(settings).values()):
-            found.append(name)
-    return found
+            names.append(name)
+    return names
 
 
-def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, format: str) -> None:
+def check(config: GuestConfig, options: DiskMoveOptions, old_format: str, format: str) -> None:
     """Raise ``GuestError`` if a move has no effect, or would remove a volume that a snapshot needs."""
     volume = volume_of(config, options.key)
-    if options.storage == volume.storage and format == present_format:
+    if options.storage == volume.storage and format == old_format:
         raise GuestError(
             f"can't move {options.key}: '{volume}' is already on '{options.storage}' as {format}; choose "
             "another storage or another format"
@@ -66,9 +66,9 @@ def check(config: GuestConfig, options: DiskMoveOptions, present_format: str, fo
         raise GuestError(
             f"tpmstate0 can't become {format}: swtpm can only use raw volumes; leave the format out"
         )
-    if options.delete and (needing := snapshots_with(config, volume)):
+    if options.delete and (snapshots := snapshots_with(config, volume)):
         raise GuestError(
-            f"can't move {options.key} and delete the source: snapshot '{needing[0]}' needs '{volume}'; "
+            f"can't move {options.key} and delete the source: snapshot '{snapshots[0]}' needs '{volume}'; "
             "delete its snapshots first, or move without --delete"
         )
 
@@ -80,5 +80,5 @@ def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_
     """
     old = disk_of(config, options.key)
     assert old.volume is not None, "volume_of gives a volume"
-    then = replaced(config, old.volume, volume, size_bytes)
-    return then if options.delete or is_foreign(config.vmid, old) else then.with_unused(old)
+    after = replaced(config, old.volume, volume, size_bytes)
+    return after if options.delete or is_foreign(config.vmid, old) else after.with_unused(old)

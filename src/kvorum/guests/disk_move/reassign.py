@@ -46,35 +46,37 @@ def reassigned(
     """Returns the texts of both guests' new configurations, source first. ``volume`` is the disk's new id."""
     disk = disk_of(source, move.key)
     size = {"size": disk.options["size"]} if "size" in disk.options else {}
-    kept = {k: v for k, v in disk.options.items() if k != "size"} | size
-    new = Disk(str(volume), {} if move.target_key.startswith("unused") else kept)
+    options = {k: v for k, v in disk.options.items() if k != "size"} | size
+    new = Disk(str(volume), {} if move.target_key.startswith("unused") else options)
     source = source.edit({}, frozenset({move.key}))
     return source.document.render(), target.edit({move.target_key: str(new)}).document.render()
 
 
-def check(source: GuestConfig, target: GuestConfig, move: Reassignment, runs: frozenset[int]) -> VolumeId:
+def check(source: GuestConfig, target: GuestConfig, move: Reassignment, running: frozenset[int]) -> VolumeId:
     """Returns the volume to reassign. Raises ``GuestError`` if it can't be reassigned."""
     volume = volume_of(source, move.key)
     if move.vmid == move.target_vmid:
         raise GuestError(f"VM {move.vmid} already has {move.key}; choose another VM as the target")
     if owned(source.vmid, disk_of(source, move.key)) is None:
         raise GuestError(f"{move.key}: '{volume}' does not belong to VM {source.vmid}")
-    waits = any(each.pending and each.volume == volume for each in volume_references(source))
-    if waits or move.key in source.pending.delete:
+    is_pending = any(ref.pending and ref.volume == volume for ref in volume_references(source))
+    if is_pending or move.key in source.pending.delete:
         raise GuestError(
             f"{move.key}: '{volume}' has a pending change, which takes effect at the next start of VM "
             f"{source.vmid}; revert it (qm set {source.vmid} --revert {move.key}), or start the VM first"
         )
-    if needing := snapshots_with(source, volume):
-        raise GuestError(f"{move.key}: snapshot '{needing[0]}' needs '{volume}'; delete its snapshots first")
+    if snapshots := snapshots_with(source, volume):
+        raise GuestError(
+            f"{move.key}: snapshot '{snapshots[0]}' needs '{volume}'; delete its snapshots first"
+        )
     if move.target_key in {*target.settings, *target.unread, *target.pending.changes}:
         raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
-    if source.vmid in runs and not move.key.startswith("unused"):
+    if source.vmid in running and not move.key.startswith("unused"):
         raise GuestError(
             f"VM {source.vmid} is running and uses {move.key}; detach the disk first (qm disk unlink "
             f"{source.vmid} --idlist {move.key}), then reassign it as an unused disk"
         )
-    if target.vmid in runs and not move.target_key.startswith("unused"):
+    if target.vmid in running and not move.target_key.startswith("unused"):
         raise GuestError(
             f"VM {target.vmid} is running; stop it, or use --target-disk unused0 and attach the disk "
             "afterwards"
@@ -104,8 +106,10 @@ class Reassigner:
         source, target = registry.config(move.vmid), registry.config(move.target_vmid)
         for config in (source, target):
             manager.check_unlocked(config)
-        runs = frozenset(each.vmid for each in (source, target) if manager.running(each.vmid) is not None)
-        return check(source, target, move, runs)
+        running = frozenset(
+            guest.vmid for guest in (source, target) if manager.running(guest.vmid) is not None
+        )
+        return check(source, target, move, running)
 
     async def reassign(self, move: Reassignment, log: TaskLog) -> None:
         """Reassign the disk. After an error, nothing has changed."""
@@ -126,7 +130,7 @@ class Reassigner:
 
     async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
         """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""
-        for _, note in await self._unfinished.noted():
+        for _, note in await self._unfinished.interrupted():
             if not isinstance(note, str) and any(new == str(volume) for _, new in note.handed):
                 raise GuestError(
                     f"{move.key} was reassigned earlier, and its volume has not been renamed yet to "
@@ -135,11 +139,11 @@ class Reassigner:
 
     async def _write(self, move: Reassignment, new: VolumeId) -> None:
         registry = self._manager.registry
-        here, there = registry.file(move.vmid), registry.file(move.target_vmid)
+        source, target = registry.file(move.vmid), registry.file(move.target_vmid)
         texts = reassigned(registry.config(move.vmid), registry.config(move.target_vmid), move, new)
         await self._manager.store.transact(
-            [Write.of(file.path, text) for file, text in zip((here, there), texts, strict=True)],
-            [Expect(file.path, file.version) for file in (here, there)],
+            [Write.of(file.path, text) for file, text in zip((source, target), texts, strict=True)],
+            [Expect(file.path, file.version) for file in (source, target)],
             who=move.who,
         )
 

@@ -32,63 +32,65 @@ class DiskReconciler:
         self._manager = manager
         self._storages = storages
 
-    async def restore(self, vmid: int, noted: Sequence[VolumeId]) -> None:
+    async def restore(self, vmid: int, recorded: Sequence[VolumeId]) -> None:
         """Complete or cancel every interrupted move of a guest's disks.
 
-        The caller must hold ``GuestManager.exclusive`` for the guest. ``noted`` contains the volumes that the
-        interrupted operation recorded. If this raises ``KvorumError``, the caller must not remove any of them
-        yet.
+        The caller must hold ``GuestManager.exclusive`` for the guest. ``recorded`` contains the volumes that
+        the interrupted operation recorded. If this raises ``KvorumError``, the caller must not remove any of
+        them yet.
         """
         guest = self._manager.running(vmid)
         if guest is None or guest.record.incoming:
             return
         try:
-            await self._restore(guest, noted)
+            await self._restore(guest, recorded)
         except QmpLost:
             if not await guest.process.wait(ENDING_S):
                 raise
 
-    async def _restore(self, guest: RunningGuest, noted: Sequence[VolumeId]) -> None:
-        under_way = await mirror.jobs(guest.monitor)
-        present = await block_nodes.query_nodes(guest.monitor)
+    async def _restore(self, guest: RunningGuest, recorded: Sequence[VolumeId]) -> None:
+        jobs = await mirror.jobs(guest.monitor)
+        nodes = await block_nodes.query_nodes(guest.monitor)
         for key, disk in self._manager.registry.config(guest.vmid).disks.items():
-            _, other = block_nodes.names(key)
-            if disk.volume is not None and (key in under_way or other in present):
-                await self._reconcile_disk(guest, key, disk.volume, key in under_way, noted)
+            _, second_node = block_nodes.names(key)
+            if disk.volume is not None and (key in jobs or second_node in nodes):
+                await self._reconcile_disk(guest, key, disk.volume, key in jobs, recorded)
 
     async def _reconcile_disk(
-        self, guest: RunningGuest, key: str, volume: VolumeId, under_way: bool, noted: Sequence[VolumeId]
+        self, guest: RunningGuest, key: str, volume: VolumeId, has_job: bool, recorded: Sequence[VolumeId]
     ) -> None:
         monitor = guest.monitor
-        wanted = self._path(volume)
-        if under_way and await block_nodes.current_file(monitor, key) != wanted:
+        configured_path = self._path(volume)
+        if has_job and await block_nodes.current_file(monitor, key) != configured_path:
             log.info("VM %d: completing the move of %s to '%s'", guest.vmid, key, volume)
             await mirror.complete(monitor, key)
         else:
             await mirror.cancel_move(monitor, key)
-        has = await block_nodes.current_file(monitor, key)
-        if has != wanted:
-            await self._match_config_to_qemu(guest, key, has, noted)
+        qemu_path = await block_nodes.current_file(monitor, key)
+        if qemu_path != configured_path:
+            await self._match_config_to_qemu(guest, key, qemu_path, recorded)
         guest.config = self._manager.registry.config(guest.vmid)
 
     async def _match_config_to_qemu(
-        self, guest: RunningGuest, key: str, has: str, noted: Sequence[VolumeId]
+        self, guest: RunningGuest, key: str, qemu_path: str, recorded: Sequence[VolumeId]
     ) -> None:
         """Change the configuration so that the drive ``key`` names the volume that QEMU really uses.
 
-        ``has`` is the path of that volume.
+        ``qemu_path`` is the path of that volume.
         """
         config = self._manager.registry.config(guest.vmid)
-        kept = [disk.volume for disk in config.unused.values()]
-        for volume in (*noted, *kept):
-            if volume is not None and self._path(volume) == has:
+        unused = [disk.volume for disk in config.unused.values()]
+        for volume in (*recorded, *unused):
+            if volume is not None and self._path(volume) == qemu_path:
                 await self._manager.registry.replace(
                     config, with_drive_volume(config, key, volume), who="root@pam"
                 )
                 log.warning("VM %d: %s stays on '%s', because QEMU still uses it", guest.vmid, key, volume)
                 return
-        named = config.disks[key].file
-        raise GuestError(f"VM {guest.vmid}: {key} uses '{has}', but the configuration names '{named}'")
+        configured = config.disks[key].file
+        raise GuestError(
+            f"VM {guest.vmid}: {key} uses '{qemu_path}', but the configuration names '{configured}'"
+        )
 
     def _path(self, volume: VolumeId) -> str:
         return str(self._storages.of(volume).path(volume))
@@ -100,6 +102,6 @@ def with_drive_volume(config: GuestConfig, key: str, volume: VolumeId) -> GuestC
     If the volume had an ``unused`` entry, the entry is removed.
     """
     old = config.disks[key]
-    unused = frozenset(k for k, each in config.unused.items() if each.file == str(volume))
+    unused = frozenset(k for k, disk in config.unused.items() if disk.file == str(volume))
     assert old.volume is not None, "only disks with a volume are moved"
     return replaced(config.edit({}, unused), old.volume, volume, old.size_bytes or 0)

@@ -28,26 +28,26 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
     Wrong disk sizes are replaced by the real ones. Volumes of the guest that the configuration does not name
     are added as ``unused``.
     """
-    found = {volume.volid: volume for volume in volumes if volume.content == "images"}
+    images = {volume.volid: volume for volume in volumes if volume.content == "images"}
     lines = []
-    for each in volume_references(config):
-        volume, disk = found.get(each.disk.file), each.disk
-        if volume is None or each.snapshot or disk.is_cdrom or not is_disk_key(each.key):
+    for ref in volume_references(config):
+        volume, disk = images.get(ref.disk.file), ref.disk
+        if volume is None or ref.snapshot or disk.is_cdrom or not is_disk_key(ref.key):
             continue
-        if disk.size_bytes == volume.size or (each.pending and disk.size_bytes is None):
+        if disk.size_bytes == volume.size or (ref.pending and disk.size_bytes is None):
             continue
-        noted = disk.options.get("size", "no size")
-        config = replaced(config, each.volume, each.volume, volume.size)
+        configured = disk.options.get("size", "no size")
+        config = replaced(config, ref.volume, ref.volume, volume.size)
         lines.append(
-            f"{each.key}: the size of '{disk.file}' is {render_size(volume.size)}, "
-            f"but the configuration has {noted}"
+            f"{ref.key}: the size of '{disk.file}' is {render_size(volume.size)}, "
+            f"but the configuration has {configured}"
         )
     names = names_in(config.document.render())
-    for volid, volume in sorted(found.items()):
+    for volid, volume in sorted(images.items()):
         if volume.vmid == config.vmid and volid not in names:
-            before = config.unused.keys()
+            old_keys = config.unused.keys()
             config = config.with_unused(Disk(volid, {}))
-            key = next(iter(config.unused.keys() - before))
+            key = next(iter(config.unused.keys() - old_keys))
             lines.append(f"{key}: found '{volid}'")
     return config, lines
 
@@ -75,32 +75,32 @@ def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) 
 
 
 async def all_volumes(
-    storages: Storages, store: Store, passed_over: Callable[[str], None], vmid: int | None = None
+    storages: Storages, store: Store, on_skip: Callable[[str], None], vmid: int | None = None
 ) -> list[Volume]:
     """Returns the disk images on all storages of this node, or only those of the guest ``vmid``.
 
     Lists each image once. Leaves out the copies that replication jobs keep. Skips storages that do not
-    answer, and calls ``passed_over`` with the reason.
+    answer, and calls ``on_skip`` with the reason.
     """
-    found: list[tuple[Volume, Path]] = []
+    images: list[tuple[Volume, Path]] = []
     for entry in storages.config().entries:
         if "images" not in entry.content or not entry.available_on(store.node):
             continue
         try:
             kind = storages.open(entry)
             volumes = await storages.content(entry.id, vmid, ("images",))
-            found += [
+            images += [
                 (volume, kind.path(VolumeId.parse(volume.volid)))
                 for volume in volumes
                 if not _REPLICA.search(volume.volid)
             ]
         except StorageError as error:
-            passed_over(f"skipping storage '{entry.id}': {error}")
-    ending = "" if vmid is None else f"/{vmid}.conf"
-    paths = [path for path in store.guests().values() if path.endswith(ending)]
+            on_skip(f"skipping storage '{entry.id}': {error}")
+    suffix = "" if vmid is None else f"/{vmid}.conf"
+    paths = [path for path in store.guests().values() if path.endswith(suffix)]
     files = [file for path in paths if (file := store.read(path)) is not None]
     return await asyncio.to_thread(
-        lambda: deduplicated(found, names_in("\n".join(file.text for file in files)))
+        lambda: deduplicated(images, names_in("\n".join(file.text for file in files)))
     )
 
 
@@ -116,11 +116,11 @@ class Rescan:
         for vmid in vmids:
             try:
                 async with self._manager.exclusive(vmid, "rescan"):
-                    await self._one(vmid, log, who, dry_run)
+                    await self._rescan_guest(vmid, log, who, dry_run)
             except KvorumError as error:
                 log.warn(f"VM {vmid} is unchanged: {error}")
 
-    async def _one(self, vmid: int, log: TaskLog, who: str, dry_run: bool) -> None:
+    async def _rescan_guest(self, vmid: int, log: TaskLog, who: str, dry_run: bool) -> None:
         config = self._manager.registry.config(vmid)
         self._manager.check_unlocked(config)
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, vmid)

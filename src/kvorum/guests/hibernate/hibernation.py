@@ -35,7 +35,7 @@ from kvorum.storage import Storages, make_durable
 class Hibernator(Recoverer):
     """Hibernates this node's guests. The caller has checked the permissions."""
 
-    settles = "suspensions"
+    label = "suspensions"
 
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
         super().__init__(manager)
@@ -155,12 +155,12 @@ class Hibernator(Recoverer):
             if guest.record.standing and not state.may_be_committed(guest.config.lock, guest.status):
                 await warn_on_error(resume_if_left_paused(self._manager, guest), DaemonLog())
 
-    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Clean up after interrupted hibernations. This needs quorum."""
         await self._recover_each(
             "a suspension",
             self._needs_recovery,
-            lambda vmid: self._finish_or_undo(vmid, said or DaemonLog()),
+            lambda vmid: self._finish_or_undo(vmid, task_log or DaemonLog()),
         )
 
     def _needs_recovery(self, vmid: int) -> bool:

@@ -128,15 +128,15 @@ async def _ask(
         raise
 
 
-async def _simple(ctx: Context, vmid: int, command: str) -> Answer:
+async def _run_command(ctx: Context, vmid: int, command: str) -> Answer:
     if command in _WITHOUT_ANSWER:
         manager = ctx.service(GuestManager)
-        await _tell(manager.agent(vmid), manager.need_running(vmid), f"guest-{command}")
+        await _send_power_command(manager.agent(vmid), manager.need_running(vmid), f"guest-{command}")
         return {"result": {}}
     return {"result": await _ask(ctx, vmid, command)}
 
 
-async def _tell(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
+async def _send_power_command(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
     """Send the agent a command that suspends or shuts down the guest.
 
     The agent answers such a command only if it fails. So this function waits a few seconds, until either the
@@ -144,14 +144,14 @@ async def _tell(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
     reachable or refuses the command.
     """
     async with guest.monitor.listen(*_POWER_EVENTS) as events:
-        telling, asleep = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
-        if telling in await until_first(telling, asleep):
-            telling.result()
+        sending, power_event = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
+        if sending in await until_first(sending, power_event):
+            sending.result()
 
 
 def _declare(command: str, verb: str, rights: str, text: str) -> None:
     async def ask(ctx: Context, p: GuestPath) -> Answer:
-        return await _simple(ctx, p.vmid, command)
+        return await _run_command(ctx, p.vmid, command)
 
     ask.__name__, ask.__doc__ = command.replace("-", "_"), text
     privileges = (*(_RIGHTS[name] for name in rights.split()), _UNRESTRICTED)
@@ -166,8 +166,8 @@ for _command, (_verb, _rights, _text) in _COMMANDS.items():
 @method("GET", _BASE, permission=LoggedIn())
 async def directory(ctx: Context, p: GuestPath) -> list[Answer]:
     """List the commands of the guest agent."""
-    more = ("exec", "exec-status", "file-read", "file-write", "set-user-password")
-    return [{"name": name} for name in sorted((*_COMMANDS, *more))]
+    others = ("exec", "exec-status", "file-read", "file-write", "set-user-password")
+    return [{"name": name} for name in sorted((*_COMMANDS, *others))]
 
 
 @method("POST", _BASE, permission=Privilege(_VM, _UNRESTRICTED, any_of=True),
@@ -177,7 +177,7 @@ async def ask(ctx: Context, p: CommandParameters) -> Answer:
     """Execute a command of the guest agent."""
     if p.command not in _COMMANDS:
         raise ParameterError({"command": f"'{p.command}' is none of {', '.join(sorted(_COMMANDS))}"})
-    return await _simple(ctx, p.vmid, p.command)
+    return await _run_command(ctx, p.vmid, p.command)
 
 
 @method("POST", f"{_BASE}/exec", permission=Privilege(_VM, _UNRESTRICTED), where=Where.NODE, protected=True)
@@ -217,17 +217,17 @@ async def run(ctx: Context, p: RunParameters) -> Answer:
         where=Where.NODE, protected=True)  # fmt: skip
 async def file_read(ctx: Context, p: ReadParameters) -> Answer:
     """Read a file of the guest, at most 16 MiB of it."""
-    async with _opened(ctx, p.vmid, p.file, "r") as handle:
+    async with _open_file(ctx, p.vmid, p.file, "r") as handle:
         if p.offset:
             await _ask(ctx, p.vmid, "file-seek", {"handle": handle, "offset": p.offset, "whence": "set"})
-        content, whole = b"", False
-        while not whole and len(content) < p.count:
-            wanted = min(_CHUNK_BYTES, p.count - len(content))
-            part = _mapping(await _ask(ctx, p.vmid, "file-read", {"handle": handle, "count": wanted}))
+        content, at_eof = b"", False
+        while not at_eof and len(content) < p.count:
+            chunk_size = min(_CHUNK_BYTES, p.count - len(content))
+            part = _mapping(await _ask(ctx, p.vmid, "file-read", {"handle": handle, "count": chunk_size}))
             content += _decoded(part.get("buf-b64"))
-            whole = bool(part.get("eof")) or not part.get("count")
+            at_eof = bool(part.get("eof")) or not part.get("count")
     text = content.decode(errors="replace") if p.decode else base64.b64encode(content).decode()
-    return {"content": text, "bytes-read": len(content), **({} if whole else {"truncated": True})}
+    return {"content": text, "bytes-read": len(content), **({} if at_eof else {"truncated": True})}
 
 
 @method("POST", f"{_BASE}/file-write", where=Where.NODE, protected=True,
@@ -235,7 +235,7 @@ async def file_read(ctx: Context, p: ReadParameters) -> Answer:
 async def file_write(ctx: Context, p: WriteParameters) -> None:
     """Write a file in the guest. With ``encode=0``, the given content is already in base64."""
     content = base64.b64encode(p.content.encode()).decode() if p.encode else p.content
-    async with _opened(ctx, p.vmid, p.file, "wb") as handle:
+    async with _open_file(ctx, p.vmid, p.file, "wb") as handle:
         await _ask(ctx, p.vmid, "file-write", {"handle": handle, "buf-b64": content})
 
 
@@ -249,7 +249,7 @@ async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
 
 
 @contextlib.asynccontextmanager
-async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
+async def _open_file(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
     """Open a file in the guest for the duration of the block, and yield its handle.
 
     An error from closing the file is raised only if the file was written, because the agent may not report a
@@ -268,10 +268,10 @@ async def _opened(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterato
                 raise
 
 
-async def _start_program(ctx: Context, vmid: int, command: list[str], given: str | None) -> int:
+async def _start_program(ctx: Context, vmid: int, command: list[str], input_data: str | None) -> int:
     arguments: dict[str, object] = {"path": command[0], "arg": command[1:], "capture-output": True}
-    if given is not None:
-        arguments["input-data"] = base64.b64encode(given.encode()).decode()
+    if input_data is not None:
+        arguments["input-data"] = base64.b64encode(input_data.encode()).decode()
     pid = _mapping(await _ask(ctx, vmid, "exec", arguments)).get("pid")
     if not isinstance(pid, int):
         raise GuestError("the guest agent returned no process id for the command")
@@ -279,14 +279,14 @@ async def _start_program(ctx: Context, vmid: int, command: list[str], given: str
 
 
 async def _status(ctx: Context, vmid: int, pid: int) -> Answer:
-    told = _mapping(await _ask(ctx, vmid, "exec-status", {"pid": pid}))
-    shown: Answer = {key: told[key] for key in ("exited", "exitcode", "signal") if key in told}
+    status = _mapping(await _ask(ctx, vmid, "exec-status", {"pid": pid}))
+    result: Answer = {key: status[key] for key in ("exited", "exitcode", "signal") if key in status}
     for key in ("out", "err"):
-        if f"{key}-data" in told:
-            shown[f"{key}-data"] = _decoded(told[f"{key}-data"]).decode(errors="replace")
-        if told.get(f"{key}-truncated"):
-            shown[f"{key}-truncated"] = True
-    return shown
+        if f"{key}-data" in status:
+            result[f"{key}-data"] = _decoded(status[f"{key}-data"]).decode(errors="replace")
+        if status.get(f"{key}-truncated"):
+            result[f"{key}-truncated"] = True
+    return result
 
 
 def _mapping(value: object) -> Answer:

@@ -80,12 +80,14 @@ def appliance_settings(
 
     The guest's disks are imported from the OVA archive, or from the directory that contains the OVF file.
     """
-    place = manifest if manifest.suffix.lower() == ".ova" else manifest.parent
+    container = manifest if manifest.suffix.lower() == ".ova" else manifest.parent
     settings = {key: str(value) for key, value in machine_settings(machine).items()}
     for disk in machine.disks:
-        kept = f",format={format}" if format else ""
-        source = f"0,import-from={place / disk.file}" if disk.file else f"{disk.capacity / (1 << 30):.10g}"
-        settings[disk.key] = f"{storage}:{source}{kept}"
+        format_option = f",format={format}" if format else ""
+        source = (
+            f"0,import-from={container / disk.file}" if disk.file else f"{disk.capacity / (1 << 30):.10g}"
+        )
+        settings[disk.key] = f"{storage}:{source}{format_option}"
     for number, model in enumerate(machine.nics):
         address = f",macaddr={machine.macs[number]}" if number in machine.macs else ""
         settings[f"net{number}"] = f"model={model}{address}"

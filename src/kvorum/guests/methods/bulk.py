@@ -100,15 +100,19 @@ class StopAll(_NodeSelection):
 async def start_all(ctx: Context, p: StartAll) -> Work:
     """Start all VMs on this node (by default only those with onboot=1)."""
     manager = ctx.service(GuestManager)
-    every = p.force or p.vms is not None
-    wanted = [vmid for vmid in _chosen(ctx, p, "VM.PowerMgmt") if every or starts_at_boot(manager, vmid)]
-    asleep = [vmid for vmid in wanted if manager.running(vmid) is None]
+    ignore_onboot = p.force or p.vms is not None
+    selected = [
+        vmid
+        for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt")
+        if ignore_onboot or starts_at_boot(manager, vmid)
+    ]
+    stopped = [vmid for vmid in selected if manager.running(vmid) is None]
 
     workers = p.max_workers or WORKERS
 
     async def run(log: TaskLog) -> None:
-        others = await _ask_ha(ctx, "start", asleep, log)
-        await start_in_order(manager, others, log, workers)
+        unmanaged = await _ask_ha(ctx, "start", stopped, log)
+        await start_in_order(manager, unmanaged, log, workers)
 
     return Work("startall", "", run)
 
@@ -125,12 +129,12 @@ async def start_all(ctx: Context, p: StartAll) -> Work:
 async def stop_all(ctx: Context, p: StopAll) -> Work:
     """Stop all VMs on this node."""
     manager = ctx.service(GuestManager)
-    awake = [vmid for vmid in _chosen(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
+    running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
     async def run(log: TaskLog) -> None:
         workers = p.max_workers or WORKERS
-        others = await _ask_ha(ctx, "shutdown", awake, log, timeout=p.timeout)
-        await shut_down_in_order(manager, others, log, workers, timeout_s=p.timeout, force=p.force_stop)
+        unmanaged = await _ask_ha(ctx, "shutdown", running, log, timeout=p.timeout)
+        await shut_down_in_order(manager, unmanaged, log, workers, timeout_s=p.timeout, force=p.force_stop)
 
     return Work("stopall", "", run)
 
@@ -141,13 +145,13 @@ async def stop_all(ctx: Context, p: StopAll) -> Work:
 async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
     """Suspend all VMs."""
     manager = ctx.service(GuestManager)
-    awake = [vmid for vmid in _chosen(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
+    running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
-    async def one(vmid: int, log: TaskLog) -> None:
+    async def suspend(vmid: int, log: TaskLog) -> None:
         log.line(f"Suspending VM {vmid}")
         await manager.suspend(vmid)
 
-    return _work("suspendall", awake, p.max_workers, one)
+    return _work("suspendall", running, p.max_workers, suspend)
 
 
 @method(
@@ -162,12 +166,12 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
 async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     """Migrate all VMs of this node. Running VMs keep running."""
     manager, who = ctx.service(GuestManager), ctx.identity.name
-    here = _chosen(ctx, p, "VM.Migrate")
+    local_vmids = _selected_vmids(ctx, p, "VM.Migrate")
     if p.target == ctx.store.node:
         raise ParameterError({"target": f"the guests are already on node '{p.target}'; choose another node"})
     check_online(ctx, p.target)
 
-    async def one(vmid: int, log: TaskLog) -> None:
+    async def migrate(vmid: int, log: TaskLog) -> None:
         if (
             work := high_availability(ctx).work(HaRequest("migrate", vmid, who, target=p.target))
         ) is not None:
@@ -185,7 +189,7 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
         )
         await migration_of(ctx, options, _GuestLog(vmid, log)).run()
 
-    return _work("migrateall", here, p.max_workers or p.maxworkers or 1, one)
+    return _work("migrateall", local_vmids, p.max_workers or p.maxworkers or 1, migrate)
 
 
 async def _ask_ha(
@@ -196,17 +200,17 @@ async def _ask_ha(
     timeout: int | None = None,
 ) -> list[int]:
     """Ask HA to start or stop the guests that it manages. Returns the ids of the other guests."""
-    others = []
+    unmanaged = []
     for vmid in vmids:
         try:
             work = high_availability(ctx).work(HaRequest(action, vmid, ctx.identity.name, timeout))
             if work is None:
-                others.append(vmid)
+                unmanaged.append(vmid)
             else:
                 await work.run(log)
         except KvorumError as error:
             log.warn(f"VM {vmid}: {error}")
-    return others
+    return unmanaged
 
 
 class _GuestLog:
@@ -226,7 +230,7 @@ class _GuestLog:
         return
 
 
-def _chosen(ctx: Context, p: _NodeSelection, privilege: str) -> list[int]:
+def _selected_vmids(ctx: Context, p: _NodeSelection, privilege: str) -> list[int]:
     """Returns the ids of the guests that the request selects on this node, sorted.
 
     The caller needs ``privilege`` on each guest in ``p.vms``. If ``p.vms`` is not given, all guests are
@@ -236,13 +240,13 @@ def _chosen(ctx: Context, p: _NodeSelection, privilege: str) -> list[int]:
     this node, and ``NoQuorum`` if the cluster has no quorum.
     """
     manager = ctx.service(GuestManager)
-    here = sorted(record.vmid for record in manager.records())
+    local_vmids = sorted(record.vmid for record in manager.records())
     require_all_named(ctx, p.vms, privilege)
     for vmid in p.vms or ():
-        if vmid not in here:
+        if vmid not in local_vmids:
             raise ParameterError({"vms": f"VM {vmid} is not on node '{p.node}'"})
     manager.check_quorum()
-    return here if p.vms is None else sorted(set(p.vms))
+    return local_vmids if p.vms is None else sorted(set(p.vms))
 
 
 def check_online(ctx: Context, target: str) -> None:
@@ -256,11 +260,11 @@ def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -
 
     If ``vms`` is ``None``, the caller needs the privilege on ``/``.
     """
-    for place in ["/"] if vms is None else [f"/vms/{vmid}" for vmid in vms]:
-        ctx.require(place, privilege)
+    for path in ["/"] if vms is None else [f"/vms/{vmid}" for vmid in vms]:
+        ctx.require(path, privilege)
 
 
 def _work(
-    type: str, vmids: Sequence[int], workers: int | None, one: Callable[[int, TaskLog], Awaitable[None]]
+    type: str, vmids: Sequence[int], workers: int | None, action: Callable[[int, TaskLog], Awaitable[None]]
 ) -> Work:
-    return Work(type, "", lambda log: walk(vmids, workers or WORKERS, one, log))
+    return Work(type, "", lambda log: walk(vmids, workers or WORKERS, action, log))

@@ -125,8 +125,8 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
     original = plan.original(config, clone_options.snapshot)
     check_cloned(ctx, p.vmid, original)
     check_copied(ctx, config, original)
-    touched = [kind.id for copy in copies for kind in (copy.source, copy.target)]
-    clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, touched))
+    storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]
+    clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, storage_ids))
     cloudinit = plan.cloudinit_drives(config, clone_options.snapshot).values()
     targets = {copy.target.id for copy in copies}
     targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
@@ -163,11 +163,11 @@ async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
     """Check whether a virtual machine supports snapshots, linked clones or full copies."""
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
-    nodes = _nodes(ctx, config, storages)
-    return {"hasFeature": _has(storages, config, p.feature, p.snapname or ""), "nodes": nodes}
+    nodes = _eligible_nodes(ctx, config, storages)
+    return {"hasFeature": _has_feature(storages, config, p.feature, p.snapname or ""), "nodes": nodes}
 
 
-def _has(storages: Storages, config: GuestConfig, feature: str, snapshot: str) -> bool:
+def _has_feature(storages: Storages, config: GuestConfig, feature: str, snapshot: str) -> bool:
     try:
         if feature == "snapshot":
             Disks(storages, config.vmid, None).check(tree.disks(config))
@@ -179,23 +179,25 @@ def _has(storages: Storages, config: GuestConfig, feature: str, snapshot: str) -
         for disk in drives.values():
             assert disk.volume is not None
             kind = storages.of(disk.volume)
-            able = kind.capabilities
-            if kind.format(disk.volume) not in able.clones or (snapshot and not able.snapshot_clones):
+            capabilities = kind.capabilities
+            if kind.format(disk.volume) not in capabilities.clones or (
+                snapshot and not capabilities.snapshot_clones
+            ):
                 return False
     except KvorumError:
         return False
     return True
 
 
-def _nodes(ctx: Context, config: GuestConfig, storages: Storages) -> list[str]:
+def _eligible_nodes(ctx: Context, config: GuestConfig, storages: Storages) -> list[str]:
     """Returns this node, and all other nodes that can reach the guest's volumes on shared storage."""
-    here = ctx.store.node
+    local_node = ctx.store.node
     used = {disk.volume.storage for disk in config.disks.values() if disk.volume is not None}
     entries = {entry.id: entry for entry in storages.config().entries}
     return sorted(
         member.name
         for member in ctx.store.membership.members
-        if member.name == here
+        if member.name == local_node
         or all(
             name in entries and entries[name].shared and entries[name].available_on(member.name)
             for name in used

@@ -125,14 +125,14 @@ class WaitTaskParameters(Parameters):
 @method("POST", f"{_BASE}/start", permission=LoggedIn(), protected=True, task=True)
 async def start(ctx: Context, p: BulkStart) -> Work:
     """Bulk start or resume all guests on the cluster."""
-    return _work(ctx, p, "start", {}, wanted="stopped")
+    return _work(ctx, p, "start", {}, wanted_status="stopped")
 
 
 @method("POST", f"{_BASE}/shutdown", permission=LoggedIn(), protected=True, task=True)
 async def shutdown(ctx: Context, p: BulkShutdown) -> Work:
     """Bulk shutdown all guests on the cluster."""
-    given = {"force_stop": p.force_stop, "timeout": p.timeout}
-    return _work(ctx, p, "shutdown", given, wanted="running")
+    parameters = {"force_stop": p.force_stop, "timeout": p.timeout}
+    return _work(ctx, p, "shutdown", parameters, wanted_status="running")
 
 
 @method("POST", f"{_BASE}/suspend", permission=LoggedIn(), protected=True, task=True)
@@ -142,16 +142,16 @@ async def suspend(ctx: Context, p: BulkSuspend) -> Work:
         raise ParameterError({"statestorage": "can only be used with 'to-disk'"})
     if p.to_disk:
         _require_suspend_to_disk(ctx, p)
-    given = {"to_disk": p.to_disk, "statestorage": p.statestorage or ""}
-    return _work(ctx, p, "suspend", given, wanted="running")
+    parameters = {"to_disk": p.to_disk, "statestorage": p.statestorage or ""}
+    return _work(ctx, p, "suspend", parameters, wanted_status="running")
 
 
 @method("POST", f"{_BASE}/migrate", permission=LoggedIn(), protected=True, task=True)
 async def migrate(ctx: Context, p: BulkMigrate) -> Work:
     """Bulk migrate all guests on the cluster."""
     check_online(ctx, p.target)
-    given = {"target": p.target, "online": p.online, "with_local_disks": p.with_local_disks}
-    return _work(ctx, p, "migrate", given, privilege="VM.Migrate", workers=1)
+    parameters = {"target": p.target, "online": p.online, "with_local_disks": p.with_local_disks}
+    return _work(ctx, p, "migrate", parameters, privilege="VM.Migrate", workers=1)
 
 
 @method("POST", _PART, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -162,13 +162,13 @@ async def start_guest_task(ctx: Context, p: GuestTaskParameters) -> str:
     manager.check_quorum()
     if (work := _request_to_ha(ctx, p)) is not None:
         return ctx.service(TaskRunner).start(work, p.user)
-    acts: Mapping[Action, tuple[str, Callable[[TaskLog], Awaitable[None]]]] = {
+    actions: Mapping[Action, tuple[str, Callable[[TaskLog], Awaitable[None]]]] = {
         "start": ("qmstart", lambda log: _start(manager, p.vmid, log)),
         "shutdown": ("qmshutdown", lambda log: _shut_down(manager, p, log)),
         "suspend": ("qmsuspend", lambda log: _suspend(ctx, p, log)),
         "migrate": ("qmigrate", lambda log: migration_of(ctx, _options(ctx, p), log).run()),
     }
-    type, run = acts[p.action]
+    type, run = actions[p.action]
     return ctx.service(TaskRunner).start(Work(type, str(p.vmid), run), p.user)
 
 
@@ -227,9 +227,9 @@ async def _suspend(ctx: Context, p: GuestTaskParameters, log: TaskLog) -> None:
 def _require_suspend_to_disk(ctx: Context, p: BulkSuspend) -> None:
     """Raise ``PermissionDenied`` if the caller may not save these guests' memory to disk."""
     storage = "/storage" if p.statestorage is None else f"/storage/{p.statestorage}"
-    places = ["/vms"] if p.vms is None else [f"/vms/{vmid}" for vmid in p.vms]
-    wanted = [*((place, "VM.Config.Disk") for place in places), (storage, "Datastore.AllocateSpace")]
-    for path, privilege in wanted:
+    paths = ["/vms"] if p.vms is None else [f"/vms/{vmid}" for vmid in p.vms]
+    required = [*((vm_path, "VM.Config.Disk") for vm_path in paths), (storage, "Datastore.AllocateSpace")]
+    for path, privilege in required:
         ctx.require(path, privilege)
 
 
@@ -249,48 +249,52 @@ def _work(
     ctx: Context,
     p: _Bulk,
     action: Action,
-    given: Mapping[str, object],
+    parameters: Mapping[str, object],
     *,
-    wanted: str = "",
+    wanted_status: str = "",
     privilege: str = "VM.PowerMgmt",
     workers: int = 4,
 ) -> Work:
     """Returns the bulk task that applies ``action`` to the guests in ``p.vms``.
 
-    If ``p.vms`` is not given, the task covers all guests that have the status ``wanted``. An empty ``wanted``
-    matches any status.
+    If ``p.vms`` is not given, the task covers all guests whose status is ``wanted_status``. An empty
+    ``wanted_status`` matches any status.
 
     Raises ``PermissionDenied`` if the caller lacks ``privilege``, and ``ParameterError`` for a guest that
     does not exist.
     """
     require_all_named(ctx, p.vms, privilege)
-    places = owners(ctx.store.guests())
-    if unknown := sorted(set(p.vms or ()) - places.keys()):
+    nodes = owners(ctx.store.guests())
+    if unknown := sorted(set(p.vms or ()) - nodes.keys()):
         raise ParameterError({"vms": f"VM {unknown[0]} does not exist"})
-    told = {(node, one.vmid): one for node, found in read_records(ctx.store).items() for one in found}
-    target = given.get("target")
+    records = {
+        (node, guest.vmid): guest
+        for node, node_records in read_records(ctx.store).items()
+        for guest in node_records
+    }
+    target = parameters.get("target")
     vmids = [
         vmid
-        for vmid, node in places.items()
+        for vmid, node in nodes.items()
         if node != target
-        and (_should_include(told.get((node, vmid)), wanted) if p.vms is None else vmid in p.vms)
+        and (_should_include(records.get((node, vmid)), wanted_status) if p.vms is None else vmid in p.vms)
     ]
     peers, store, user = ctx.service(Peers), ctx.store, ctx.identity.name
 
-    async def one(vmid: int, log: TaskLog) -> None:
+    async def guest(vmid: int, log: TaskLog) -> None:
         node = owners(store.guests()).get(vmid)
         if node is None:
             raise KvorumError("it no longer exists")
-        question = {"action": action, "user": user, **given}
+        request = {"action": action, "user": user, **parameters}
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
-        upid = str(await peers.call(node, "POST", path, question, timeout=ASK_TIMEOUT_S))
+        upid = str(await peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
         log.line(f"VM {vmid}: {action} on node '{node}': {upid}")
         status = await _wait_for_task(peers, node, upid)
         if status != OK:
             raise KvorumError(status)
 
-    at_once = p.max_workers or p.maxworkers or workers
-    return Work(f"bulk{action}", "", lambda log: walk(vmids, at_once, one, log))
+    max_workers = p.max_workers or p.maxworkers or workers
+    return Work(f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log))
 
 
 async def _wait_for_task(peers: Peers, node: str, upid: str) -> str:
@@ -314,15 +318,15 @@ async def _wait_for_task(peers: Peers, node: str, upid: str) -> str:
             return str(status)
 
 
-def _should_include(record: GuestRecord | None, wanted: str) -> bool:
+def _should_include(record: GuestRecord | None, wanted_status: str) -> bool:
     """Returns whether a bulk action should include a guest, judging by the guest's status.
 
     ``record`` is what the guest's node has published about the guest. The guest is included if it has the
-    status ``wanted`` and is not a template. A paused guest counts as both ``running`` and ``stopped``.
+    status ``wanted_status`` and is not a template. A paused guest counts as both ``running`` and ``stopped``.
 
-    Without a record, or with an empty ``wanted``, there is nothing to compare, so the guest is included.
+    The guest is also included if it has no record, or if ``wanted_status`` is empty.
     """
-    if record is None or not wanted:
+    if record is None or not wanted_status:
         return True
-    stands_still = wanted == "stopped" and record.qmpstatus == "paused"
-    return not record.template and (record.status == wanted or stands_still)
+    counts_as_stopped = wanted_status == "stopped" and record.qmpstatus == "paused"
+    return not record.template and (record.status == wanted_status or counts_as_stopped)

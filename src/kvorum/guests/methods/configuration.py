@@ -9,7 +9,7 @@ from pydantic import Field
 from kvorum.access import put_in_pool, read_users, rights_on_guest
 from kvorum.core.errors import ParameterError
 from kvorum.guests.backup_jobs import guest_backup_jobs
-from kvorum.guests.change import Changes, ConfigChange, Say
+from kvorum.guests.change import Changes, ConfigChange, LogLine
 from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.config import Disk, GuestConfig, options, pending
 from kvorum.guests.config.drives import is_disk_key
@@ -99,9 +99,9 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     """Create a virtual machine, or restore one from a backup."""
     if p.archive:
         return await _restore_work(ctx, p, p.archive)
-    given = {"force": p.force, "live-restore": p.live_restore}
-    if alone := [name for name, value in given.items() if value]:
-        raise ParameterError(dict.fromkeys(alone, "can only be used with 'archive'"))
+    restore_flags = {"force": p.force, "live-restore": p.live_restore}
+    if misused := [name for name, value in restore_flags.items() if value]:
+        raise ParameterError(dict.fromkeys(misused, "can only be used with 'archive'"))
     check_may_create(ctx, p.vmid, p.pool)
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
@@ -122,11 +122,13 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         empty = GuestConfig.parse(p.vmid, "", manager.registry.path(p.vmid))
         async with (
             manager.exclusive(p.vmid, "create"),
-            unfinished.operation(p.vmid, "create", created=True, log=log) as under_way,
+            unfinished.operation(p.vmid, "create", created=True, log=log) as operation,
         ):
             await manager.registry.create(empty.edit({"lock": CREATE_LOCK}), who)
-            made = await VolumeCreator(storages, p.vmid, under_way, log.line, rates).create_volumes(settings)
-            await manager.registry.edit(p.vmid, made, frozenset({"lock"}), who=who)
+            with_volumes = await VolumeCreator(storages, p.vmid, operation, log.line, rates).create_volumes(
+                settings
+            )
+            await manager.registry.edit(p.vmid, with_volumes, frozenset({"lock"}), who=who)
         if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
         if p.start:
@@ -173,8 +175,8 @@ async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
     else:
         description = config.document.description
         settings = config.settings if p.current else config.applied().settings
-    trouble = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
-    return {**shown_settings(settings, description), **trouble, "digest": file.digest}
+    faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
+    return {**shown_settings(settings, description), **faults, "digest": file.digest}
 
 
 @method("GET", f"{_BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
@@ -271,12 +273,12 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
         if (volume := disk.volume) is not None:
             kind = storages.of(volume)
             drives[key] = Drive(str(kind.path(volume)), kind.format(volume))
-    links, free = {}, 3 + len(numbers)
+    links, next_fd = {}, 3 + len(numbers)
     for key, nic in config.nics.items():
         taps = nic.queues if nic.bridge else 0
-        links[key] = Link(tuple(range(free, free + taps)))
-        free += taps
-    tpm = free if "tpmstate0" in config.disks else None
+        links[key] = Link(tuple(range(next_fd, next_fd + taps)))
+        next_fd += taps
+    tpm = next_fd if "tpmstate0" in config.disks else None
     arguments = command_line(config, manager.starter.facts, Wiring(numbers, drives, links, tpm))
     return [*_by_option(arguments)] if p.pretty else [*arguments]
 
@@ -289,9 +291,9 @@ def _snapshot_config(config: GuestConfig, snapshot: str) -> GuestConfig:
 
 def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
     """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
-    shown = {key: options.shown(key, value) for key, value in settings.items()}
+    values = {key: options.shown(key, value) for key, value in settings.items()}
     secret = {"cipassword": MASK} if "cipassword" in settings else {}
-    return {**shown, **secret, **({"description": description} if description else {})}
+    return {**values, **secret, **({"description": description} if description else {})}
 
 
 def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
@@ -309,20 +311,20 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
     settings = with_generated_values(p.vmid, settings_of(p, CONFIG_OWN), mac_prefix(ctx))
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
-    present = ctx.service(GuestManager).registry.config(p.vmid)
-    check_change(ctx, settings, delete | revert, present)
-    check_drive_rights(ctx, p.vmid, settings, present)
+    config = ctx.service(GuestManager).registry.config(p.vmid)
+    check_change(ctx, settings, delete | revert, config)
+    check_drive_rights(ctx, p.vmid, settings, config)
     if settings.get("template") == "1":
         high_availability(ctx).check_template(p.vmid)
-    files = {disk.file for disk in present.disks.values() if disk.flag("replicate", True)}
+    files = {disk.file for disk in config.disks.values() if disk.flag("replicate", True)}
     new = {k: v for k, v in settings.items() if is_disk_key(k) and Disk.parse(v).file not in files}
     guest_replication(ctx).check_drives(p.vmid, new)
     return ConfigChange(settings, delete, revert, p.force, import_rates_kib_s(ctx, settings, None))
 
 
-async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, say: Say) -> None:
+async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, log_line: LogLine) -> None:
     await changes_of(ctx).make(
-        p.vmid, change, who=ctx.identity.name, digest=p.digest or "", skiplock=p.skiplock, say=say
+        p.vmid, change, who=ctx.identity.name, digest=p.digest or "", skiplock=p.skiplock, log_line=log_line
     )
 
 

@@ -97,22 +97,22 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
 
     manager = ctx.service(GuestManager)
     guest = manager.need_running(p.vmid)
-    shown = guest.config.vga.type
-    if shown.startswith("serial"):
-        raise GuestError(f"VM {p.vmid}: its display is {shown}; use 'termproxy'")
+    vga_type = guest.config.vga.type
+    if vga_type.startswith("serial"):
+        raise GuestError(f"VM {p.vmid}: its display is {vga_type}; use 'termproxy'")
     password = rfb.new_password() if p.generate_password else ""
 
-    async def talk(socket: WebSocket) -> str:
-        secret = password or found["ticket"]
+    async def relay(socket: WebSocket) -> str:
+        secret = password or console["ticket"]
         return await display.relay_vnc(socket, manager, guest, secret, demanded=p.generate_password)
 
-    found = offer(ctx, ConsoleSettings(_path(p.vmid), talk, id=str(p.vmid), greets=False))
+    console = offer(ctx, ConsoleSettings(_path(p.vmid), relay, id=str(p.vmid), greets=False))
     ca = ctx.store.read(_CA)
     answer = DisplayOffer(
-        port=found["port"],
-        ticket=found["ticket"],
-        upid=found["upid"],
-        user=found["user"],
+        port=console["port"],
+        ticket=console["ticket"],
+        upid=console["upid"],
+        user=console["user"],
         cert="" if ca is None else ca.text,
     )
     if password:
@@ -125,16 +125,16 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
 async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     """Creates a proxy connection to a serial port of the virtual machine."""
     guest, ports = ctx.service(GuestManager).need_running(p.vmid), ctx.service(SerialPorts)
-    there = sorted(key for key, value in guest.config.serials.items() if value == "socket")
-    if not there:
+    sockets = sorted(key for key, value in guest.config.serials.items() if value == "socket")
+    if not sockets:
         raise GuestError(
             f"VM {p.vmid} has no serial port; set 'serial0: socket', then stop the VM and start it again"
         )
-    port = p.serial or there[0]
-    if port not in there:
-        raise ParameterError({"serial": f"VM {p.vmid} has no '{port}'; it has {', '.join(there)}"})
-    wanted = ConsoleSettings(_path(p.vmid), lambda socket: ports.relay(socket, guest, port), id=str(p.vmid))
-    return offer(ctx, wanted)
+    port = p.serial or sockets[0]
+    if port not in sockets:
+        raise ParameterError({"serial": f"VM {p.vmid} has no '{port}'; it has {', '.join(sockets)}"})
+    settings = ConsoleSettings(_path(p.vmid), lambda socket: ports.relay(socket, guest, port), id=str(p.vmid))
+    return offer(ctx, settings)
 
 
 @method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)

@@ -184,7 +184,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         )
     if p.target_disk:
         _check_range(p.target_disk)
-    wanted = Reassignment(
+    request = Reassignment(
         vmid=p.vmid,
         key=p.disk,
         target_vmid=p.target_vmid,
@@ -194,16 +194,16 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         who=ctx.identity.name,
     )
     reassigner = Reassigner(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    volume = reassigner.check(wanted)
+    volume = reassigner.check(request)
     path = f"/storage/{volume.storage}"
     ctx.require(path, "Datastore.AllocateSpace")
-    if is_disk_key(wanted.target_key):
+    if is_disk_key(request.target_key):
         config = ctx.service(GuestManager).registry.config(p.vmid)
-        drive = {wanted.target_key: config.settings[p.disk]}
+        drive = {request.target_key: config.settings[p.disk]}
         guest_replication(ctx).check_drives(p.target_vmid, drive)
 
     async def run(log: TaskLog) -> None:
-        await reassigner.reassign(wanted, log)
+        await reassigner.reassign(request, log)
 
     return Work("qmmove", str(p.vmid), run)
 
@@ -216,8 +216,8 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
     With ``force``, or if a disk is already unused, its volume is destroyed.
     """
     keys = frozenset(words(p.idlist))
-    if wrong := sorted(key for key in keys if not is_disk_key(key) and not key.startswith("unused")):
-        raise ParameterError({"idlist": f"'{wrong[0]}' is not a disk; write keys such as scsi1, unused0"})
+    if invalid := sorted(key for key in keys if not is_disk_key(key) and not key.startswith("unused")):
+        raise ParameterError({"idlist": f"'{invalid[0]}' is not a disk; write keys such as scsi1, unused0"})
     check_change(ctx, {}, keys, ctx.service(GuestManager).registry.config(p.vmid))
     await changes_of(ctx).make(p.vmid, ConfigChange({}, keys, destroy=p.force), who=ctx.identity.name)
 
@@ -228,13 +228,13 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
     """Grow a disk to the given size, or by an amount such as +10G. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
-    held = ctx.service(GuestManager).held(p.vmid)
+    is_busy = ctx.service(GuestManager).held(p.vmid)
     check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)
-    await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock or held)
+    await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock or is_busy)
 
     async def run(log: TaskLog) -> None:
         await changes.grow(
-            p.vmid, p.disk, p.size, who=who, digest=p.digest or "", skiplock=p.skiplock, say=log.line
+            p.vmid, p.disk, p.size, who=who, digest=p.digest or "", skiplock=p.skiplock, log_line=log.line
         )
 
     return Work("resize", str(p.vmid), run)
@@ -247,20 +247,20 @@ async def resize(ctx: Context, p: ResizeParameters) -> Work:
         ))  # fmt: skip
 async def import_disk(ctx: Context, p: ImportParameters) -> Work:
     """Import an external disk image as an unused disk in a VM (or as ``target-disk``)."""
-    wanted = p.target_disk or p.target_disk_too
+    target_key = p.target_disk or p.target_disk_too
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
     manager.check_quorum()
     manager.check_unlocked(manager.registry.config(p.vmid))
-    if wanted and not is_disk_key(wanted):
+    if target_key and not is_disk_key(target_key):
         raise ParameterError(
-            {"target-disk": f"'{wanted}' is not a disk; write {', '.join(BUSES)}, then a number"}
+            {"target-disk": f"'{target_key}' is not a disk; write {', '.join(BUSES)}, then a number"}
         )
-    if wanted:
-        _check_range(wanted)
+    if target_key:
+        _check_range(target_key)
     kind = storages.get(p.storage)
-    if wanted:
-        guest_replication(ctx).check_drives(p.vmid, {wanted: f"{p.storage}:0"})
+    if target_key:
+        guest_replication(ctx).check_drives(p.vmid, {target_key: f"{p.storage}:0"})
     rate = rate_kib_s(ctx, "restore", p.bwlimit, [p.storage])
     kind.check_new(p.format)
     await check_importable(Path(p.source), raw=p.format == "raw")
@@ -269,31 +269,31 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
         log.line(f"importing disk '{p.source}' to VM {p.vmid} ...")
         async with (
             manager.exclusive(p.vmid, "import disk"),
-            unfinished.operation(p.vmid, "import disk", log=log) as under_way,
+            unfinished.operation(p.vmid, "import disk", log=log) as operation,
         ):
-            made = await kind.import_disk(
-                p.vmid, Path(p.source), p.format, log.progress, under_way.reserving, rate * 1024
+            volume = await kind.import_disk(
+                p.vmid, Path(p.source), p.format, log.progress, operation.reserving, rate * 1024
             )
             config = manager.registry.config(p.vmid)
             running = manager.running(p.vmid) is not None
-            key = wanted if wanted and not running else config.free_unused
-            size = await kind.size(made)
+            key = target_key if target_key and not running else config.free_unused
+            size = await kind.size(volume)
             disk = (
-                Disk(str(made), {})
+                Disk(str(volume), {})
                 if key.startswith("unused")
-                else Disk.parse(str(made)).with_volume(made, size)
+                else Disk.parse(str(volume)).with_volume(volume, size)
             )
-            order, sentence = boot_order_for_new_disk(config, {key: str(disk)})
+            order, notice = boot_order_for_new_disk(config, {key: str(disk)})
             # The drive's former volume becomes unused if it belongs to the guest.
             changed = config.changed({key: str(disk), **order}, frozenset())
             await manager.registry.replace(config, changed, who=who)
-        log.line(f"{key}: successfully imported disk '{made}'")
-        if sentence:
-            log.line(sentence)
-        if wanted and running:
-            log.line(f"{wanted}: attaching '{made}' to the running VM")
-            attach = ConfigChange({wanted: str(Disk(str(made), {}).with_volume(made, size))})
-            await changes_of(ctx).make(p.vmid, attach, who=who, say=log.line)
+        log.line(f"{key}: successfully imported disk '{volume}'")
+        if notice:
+            log.line(notice)
+        if target_key and running:
+            log.line(f"{target_key}: attaching '{volume}' to the running VM")
+            attach = ConfigChange({target_key: str(Disk(str(volume), {}).with_volume(volume, size))})
+            await changes_of(ctx).make(p.vmid, attach, who=who, log_line=log.line)
 
     return Work("imgcopy", str(p.vmid), run)
 

@@ -48,7 +48,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
     """List the volumes, files and locks that interrupted operations or former guests left on this node."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
-    return [msgspec.to_builtins(left) for left in await ctx.service(Leftovers).found()]
+    return [msgspec.to_builtins(leftover) for leftover in await ctx.service(Leftovers).found()]
 
 
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,
@@ -57,14 +57,14 @@ async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
     """Clean up after interrupted operations now."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
-    left = ctx.service(Leftovers)
+    service = ctx.service(Leftovers)
     ctx.service(GuestManager).check_quorum()
 
     async def run(log: TaskLog) -> None:
         if p.last_state is not None:
-            await left.forget(p.last_state, log)
+            await service.forget(p.last_state, log)
         else:
-            await left.clean(log, orphans=p.orphans)
+            await service.clean(log, orphans=p.orphans)
 
     return Work("qmcleanup", "", run)
 
@@ -86,11 +86,11 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
     vmids = manager.registry.vmids()
     if p.vmid is not None and p.vmid not in vmids:
         raise GuestError(f"VM {p.vmid} is not on node '{ctx.store.node}'")
-    looking = Rescan(manager, ctx.service(Storages))
+    scanner = Rescan(manager, ctx.service(Storages))
 
     async def run(log: TaskLog) -> None:
         if p.dryrun:
             log.line("NOTE: running in dry-run mode, won't write changes out!")
-        await looking.run([p.vmid] if p.vmid is not None else vmids, log, who, dry_run=p.dryrun)
+        await scanner.run([p.vmid] if p.vmid is not None else vmids, log, who, dry_run=p.dryrun)
 
     return Work("qmrescan", str(p.vmid or ""), run)

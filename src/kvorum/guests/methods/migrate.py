@@ -99,13 +99,11 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     local, needed = [], set()
-    for volume, each in {
-        each.volume: each for each in volume_references(config) if not each.snapshot
-    }.items():
-        entry, disk = storages.config().get(volume.storage), each.disk
+    for volume, ref in {ref.volume: ref for ref in volume_references(config) if not ref.snapshot}.items():
+        entry, disk = storages.config().get(volume.storage), ref.disk
         needed.add(volume.storage)
         if not entry.shared:
-            unused = each.key.startswith("unused")
+            unused = ref.key.startswith("unused")
             size = disk.size_bytes or 0
             local.append({"volid": str(volume), "cdrom": disk.is_cdrom, "is_unused": unused, "size": size})
     allowed, refused = [], {}
@@ -150,8 +148,8 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     if manager.running(p.vmid) is not None and not p.online:
         raise GuestError(f"can't migrate running VM {p.vmid} without --online")
     manager.check_unlocked(manager.registry.config(p.vmid))
-    wanted = HaRequest("migrate", p.vmid, ctx.identity.name, target=p.target)
-    if (work := high_availability(ctx).work(wanted)) is not None:
+    request = HaRequest("migrate", p.vmid, ctx.identity.name, target=p.target)
+    if (work := high_availability(ctx).work(request)) is not None:
         return work
     _check_target_storages(ctx, targets)
 
@@ -177,11 +175,11 @@ def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migra
 
 
 def migration_rate(
-    ctx: Context, vmid: int, asked: int | None, targets: Mapping[str, str] | None = None
+    ctx: Context, vmid: int, requested: int | None, targets: Mapping[str, str] | None = None
 ) -> int:
     """Returns the speed limit of a guest's migration, in KiB/s; 0 for none. Raises ``KvorumError``."""
     config, storages = ctx.service(GuestManager).registry.config(vmid), ctx.service(Storages).config()
-    return rate_kib_s(ctx, "migration", asked, copied_storages(config, storages, targets))
+    return rate_kib_s(ctx, "migration", requested, copied_storages(config, storages, targets))
 
 
 def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:

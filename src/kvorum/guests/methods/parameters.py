@@ -26,23 +26,23 @@ def _text(value: object) -> object:
 Setting = Annotated[str | None, BeforeValidator(_text)]
 
 
-def refused(why: str) -> AfterValidator:
+def refused(reason: str) -> AfterValidator:
     """Returns a validator for an unsupported parameter. It accepts only an empty or false value.
 
-    This lets clients send the parameter's default value. Any other value is refused with the reason ``why``,
+    This lets clients send the parameter's default value. Any other value is refused with ``reason``,
     instead of being ignored silently.
     """
 
     def check(value: object) -> object:
         if value:
-            raise ValueError(why)
+            raise ValueError(reason)
         return value
 
     return AfterValidator(check)
 
 
 LONGEST_SETTING = 8192
-_LONGEST = {"sshkeys": 65_536, "tags": 2048}
+_MAX_LENGTHS = {"sshkeys": 65_536, "tags": 2048}
 
 
 SkipLock = Annotated[RootBoolean, Field(description="Ignore the lock of the VM. Only for root.")]
@@ -63,32 +63,34 @@ def with_settings(base: type[P]) -> type[P]:
         if field not in base.model_fields:
             alias = key if "-" in key else None
             setting = options.option(key)
-            about = (
+            description = (
                 meaning(key) if setting.type == "boolean" else f"{meaning(key)} Allowed: {setting.allowed}."
             )
-            described = Annotated[Setting, WithJsonSchema({"type": setting.type, "description": about})]
-            fields[field] = (described, Field(default=None, alias=alias))
+            annotation = Annotated[
+                Setting, WithJsonSchema({"type": setting.type, "description": description})
+            ]
+            fields[field] = (annotation, Field(default=None, alias=alias))
     return create_model(
         base.__name__, __base__=base, __module__=base.__module__, __doc__=base.__doc__, **fields
     )
 
 
-def settings_of(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
+def settings_of(parameters: Parameters, non_settings: frozenset[str]) -> dict[str, str]:
     """Returns the given settings, checked and normalized. Leaves out those without a value.
 
-    ``own`` names the parameters that are not settings. Raises ``ParameterError`` with a message for each
-    invalid setting.
+    ``non_settings`` names the parameters that are not settings. Raises ``ParameterError`` with a message for
+    each invalid setting.
     """
-    return {key: value for key, value in _given(parameters, own).items() if value}
+    return {key: value for key, value in _checked_settings(parameters, non_settings).items() if value}
 
 
-def emptied(parameters: Parameters, own: frozenset[str]) -> frozenset[str]:
+def emptied(parameters: Parameters, non_settings: frozenset[str]) -> frozenset[str]:
     """Returns the keys of the settings that are empty in the request. An empty value deletes a setting.
 
     Raises ``ParameterError`` if a drive has an empty value, because drives must be removed with the parameter
     ``delete``.
     """
-    keys = frozenset(key for key, value in _given(parameters, own).items() if not value)
+    keys = frozenset(key for key, value in _checked_settings(parameters, non_settings).items() if not value)
     if drives := sorted(key for key in keys if is_disk_key(key) or key == "cdrom"):
         raise ParameterError(
             {key: f"the value is empty; to remove the drive, use delete={key}" for key in drives}
@@ -96,12 +98,12 @@ def emptied(parameters: Parameters, own: frozenset[str]) -> frozenset[str]:
     return keys
 
 
-def _given(parameters: Parameters, own: frozenset[str]) -> dict[str, str]:
-    given = parameters.model_dump(exclude_none=True, by_alias=True)
+def _checked_settings(parameters: Parameters, non_settings: frozenset[str]) -> dict[str, str]:
+    values = parameters.model_dump(exclude_none=True, by_alias=True)
     result, errors = {}, {}
-    for key, value in given.items():
+    for key, value in values.items():
         try:
-            if key not in own:
+            if key not in non_settings:
                 _check_length(key, str(value))
                 result[key] = options.normalize(key, str(value))
         except ValueError as error:
@@ -117,8 +119,8 @@ def _check_length(key: str, value: str) -> None:
     The length is limited because every node stores the configuration, and some values are also sent in
     messages between nodes.
     """
-    if len(value) > (most := _LONGEST.get(key, LONGEST_SETTING)):
-        raise ValueError(f"the value has {len(value)} characters; at most {most} are allowed")
+    if len(value) > (limit := _MAX_LENGTHS.get(key, LONGEST_SETTING)):
+        raise ValueError(f"the value has {len(value)} characters; at most {limit} are allowed")
 
 
 def words(text: str | None) -> list[str]:
@@ -135,10 +137,10 @@ def storage_map(text: str | None) -> Mapping[str, str]:
     """
     result: dict[str, str] = {}
     for word in words(text):
-        here, colon, there = word.partition(":")
+        source, colon, target = word.partition(":")
         if word == "1":
             continue
-        if colon and (not here or not there):
+        if colon and (not source or not target):
             raise ParameterError({"targetstorage": f"'{word}' is not a pair; write SOURCE:TARGET"})
-        result[here if colon else "*"] = there if colon else word
+        result[source if colon else "*"] = target if colon else word
     return result

@@ -19,20 +19,20 @@ from kvorum.storage import rate_kib_s as rate_of
 from kvorum.store.options import cluster_option
 
 
-def rate_kib_s(ctx: Context, operation: str, asked: int | None, storages: Iterable[str]) -> int:
+def rate_kib_s(ctx: Context, operation: str, requested: int | None, storages: Iterable[str]) -> int:
     """Returns the bandwidth limit for a copy that uses these storages, in KiB/s; 0 for no limit.
 
     If ``storages`` is empty, the cluster's limit applies, and only users who may change the cluster's options
     (``Sys.Modify``) may exceed it. Raises ``StorageError`` for a storage that does not exist.
     """
     config = ctx.service(Storages).config()
-    touched = [
+    used = [
         UsedStorage(
             config.get(name).options.get("bwlimit", ""), ctx.allowed(f"/storage/{name}", "Datastore.Allocate")
         )
         for name in sorted(set(storages))
     ] or [UsedStorage("", ctx.allowed("/", "Sys.Modify"))]
-    return rate_of(operation, asked, cluster_option(ctx.store, "bwlimit"), touched)
+    return rate_of(operation, requested, cluster_option(ctx.store, "bwlimit"), used)
 
 
 def copied_storages(
@@ -44,11 +44,11 @@ def copied_storages(
     because the migration reports that error itself.
     """
     copied: set[str] = set()
-    for here in {each.volume.storage for each in volume_references(config) if not each.snapshot}:
-        shared = storages.get(here).shared
-        there = target_storage(targets or {}, here, shared=shared)
-        if not shared or there != here:
-            copied |= {here, there}
+    for source in {ref.volume.storage for ref in volume_references(config) if not ref.snapshot}:
+        shared = storages.get(source).shared
+        target = target_storage(targets or {}, source, shared=shared)
+        if not shared or target != source:
+            copied |= {source, target}
     return [entry.id for entry in storages.entries if entry.id in copied]
 
 
@@ -60,7 +60,7 @@ def _volume(key: str, source: str) -> VolumeId:
         raise ParameterError({key: text}) from None
 
 
-def import_rates_kib_s(ctx: Context, settings: Mapping[str, str], asked: int | None) -> dict[str, int]:
+def import_rates_kib_s(ctx: Context, settings: Mapping[str, str], requested: int | None) -> dict[str, int]:
     """Returns the bandwidth limit in KiB/s for each drive that has the option ``import-from``, by key.
 
     Imports use the limit that is configured for ``restore``, as in Proxmox VE's API schema. Raises
@@ -74,5 +74,5 @@ def import_rates_kib_s(ctx: Context, settings: Mapping[str, str], asked: int | N
         source = disk.options.get("import-from", "")
         if source and disk.volume is not None:
             from_storage = [] if source.startswith("/") else [_volume(key, source).storage]
-            rates[key] = rate_kib_s(ctx, "restore", asked, [disk.volume.storage, *from_storage])
+            rates[key] = rate_kib_s(ctx, "restore", requested, [disk.volume.storage, *from_storage])
     return rates

@@ -55,38 +55,38 @@ def privileges(key: str, value: str) -> frozenset[str]:
 
 
 def check_change(
-    ctx: Context, settings: Mapping[str, str], gone: Iterable[str], present: GuestConfig
+    ctx: Context, settings: Mapping[str, str], removed: Iterable[str], config: GuestConfig
 ) -> None:
-    """Check that the caller may set ``settings``, and may delete or revert the keys in ``gone``.
+    """Check that the caller may set ``settings``, and may delete or revert the keys in ``removed``.
 
     Raises ``PermissionDenied``.
     """
-    path, waiting = f"/vms/{present.vmid}", present.pending
-    sources = (settings, present.settings, present.unread, waiting.changes, waiting.unread)
-    for key in sorted({*settings, *gone}):
-        values = [each[key] for each in sources if key in each] or [""]
+    path, pending = f"/vms/{config.vmid}", config.pending
+    sources = (settings, config.settings, config.unread, pending.changes, pending.unread)
+    for key in sorted({*settings, *removed}):
+        values = [source[key] for source in sources if key in source] or [""]
         for privilege in sorted(frozenset[str]().union(*(privileges(key, value) for value in values))):
             if not ctx.allowed(path, privilege):
                 raise PermissionDenied(f"Permission check failed ({path}, {privilege}): '{key}'")
         for value in values:
             _check_root_only(ctx, key, value)
-    check_host_resources(ctx, settings, present)
+    check_host_resources(ctx, settings, config)
 
 
 def check_host_resources(
-    ctx: Context, settings: Mapping[str, str], present: GuestConfig | None = None
+    ctx: Context, settings: Mapping[str, str], config: GuestConfig | None = None
 ) -> None:
     """Check that the caller may use the host devices, snippets and bridges that ``settings`` refer to.
 
-    ``present`` is the guest's current configuration. Snippets and bridges are checked only if their settings
+    ``config`` is the guest's current configuration. Snippets and bridges are checked only if their settings
     change. Raises ``PermissionDenied``.
     """
-    had = present.settings if present is not None else {}
+    previous = config.settings if config is not None else {}
     for key, value in sorted(settings.items()):
         _check_root_only(ctx, key, value)
-        if key == "cicustom" and value != had.get(key):
+        if key == "cicustom" and value != previous.get(key):
             _check_snippets(ctx, value)
-    check_cards(ctx, settings, had)
+    check_cards(ctx, settings, previous)
 
 
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
@@ -105,15 +105,15 @@ def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     check_cards(ctx, settings, {})
 
 
-def check_cards(ctx: Context, settings: Mapping[str, str], had: Mapping[str, str]) -> None:
+def check_cards(ctx: Context, settings: Mapping[str, str], previous: Mapping[str, str]) -> None:
     """Check that the caller may use the bridges and VLANs of the network cards in ``settings``.
 
-    ``had`` contains the guest's previous settings. A card whose bridge and VLANs are unchanged is not
+    ``previous`` contains the guest's previous settings. A card whose bridge and VLANs are unchanged is not
     checked. Raises ``PermissionDenied``.
     """
     for key, value in sorted(settings.items()):
         if _family(key) == "net" and (
-            key not in had or _bridge_and_vlans(value) != _bridge_and_vlans(had[key])
+            key not in previous or _bridge_and_vlans(value) != _bridge_and_vlans(previous[key])
         ):
             _check_bridge(ctx, key, Nic.parse(value))
 
@@ -139,8 +139,8 @@ def _check_root_only(ctx: Context, key: str, value: str) -> None:
     """Raise ``PermissionDenied`` if only root may set or remove this value, and the caller is not root."""
     if is_root(ctx) or not _root_only(key, value):
         return
-    what = f"set or remove '{key}: {value}'" if value else f"change '{key}'"
-    raise PermissionDenied(f"only root can {what}; ask root to make this change")
+    action = f"set or remove '{key}: {value}'" if value else f"change '{key}'"
+    raise PermissionDenied(f"only root can {action}; ask root to make this change")
 
 
 def _root_only(key: str, value: str) -> bool:

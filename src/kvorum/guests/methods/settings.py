@@ -19,15 +19,17 @@ class _WithSettings(Parameters):
 
     @model_validator(mode="before")
     @classmethod
-    def _no_unused(cls, given: dict[str, object]) -> dict[str, object]:
+    def _no_unused(cls, values: dict[str, object]) -> dict[str, object]:
         """Raise ``ParameterError`` if the request sets ``unused0``, ``unused1``, and so on.
 
         The API documents these settings, but only Kvorum itself may set them.
         """
-        if wrong := sorted(name for name in given if re.fullmatch(r"unused\d+", name)):
-            why = "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
-            raise ParameterError(dict.fromkeys(wrong, why))
-        return given
+        if unused_keys := sorted(name for name in values if re.fullmatch(r"unused\d+", name)):
+            reason = (
+                "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
+            )
+            raise ParameterError(dict.fromkeys(unused_keys, reason))
+        return values
 
 
 class CreateBase(_WithSettings):

@@ -26,7 +26,7 @@ from kvorum.interface import (
 )
 
 _BASE = "/nodes/{node}/qemu/{vmid}/snapshot"
-_ONE = f"{_BASE}/{{snapname}}"
+_SNAPSHOT = f"{_BASE}/{{snapname}}"
 _VM = "/vms/{vmid}"
 _NOTES_BYTES = 8 << 10
 
@@ -89,14 +89,14 @@ async def take(ctx: Context, p: TakeParameters) -> Work:
     return Work("qmsnapshot", str(p.vmid), run)
 
 
-@method("GET", _ONE, permission=LoggedIn())
+@method("GET", _SNAPSHOT, permission=LoggedIn())
 async def directory(ctx: Context, p: SnapshotPath) -> list[dict[str, str]]:
     """Directory index of a snapshot."""
     return [{"cmd": name} for name in ("config", "rollback")]
 
 
-@method("DELETE", _ONE, permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True, task=True,
-        commands=(Command("qm delsnapshot", "vmid", "snapname"),))  # fmt: skip
+@method("DELETE", _SNAPSHOT, permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True,
+        task=True, commands=(Command("qm delsnapshot", "vmid", "snapname"),))  # fmt: skip
 async def delete(ctx: Context, p: DeleteParameters) -> Work:
     """Delete a VM snapshot."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
@@ -108,15 +108,15 @@ async def delete(ctx: Context, p: DeleteParameters) -> Work:
     return Work("qmdelsnapshot", str(p.vmid), run)
 
 
-@method("POST", f"{_ONE}/rollback", where=Where.NODE, protected=True, task=True,
+@method("POST", f"{_SNAPSHOT}/rollback", where=Where.NODE, protected=True, task=True,
         permission=Privilege(_VM, "VM.Snapshot", "VM.Snapshot.Rollback", any_of=True),
         commands=(Command("qm rollback", "vmid", "snapname"),))  # fmt: skip
 async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     """Rollback VM state to specified snapshot."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     manager, ha, start = ctx.service(GuestManager), high_availability(ctx), HaRequest("start", p.vmid, who)
-    _, found = await snapshots.check_rollback(p.vmid, p.snapname)
-    if found.wakes and manager.running(p.vmid) is None and ha.work(start) is not None:
+    _, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
+    if snapshot.wakes and manager.running(p.vmid) is None and ha.work(start) is not None:
         raise Conflict(
             f"snapshot '{p.snapname}' includes memory, so a rollback would start VM {p.vmid}, which HA "
             f"manages; start it first (qm start {p.vmid}), or set its HA state to 'ignored'"
@@ -124,7 +124,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
 
     async def run(log: TaskLog) -> None:
         await snapshots.roll_back(p.vmid, p.snapname, who=who, log=log)
-        if not p.start or found.wakes:
+        if not p.start or snapshot.wakes:
             return
         if (request := ha.work(start)) is not None:
             await request.run(log)
@@ -134,17 +134,19 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     return Work("qmrollback", str(p.vmid), run)
 
 
-@method("GET", f"{_ONE}/config", where=Where.NODE,
+@method("GET", f"{_SNAPSHOT}/config", where=Where.NODE,
         permission=Privilege(_VM, "VM.Snapshot", "VM.Snapshot.Rollback", "VM.Audit",
                              any_of=True))  # fmt: skip
 async def read(ctx: Context, p: SnapshotPath) -> dict[str, object]:
     """Get snapshot configuration."""
     config = Registry(ctx.store).config(p.vmid)
-    found = tree.snapshot(config, p.snapname)
-    return shown_settings(reading.read(config.document, found.name).settings, found.description)
+    snapshot = tree.snapshot(config, p.snapname)
+    return shown_settings(reading.read(config.document, snapshot.name).settings, snapshot.description)
 
 
-@method("PUT", f"{_ONE}/config", permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True)
+@method(
+    "PUT", f"{_SNAPSHOT}/config", permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True
+)
 async def describe(ctx: Context, p: DescribeParameters) -> None:
     """Update snapshot metadata."""
     if p.description is not None:

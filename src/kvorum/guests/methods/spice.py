@@ -93,8 +93,8 @@ async def channel(ctx: Context, p: SpiceSocketParameters) -> WebSocketHandler:
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Console)")
     guest = manager.need_running(p.vmid)
 
-    async def talk(socket: WebSocket) -> None:
+    async def relay(socket: WebSocket) -> None:
         if reason := await relay_channel(socket, manager, guest, session):
             raise KvorumError(reason)
 
-    return talk
+    return relay

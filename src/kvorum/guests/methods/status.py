@@ -144,8 +144,8 @@ class ResumeParameters(GuestPath):
 )
 async def index(ctx: Context, p: ListParameters) -> Encoded[list[Row]]:
     """Virtual machine index (per node)."""
-    rows, may = ctx.service(GuestManager).rows(), ctx.rights()
-    return Encoded.rows(row for vmid, row in rows if may(f"/vms/{vmid}", "VM.Audit"))
+    rows, allowed = ctx.service(GuestManager).rows(), ctx.rights()
+    return Encoded.rows(row for vmid, row in rows if allowed(f"/vms/{vmid}", "VM.Audit"))
 
 
 @method("GET", _BASE, permission=LoggedIn())
@@ -181,8 +181,8 @@ async def current(ctx: Context, p: GuestPath) -> Row:
         config = manager.registry.config(p.vmid)
         row["agent"] = config.agent.enabled
         row["serial"] = bool(config.serials)
-        if lacking := manager.starter.resources.unenforced_limits_warning(config):
-            row["kvorum-limits"] = lacking
+        if warning := manager.starter.resources.unenforced_limits_warning(config):
+            row["kvorum-limits"] = warning
     return {**row, "ha": high_availability(ctx).status(p.vmid)}
 
 
@@ -213,8 +213,8 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
     """Stop virtual machine. The qemu process will exit immediately."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "stop")
-    wanted = HaRequest("stop", p.vmid, ctx.identity.name)
-    if not p.without_quorum and (work := high_availability(ctx).work(wanted)) is not None:
+    request = HaRequest("stop", p.vmid, ctx.identity.name)
+    if not p.without_quorum and (work := high_availability(ctx).work(request)) is not None:
         return work
 
     async def run(log: TaskLog) -> None:
@@ -244,8 +244,8 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     """Shut down the VM: press its power button and wait. With ``forceStop``, stop it after the timeout."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "shutdown")
-    wanted = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
-    if not p.without_quorum and (work := high_availability(ctx).work(wanted)) is not None:
+    request = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
+    if not p.without_quorum and (work := high_availability(ctx).work(request)) is not None:
         return work
     if not manager.held(p.vmid):
         manager.need_running(p.vmid)
@@ -356,19 +356,19 @@ def _check_can_end(
 
 
 def require_suspend_to_disk(
-    ctx: Context, vmid: int, flag: str, to_disk: bool, place: str, storage: str | None
+    ctx: Context, vmid: int, flag_name: str, to_disk: bool, storage_name: str, storage: str | None
 ) -> None:
     """Check that the caller may save a guest's memory to this storage.
 
     Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
-    without ``to_disk``. The message of the ``ParameterError`` uses the API's names for these two parameters:
-    ``place`` holds the name for ``storage``, and ``flag`` the name for ``to_disk``.
+    without ``to_disk``. ``flag_name`` and ``storage_name`` are the API's names for ``to_disk`` and
+    ``storage``. The ``ParameterError`` uses these names.
     """
     if not to_disk:
         if storage is not None:
-            raise ParameterError({place: f"can only be used with '{flag}'"})
+            raise ParameterError({storage_name: f"can only be used with '{flag_name}'"})
         return
-    chosen = storage or place_of_memory(ctx.service(GuestManager).registry.config(vmid))
-    wanted = [(f"/vms/{vmid}", "VM.Config.Disk"), (f"/storage/{chosen}", "Datastore.AllocateSpace")]
-    for path, privilege in wanted:
+    state_storage = storage or place_of_memory(ctx.service(GuestManager).registry.config(vmid))
+    required = [(f"/vms/{vmid}", "VM.Config.Disk"), (f"/storage/{state_storage}", "Datastore.AllocateSpace")]
+    for path, privilege in required:
         ctx.require(path, privilege)

@@ -29,8 +29,8 @@ def transport(store: Store, type: str | None = None, network: str | None = None)
         try:
             ipaddress.ip_network(network, strict=False)
         except ValueError:
-            sentence = f"'{network}' is not a network; write for example 198.51.100.0/24"
-            raise ParameterError({"migration_network": sentence}) from None
+            message = f"'{network}' is not a network; write for example 198.51.100.0/24"
+            raise ParameterError({"migration_network": message}) from None
     options = cluster_transport(store)
     return Transport(
         secure=(type or options.get("type", "secure")) == "secure",

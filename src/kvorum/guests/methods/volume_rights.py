@@ -34,21 +34,21 @@ ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
 
 
 def check_drive_rights(
-    ctx: Context, vmid: int, settings: Mapping[str, str], present: GuestConfig | None
+    ctx: Context, vmid: int, settings: Mapping[str, str], config: GuestConfig | None
 ) -> None:
     """Check that the caller may use the drives and the ``vmstatestorage`` in these settings.
 
-    ``present`` is the guest's current configuration, or ``None`` for a new guest. Raises ``PermissionDenied``
+    ``config`` is the guest's current configuration, or ``None`` for a new guest. Raises ``PermissionDenied``
     if a privilege is missing, and ``ParameterError`` for a volume that can't be used as a disk.
     """
     for key, value in settings.items():
         if is_disk_key(key) or (key.startswith("unused") and key[6:].isdigit()):
-            _check_drive(ctx, vmid, key, Disk.parse(value), present)
-        elif key == "vmstatestorage" and (present is None or value != present.text(key)):
+            _check_drive(ctx, vmid, key, Disk.parse(value), config)
+        elif key == "vmstatestorage" and (config is None or value != config.text(key)):
             ctx.require(f"/storage/{value}", "Datastore.AllocateSpace")
 
 
-def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestConfig | None) -> None:
+def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, config: GuestConfig | None) -> None:
     source = disk.options.get("import-from", "")
     for file in (disk.file, source):
         if file.startswith("/") and not is_root(ctx):
@@ -58,22 +58,22 @@ def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, present: GuestCo
     if ":" in source and not source.startswith("/"):
         _check_source(ctx, vmid, key, VolumeId.parse(source))
     volume = disk.volume
-    made = not disk.is_cdrom and (source or disk.new_size_gib is not None)
-    if volume is None or made or new_drive_storage(disk) is not None:
+    is_new = not disk.is_cdrom and (source or disk.new_size_gib is not None)
+    if volume is None or is_new or new_drive_storage(disk) is not None:
         return
-    if why := content_type_error(disk):
-        raise ParameterError({key: why})
-    has = volume_references(present) if present is not None else []
-    has = [each for each in has if each.volume == volume and not each.snapshot]
-    writable = any(not each.key.startswith("unused") and not _only_read(each.disk) for each in has)
-    if not writable and not (_only_read(disk) and any(_only_read(each.disk) for each in has)):
+    if problem := content_type_error(disk):
+        raise ParameterError({key: problem})
+    refs = volume_references(config) if config is not None else []
+    refs = [ref for ref in refs if ref.volume == volume and not ref.snapshot]
+    writable = any(not ref.key.startswith("unused") and not _is_read_only(ref.disk) for ref in refs)
+    if not writable and not (_is_read_only(disk) and any(_is_read_only(ref.disk) for ref in refs)):
         check_volume(ctx, vmid, volume, ATTACH)
     base = base_owner(volume)
-    if base not in (None, vmid) and not has:
+    if base not in (None, vmid) and not refs:
         _require_on_owner(ctx, base, volume, COPY)
 
 
-def _only_read(disk: Disk) -> bool:
+def _is_read_only(disk: Disk) -> bool:
     return disk.is_cdrom or disk.flag("ro")
 
 
@@ -97,16 +97,16 @@ def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> N
     For any other disk image, the caller needs ``privilege`` on the guest that owns it, or
     ``Datastore.Allocate`` on the storage.
     """
-    if content(volume) == "images" and (whose := owner(volume)) != vmid:
-        _require_on_owner(ctx, whose, volume, privilege)
+    if content(volume) == "images" and (owner_vmid := owner(volume)) != vmid:
+        _require_on_owner(ctx, owner_vmid, volume, privilege)
 
 
 def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
     """Check that the caller may resize a drive's volume. Raises ``PermissionDenied`` and ``GuestError``."""
     if (disk := config.disks.get(key)) is None:
         return
-    if why := content_type_error(disk):
-        raise GuestError(f"VM {config.vmid}: {key}: {why}")
+    if problem := content_type_error(disk):
+        raise GuestError(f"VM {config.vmid}: {key}: {problem}")
     if disk.volume is not None:
         check_volume(ctx, config.vmid, disk.volume, ATTACH)
         ctx.require(f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")
@@ -121,19 +121,19 @@ def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str])
     for key, disk in parse_drives(settings).items():
         if disk.volume is None or is_cloudinit(disk):
             continue
-        if why := content_type_error(disk):
-            raise GuestError(f"VM {config.vmid} can't be cloned: {key}: {why}")
+        if problem := content_type_error(disk):
+            raise GuestError(f"VM {config.vmid} can't be cloned: {key}: {problem}")
         check_volume(ctx, config.vmid, disk.volume, COPY)
 
 
-def _require_on_owner(ctx: Context, whose: int | None, volume: VolumeId, privilege: str) -> None:
+def _require_on_owner(ctx: Context, owner_vmid: int | None, volume: VolumeId, privilege: str) -> None:
     """Require ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the storage."""
     storage = f"/storage/{volume.storage}"
     if ctx.allowed(storage, "Datastore.Allocate"):
         return
-    if whose is None:
+    if owner_vmid is None:
         raise PermissionDenied(f"Permission check failed ({storage}, Datastore.Allocate): '{volume}'")
-    if not ctx.allowed(f"/vms/{whose}", privilege):
+    if not ctx.allowed(f"/vms/{owner_vmid}", privilege):
         raise PermissionDenied(
-            f"Permission check failed (/vms/{whose}, {privilege}): '{volume}' belongs to VM {whose}"
+            f"Permission check failed (/vms/{owner_vmid}, {privilege}): '{volume}' belongs to VM {owner_vmid}"
         )

@@ -40,7 +40,7 @@ class Ending(Enum):
 
     The source's commit would have removed the lock, so somebody else has moved the configuration.
     """
-    GIVEN_UP = auto()
+    CANCELLED = auto()
     """The source has cancelled the migration. It has kept the configuration and removed the lock.
 
     The source also does this when its daemon restarts during a migration.
@@ -51,10 +51,10 @@ class Ending(Enum):
 
 def ending_of(store: Store, vmid: int) -> Ending | None:
     """Returns ``MOVED`` or ``UNLOCKED`` if this node has the guest's configuration, else ``None``."""
-    here = store.read(config_path(store.node, vmid))
-    if here is None:
+    file = store.read(config_path(store.node, vmid))
+    if file is None:
         return None
-    return Ending.MOVED if lock_of(here.text) == LOCK else Ending.UNLOCKED
+    return Ending.MOVED if lock_of(file.text) == LOCK else Ending.UNLOCKED
 
 
 async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
@@ -65,53 +65,53 @@ async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool)
     reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if the lock is
     known to have appeared already.
     """
-    there, changed = config_path(source, vmid), asyncio.Event()
-    move = _Move(there, config_path(store.node, vmid))
-    told = (_noted(store.watch("nodes"), move), store.watch_membership())
-    watching = [asyncio.create_task(_signal_changes(changes, changed)) for changes in told]
+    source_path, changed = config_path(source, vmid), asyncio.Event()
+    detector = _CommitDetector(source_path, config_path(store.node, vmid))
+    streams = (_recorded(store.watch("nodes"), detector), store.watch_membership())
+    watchers = [asyncio.create_task(_signal_changes(changes, changed)) for changes in streams]
     try:
         while True:
             changed.clear()
-            found, file = ending_of(store, vmid), store.read(there)
+            ending, file = ending_of(store, vmid), store.read(source_path)
             lock = "" if file is None else lock_of(file.text)
-            if found is Ending.MOVED and store.membership.is_online(source):
-                found = None  # the source may still run the guest; wait until it calls or goes offline
-            elif found is None and locked and lock != LOCK:
-                found = Ending.GONE if file is None else Ending.GIVEN_UP
-            if found is not None:
-                return Ending.COMMITTED if found is Ending.UNLOCKED and move.is_commit else found
+            if ending is Ending.MOVED and store.membership.is_online(source):
+                ending = None  # the source may still run the guest; wait until it calls or goes offline
+            elif ending is None and locked and lock != LOCK:
+                ending = Ending.GONE if file is None else Ending.CANCELLED
+            if ending is not None:
+                return Ending.COMMITTED if ending is Ending.UNLOCKED and detector.is_commit else ending
             locked = locked or lock == LOCK
             await changed.wait()
     finally:
-        for task in watching:
+        for task in watchers:
             task.cancel()
-        await asyncio.gather(*watching, return_exceptions=True)
+        await asyncio.gather(*watchers, return_exceptions=True)
 
 
-class _Move:
+class _CommitDetector:
     """Detects a migration's commit: one store change that both moves a configuration and unlocks it."""
 
     def __init__(self, source: str, target: str) -> None:
         self._source = source
         self._target = target
-        self._left = self._unlocked = 0
+        self._removed_version = self._unlocked_version = 0
 
     def note(self, change: Change) -> None:
         """Record the next change of the store."""
         if change.path == self._source and change.file is None:
-            self._left = change.version
+            self._removed_version = change.version
         elif change.path == self._target and change.file and lock_of(change.file.text) != LOCK:
-            self._unlocked = change.version
+            self._unlocked_version = change.version
 
     @property
     def is_commit(self) -> bool:
         """Whether the guest's configuration was moved and unlocked in the same store transaction."""
-        return bool(self._left) and self._left == self._unlocked
+        return bool(self._removed_version) and self._removed_version == self._unlocked_version
 
 
-async def _noted(changes: AsyncIterator[Change], move: _Move) -> AsyncIterator[Change]:
+async def _recorded(changes: AsyncIterator[Change], detector: _CommitDetector) -> AsyncIterator[Change]:
     async for change in changes:
-        move.note(change)
+        detector.note(change)
         yield change
 
 

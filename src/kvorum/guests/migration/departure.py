@@ -14,7 +14,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 
 log = logging.getLogger(__name__)
 
-_ending: set[asyncio.Task[None]] = set()
+_tasks: set[asyncio.Task[None]] = set()
 
 
 def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
@@ -22,8 +22,8 @@ def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
     if (guest := manager.running(vmid)) is not None:
         guest.end_reason = f"migrated to '{target}'"
         task = asyncio.create_task(_end(manager, vmid, target), name=f"end {vmid}")
-        _ending.add(task)
-        task.add_done_callback(_ending.discard)
+        _tasks.add(task)
+        task.add_done_callback(_tasks.discard)
 
 
 async def until_gone(manager: GuestManager, vmid: int) -> None:

@@ -35,13 +35,13 @@ class TargetNode:
         self._token = token
 
     async def call(
-        self, what: str, parameters: Mapping[str, object], deadline_s: float = CALL_DEADLINE_S
+        self, name: str, parameters: Mapping[str, object], deadline_s: float = CALL_DEADLINE_S
     ) -> object:
-        """Call the API method named ``what`` on the target node.
+        """Call the API method ``name`` on the target node.
 
         If ``parameters`` is empty, the migration's token is sent as the only parameter.
         """
-        path = f"/kvorum/nodes/{self._node}/incoming/{self._vmid}/{what}"
+        path = f"/kvorum/nodes/{self._node}/incoming/{self._vmid}/{name}"
         values = parameters or {"token": self._token}
         return await self._peers.call(self._node, "POST", path, values, timeout=deadline_s)
 
@@ -51,13 +51,13 @@ class TargetNode:
         Raises ``MigrationFailed`` in that case. Exceptions from ``work`` pass through.
         """
 
-        async def until_left() -> None:
+        async def until_offline() -> None:
             async for _ in self._store.watch_membership():
                 self.check_online()
 
-        working, leaving = asyncio.create_task(work), asyncio.create_task(until_left())
-        done = await until_first(working, leaving)
-        (leaving if working not in done else working).result()
+        work_task, offline_task = asyncio.create_task(work), asyncio.create_task(until_offline())
+        done = await until_first(work_task, offline_task)
+        (offline_task if work_task not in done else work_task).result()
 
     @property
     def is_online(self) -> bool:
@@ -71,16 +71,16 @@ class TargetNode:
 
 
 async def move_configuration(
-    store: Store, vmid: int, version: int, target: str, moved: Write, *, who: str
+    store: Store, vmid: int, version: int, target: str, write: Write, *, who: str
 ) -> None:
     """Move a guest's configuration to the target in one transaction.
 
     The transaction fails if the configuration has changed, so that it no longer has the version ``version``.
-    ``moved`` is the store operation that writes the configuration's new text on the target. Raises
+    ``write`` is the store operation that writes the configuration's new text on the target. Raises
     ``OutcomeUnknown`` if the transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
-    operations: list[Operation] = [Rename(source, config_path(target, vmid)), moved]
+    operations: list[Operation] = [Rename(source, config_path(target, vmid)), write]
     if "qemu-server" not in store.names(f"nodes/{target}"):
         operations.insert(0, MakeDirectory(f"nodes/{target}/qemu-server"))
     expect = [Expect(source, version)]

@@ -28,19 +28,19 @@ CANCEL_DEADLINE_S = 20.0
 _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 
-Alive = Callable[[], None]
+CheckAlive = Callable[[], None]
 """A check that raises an error if the transfer must stop, for example because the target is offline."""
 
 
 class MemoryTransfer:
     """The transfer of one guest's memory."""
 
-    def __init__(self, monitor: Monitor, log: TaskLog, alive: Alive) -> None:
+    def __init__(self, monitor: Monitor, log: TaskLog, check_alive: CheckAlive) -> None:
         self._monitor = monitor
         self._log = log
-        self._alive = alive
+        self._check_alive = check_alive
         self._stopped_at = 0.0
-        self._end = "completed"
+        self._final_status = "completed"
         """The migration status at which ``send`` returns."""
         self.downtime_ms = 0
         """The time from pausing the guest on the source to resuming it on the target.
@@ -49,16 +49,22 @@ class MemoryTransfer:
         """
 
     async def set_up(
-        self, *, channels: int, downtime_ms: int, rate_bytes_s: int, secure: bool = True, pauses: bool = True
+        self,
+        *,
+        channels: int,
+        downtime_ms: int,
+        rate_bytes_s: int,
+        secure: bool = True,
+        hold_back: bool = True,
     ) -> None:
         """Set QEMU's parameters for the transfer.
 
-        If ``pauses`` is set, QEMU holds back the last part of the memory until ``finish`` is called.
+        If ``hold_back`` is set, QEMU holds back the last part of the memory until ``finish`` is called.
         """
         capabilities = {
             "events": True,
             "auto-converge": True,
-            "pause-before-switchover": pauses,
+            "pause-before-switchover": hold_back,
             "multifd": channels > 0,
         }
         states = [{"capability": name, "state": state} for name, state in capabilities.items()]
@@ -72,12 +78,12 @@ class MemoryTransfer:
         if channels:
             parameters["multifd-channels"] = channels
         await self._monitor.execute("migrate-set-parameters", parameters)
-        self._end = "pre-switchover" if pauses else "completed"
+        self._final_status = "pre-switchover" if hold_back else "completed"
 
     async def send(self, address: str, port: int) -> None:
         """Send memory while the guest runs, then pause the guest.
 
-        If ``set_up`` was called with ``pauses``, the caller must send the last part of the memory with
+        If ``set_up`` was called with ``hold_back``, the caller must send the last part of the memory with
         ``finish``. Otherwise this method sends that part too. Raises ``MigrationFailed`` if QEMU fails, or if
         there is no progress for 30 s.
         """
@@ -85,20 +91,20 @@ class MemoryTransfer:
         host = f"[{address}]" if ":" in address else address
         async with monitor.listen("MIGRATION", "STOP") as events:
             await monitor.execute("migrate", {"uri": f"tcp:{host}:{port}"})
-            watch = _Progress(self._log)
+            progress = _Progress(self._log)
             while True:
                 try:
                     event = await events.next(TICK_S)
                 except TimeoutError:
-                    self._alive()
-                    watch.report_progress(await monitor.execute("query-migrate"))
+                    self._check_alive()
+                    progress.report_progress(await monitor.execute("query-migrate"))
                     continue
                 if event.name == "STOP":
                     self._stopped_at = event.at
-                elif event.data["status"] == self._end:
+                elif event.data["status"] == self._final_status:
                     return
                 elif event.data["status"] in _ENDED:
-                    raise MigrationFailed(await self._why(str(event.data["status"])))
+                    raise MigrationFailed(await self._failure_message(str(event.data["status"])))
 
     async def finish(self) -> None:
         """Send the remaining memory. Afterwards the target has all of it, and the guest is still paused."""
@@ -106,7 +112,7 @@ class MemoryTransfer:
             await self._monitor.execute("migrate-continue", {"state": "pre-switchover"})
             end = await events.until(_has_ended, SWITCH_DEADLINE_S)
         if end.data["status"] != "completed":
-            raise MigrationFailed(await self._why(str(end.data["status"])))
+            raise MigrationFailed(await self._failure_message(str(end.data["status"])))
 
     def resumed(self) -> None:
         """Record the end of the downtime. Call this when the guest runs at the target."""
@@ -114,11 +120,11 @@ class MemoryTransfer:
 
     def downtime_breakdown(self, ended_at: Sequence[tuple[Do, float]]) -> str:
         """Returns a log line that breaks the guest's downtime down by step, in milliseconds."""
-        parts, before = [], self._stopped_at
+        parts, start = [], self._stopped_at
         for step, end in ended_at:
-            if before and end > before and step is not Do.STOP_SOURCE:
-                parts.append(f"{step.value} {(end - before) * 1000:.0f} ms")
-                before = end
+            if start and end > start and step is not Do.STOP_SOURCE:
+                parts.append(f"{step.value} {(end - start) * 1000:.0f} ms")
+                start = end
         return "downtime by step: " + (", ".join(parts) or "nothing")
 
     async def cancel(self) -> None:
@@ -137,7 +143,7 @@ class MemoryTransfer:
                 await yank.yank_connections(self._monitor, migration=True)
                 await events.until(_has_ended, CANCEL_DEADLINE_S)
 
-    async def _why(self, status: str) -> str:
+    async def _failure_message(self, status: str) -> str:
         answer = await self._monitor.execute("query-migrate")
         return f"QEMU: migration {status}: {answer.get('error-desc', 'see the log of the target')}"
 
@@ -151,16 +157,16 @@ class _Progress:
 
     def __init__(self, log: TaskLog) -> None:
         self._log = log
-        self._moved = 0
-        self._moved_at = time.monotonic()
+        self._sent_bytes = 0
+        self._progressed_at = time.monotonic()
 
     def report_progress(self, answer: dict[str, Any]) -> None:
         """Log the progress. Raises ``MigrationFailed`` if there has been no progress for too long."""
         ram = answer.get("ram")
         now = time.monotonic()
-        if ram and ram["transferred"] != self._moved:
-            self._moved, self._moved_at = ram["transferred"], now
-        elif now - self._moved_at > STALL_S:
+        if ram and ram["transferred"] != self._sent_bytes:
+            self._sent_bytes, self._progressed_at = ram["transferred"], now
+        elif now - self._progressed_at > STALL_S:
             raise MigrationFailed(f"no data has reached the target for {STALL_S:g} s")
         if ram and ram["total"]:
             self._log.line(
@@ -201,7 +207,7 @@ def nbd_targets(answer: Answer, keys: Sequence[str]) -> dict[str, dict[str, obje
 async def mirror_disks(
     monitor: Monitor,
     targets: Mapping[str, Mapping[str, object]],
-    alive: Alive,
+    check_alive: CheckAlive,
     log: TaskLog,
     rate_kib_s: int,
 ) -> None:
@@ -214,26 +220,28 @@ async def mirror_disks(
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.query_nodes(monitor)).keys():
         await cancel_disk_jobs(monitor, keys)  # remove what a cancelled mirror job has left behind
-    on = {key: await block_nodes.current(monitor, key) for key in keys}
+    nodes = {key: await block_nodes.current(monitor, key) for key in keys}
     async with monitor.listen("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED") as events:
         for key, target in targets.items():
             await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})
-            job: dict[str, object] = {"job-id": _job(key), "device": on[key], "target": _job(key)}
+            job: dict[str, object] = {"job-id": _job(key), "device": nodes[key], "target": _job(key)}
             if rate_kib_s:
                 job["speed"] = rate_kib_s * 1024
             await monitor.execute("blockdev-mirror", {**job, "sync": "full", "copy-mode": "background"})
         waiting = {_job(key) for key in keys}
-        stall = (-1, time.monotonic())
+        last_progress = (-1, time.monotonic())
         while waiting:
             try:
                 event = await events.next(TICK_S)
             except TimeoutError:
-                alive()
-                stall = _report_disk_progress(await monitor.execute("query-block-jobs"), log, stall)
+                check_alive()
+                last_progress = _report_disk_progress(
+                    await monitor.execute("query-block-jobs"), log, last_progress
+                )
                 continue
             if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but names no cause
-                drive, why = _drive(event.data["device"]), event.data.get("error", "I/O error")
-                raise MigrationFailed(f"copying {drive} failed: {why}")
+                drive, reason = _drive(event.data["device"]), event.data.get("error", "I/O error")
+                raise MigrationFailed(f"copying {drive} failed: {reason}")
             waiting.discard(event.data["device"])
     for key in keys:
         change = {"id": _job(key), "type": "mirror", "copy-mode": "write-blocking"}
@@ -274,23 +282,23 @@ async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, objec
         await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})
 
 
-async def send_changes(monitor: Monitor, keys: Collection[str], record: str) -> None:
+async def send_changes(monitor: Monitor, keys: Collection[str], bitmap: str) -> None:
     """Send the changed blocks of each replicated disk to the target, while the guest is paused.
 
-    ``record`` is the name of the dirty bitmap that marks these blocks on each disk. The bitmaps are not
+    ``bitmap`` is the name of the dirty bitmap that marks these blocks on each disk. The bitmaps are not
     cleared. Raises ``MigrationFailed``.
     """
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
         for key in keys:
-            job = {"job-id": _job(key), "target": _job(key), "sync": "bitmap", "bitmap": record}
+            job = {"job-id": _job(key), "target": _job(key), "sync": "bitmap", "bitmap": bitmap}
             node = await block_nodes.current(monitor, key)
             await monitor.execute("blockdev-backup", {**job, "device": node, "bitmap-mode": "never"})
         while waiting:
             event = await events.until(lambda event: event.data["device"] in waiting, SWITCH_DEADLINE_S)
             if "error" in event.data:
-                drive, why = _drive(event.data["device"]), event.data["error"]
-                raise MigrationFailed(f"the last writes of {drive} did not reach the target: {why}")
+                drive, reason = _drive(event.data["device"]), event.data["error"]
+                raise MigrationFailed(f"the last writes of {drive} did not reach the target: {reason}")
             waiting.discard(event.data["device"])
     for key in keys:
         await monitor.execute("blockdev-del", {"node-name": _job(key)})
@@ -330,16 +338,16 @@ async def cancel_disk_jobs(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 def _report_disk_progress(
-    jobs: Sequence[dict[str, Any]], log: TaskLog, before: tuple[int, float]
+    jobs: Sequence[dict[str, Any]], log: TaskLog, previous: tuple[int, float]
 ) -> tuple[int, float]:
     """Log the mirror jobs' progress. Returns the bytes copied so far, and when that number last changed.
 
-    ``before`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.
+    ``previous`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.
     """
     done, total = sum(job["offset"] for job in jobs), sum(job["len"] for job in jobs)
     log.line(f"disks: transferred {_mib(done)} of {_mib(total)}")
-    if done != before[0]:
+    if done != previous[0]:
         return done, time.monotonic()
-    if time.monotonic() - before[1] > STALL_S:
+    if time.monotonic() - previous[1] > STALL_S:
         raise MigrationFailed(f"no disk data has reached the target for {STALL_S:g} s")
-    return before
+    return previous

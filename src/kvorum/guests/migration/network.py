@@ -15,28 +15,32 @@ import psutil
 def own_addresses() -> list[str]:
     """Returns this node's addresses, without those that need a scope (fe80::1%eth0)."""
     families = (socket.AF_INET, socket.AF_INET6)
-    found = (each for addresses in psutil.net_if_addrs().values() for each in addresses)
-    return [each.address for each in found if each.family in families and "%" not in each.address]
+    entries = (entry for addresses in psutil.net_if_addrs().values() for entry in addresses)
+    return [entry.address for entry in entries if entry.family in families and "%" not in entry.address]
 
 
 def within(network: str, addresses: Iterable[str]) -> list[str]:
     """Returns those of ``addresses`` that are in ``network`` (CIDR), without duplicates."""
-    wanted = ipaddress.ip_network(network, strict=False)
-    return [str(each) for each in sorted({*map(ipaddress.ip_address, addresses)}, key=str) if each in wanted]
+    subnet = ipaddress.ip_network(network, strict=False)
+    return [
+        str(address)
+        for address in sorted({*map(ipaddress.ip_address, addresses)}, key=str)
+        if address in subnet
+    ]
 
 
 def problem(network: str, addresses: Iterable[str], node: str) -> str:
     """Returns why a node can't use a migration network; empty if the node has exactly one address in it."""
-    found = within(network, addresses)
-    if not found:
+    matches = within(network, addresses)
+    if not matches:
         return (
             f"node '{node}' has no address in the migration network {network}; add one, or choose "
             "another network with --migration_network"
         )
-    if len(found) > 1:
-        narrow = f"{found[0]}/{ipaddress.ip_address(found[0]).max_prefixlen}"
+    if len(matches) > 1:
+        single_host = f"{matches[0]}/{ipaddress.ip_address(matches[0]).max_prefixlen}"
         return (
-            f"node '{node}' has {len(found)} addresses in the migration network {network}: "
-            f"{', '.join(found)}; choose a smaller network with --migration_network, such as {narrow}"
+            f"node '{node}' has {len(matches)} addresses in the migration network {network}: "
+            f"{', '.join(matches)}; choose a smaller network with --migration_network, such as {single_host}"
         )
     return ""

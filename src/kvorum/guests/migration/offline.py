@@ -38,13 +38,13 @@ async def copy_disks(
             f"export={node_name(disk.key)},tls-creds=tls"
         )
         log.line(f"copying {disk.key} '{volume}'")
-        whole = await kind.size(volume)
-        async with kind.reading(volume) as read:
+        volume_size = await kind.size(volume)
+        async with kind.reading(volume) as source:
             await convert(
-                read.path,
-                read.format,
+                source.path,
+                source.format,
                 ("-n", "--target-image-opts", target),
-                size_bytes=disk.size if disk.size < whole else 0,
+                size_bytes=disk.size if disk.size < volume_size else 0,
                 objects=(credentials,),
                 rate_bytes_s=rate_kib_s * 1024,
                 progress=log.progress,

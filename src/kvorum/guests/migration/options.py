@@ -26,14 +26,14 @@ class MigrationOptions:
     """The migration network (CIDR); empty to use the target's cluster address."""
     who: str = ""
 
-    def storage(self, here: str, *, shared: bool = False) -> str:
-        """Returns the target node's storage for disks that are now on the storage named ``here``."""
-        return target_storage(self.storages or {}, here, shared=shared)
+    def storage(self, source: str, *, shared: bool = False) -> str:
+        """Returns the target node's storage for disks that are now on the storage named ``source``."""
+        return target_storage(self.storages or {}, source, shared=shared)
 
 
-def target_storage(storages: Mapping[str, str], here: str, *, shared: bool) -> str:
-    """Returns the target node's storage for disks that are now on the storage named ``here``.
+def target_storage(storages: Mapping[str, str], source: str, *, shared: bool) -> str:
+    """Returns the target node's storage for disks that are now on the storage named ``source``.
 
     ``storages`` is a mapping like ``MigrationOptions.storages``.
     """
-    return storages.get(here, here if shared else storages.get("*", here))
+    return storages.get(source, source if shared else storages.get("*", source))

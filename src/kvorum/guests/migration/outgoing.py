@@ -49,27 +49,29 @@ class Outgoing:
                 f"can't migrate VM {options.vmid} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             )
-        if (held := config.host_usbs) and request.online:
+        if (usb_keys := config.host_usbs) and request.online:
             raise GuestError(
                 f"can't migrate VM {options.vmid} while it runs: it uses devices of this node "
-                f"({', '.join(held)}); remove them first, or shut the VM down before you migrate it"
+                f"({', '.join(usb_keys)}); remove them first, or shut the VM down before you migrate it"
             )
         if config.template:
             await self._check_no_linked_clones(request)
-        kept = [
-            each.volume
-            for each in volume_references(config)
-            if each.snapshot and each.own and self._is_copied(each)
+        with_snapshots = [
+            ref.volume
+            for ref in volume_references(config)
+            if ref.snapshot and ref.own and self._is_copied(ref)
         ]
-        if kept and self._storages.of(kept[0]).capabilities.shared:
+        if with_snapshots and self._storages.of(with_snapshots[0]).capabilities.shared:
             raise GuestError(
-                f"can't migrate VM {options.vmid}: the snapshots of '{kept[0]}' can't be copied to another "
-                f"storage; delete them, or remove storage '{kept[0].storage}' from --targetstorage"
+                f"can't migrate VM {options.vmid}: the snapshots of '{with_snapshots[0]}' can't be copied "
+                f"to another storage; delete them, or remove storage '{with_snapshots[0].storage}' from "
+                "--targetstorage"
             )
-        if kept:
+        if with_snapshots:
             raise GuestError(
-                f"can't migrate VM {options.vmid}: its local disks have snapshots ('{kept[0]}'), which a "
-                "migration can't copy; delete the snapshots, or move the disks to a shared storage first"
+                f"can't migrate VM {options.vmid}: its local disks have snapshots ('{with_snapshots[0]}'), "
+                "which a migration can't copy; delete the snapshots, or move the disks to a shared storage "
+                "first"
             )
         serial = [key for key, value in config.serials.items() if value != "socket"]
         if serial and request.online:
@@ -84,11 +86,11 @@ class Outgoing:
             volume = VolumeId.parse(disk.volid)
             if disk.shared or not (clones := await self._storages.of(volume).clones(volume)):
                 continue
-            named = ", ".join(f"'{clone}'" for clone in clones[:MAX_NAMED])
+            listed = ", ".join(f"'{clone}'" for clone in clones[:MAX_NAMED])
             more = f" and {len(clones) - MAX_NAMED} more" if len(clones) > MAX_NAMED else ""
             raise GuestError(
                 f"can't migrate template VM {self._options.vmid}: its disk '{volume}' is only on this "
-                f"node, and these linked clones need it: {named}{more}; move the disks of the clones to "
+                f"node, and these linked clones need it: {listed}{more}; move the disks of the clones to "
                 "another storage, or remove the clones first"
             )
 
@@ -100,27 +102,29 @@ class Outgoing:
         options = self._options
         file = self._manager.registry.file(options.vmid)
         config = GuestConfig.parse(options.vmid, file.text, file.path)
-        lost = [each for each in config.faults if is_disk_key(each.key) and each.key in config.unread]
-        if lost:
+        unreadable = [
+            fault for fault in config.faults if is_disk_key(fault.key) and fault.key in config.unread
+        ]
+        if unreadable:
             raise GuestError(
-                f"can't migrate VM {options.vmid}: its drive {lost[0].key} can't be read ({lost[0]}); "
-                "correct it first"
+                f"can't migrate VM {options.vmid}: its drive {unreadable[0].key} can't be read "
+                f"({unreadable[0]}); correct it first"
             )
-        sent = with_pending_volumes(config)
+        target_config = with_pending_volumes(config)
         if guest is not None and not options.online:
             raise GuestError(f"can't migrate running VM {options.vmid} without --online")
         if guest is not None and not guest.responsive.is_set():
             raise GuestError(f"can't migrate: {guest.unresponsive_message}")
         record = guest.record if guest is not None else None
-        big = config.memory_mib >= MULTIFD_FROM_MIB
+        is_large = config.memory_mib >= MULTIFD_FROM_MIB
         return Request(
             vmid=options.vmid,
             source=self._manager.store.node,
             token=token,
-            config=plain_text.readable(sent.document.render()),
+            config=plain_text.readable(target_config.document.render()),
             online=guest is not None,
             running=guest is not None and guest.status == "running",
-            disks=self._disks(sent),
+            disks=self._disks(target_config),
             bridges={key: nic.bridge for key, nic in config.nics.items() if nic.bridge},
             machine=record.machine if record else "",
             accelerator=record.accelerator if record else "",
@@ -129,18 +133,18 @@ class Outgoing:
             key=secret.new_key(),
             secure=options.secure,
             network=options.network,
-            channels=min(4, config.cpus + 1) if big else 0,
+            channels=min(4, config.cpus + 1) if is_large else 0,
         )
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
-        found = []
-        discs = [(each.key, each.disk) for each in volume_references(config) if each.pending and each.disc]
+        disks = []
+        discs = [(ref.key, ref.disk) for ref in volume_references(config) if ref.pending and ref.disc]
         for key, disk in (*config.disks.items(), *config.unused.items(), *discs):
             volume = disk.volume
             if volume is None:
                 continue
             kind = self._storages.of(volume)
-            found.append(
+            disks.append(
                 DiskRequest(
                     key=key,
                     volid=str(volume),
@@ -150,7 +154,7 @@ class Outgoing:
                     shared=not self._needs_copy(volume, disk),
                 )
             )
-        return found
+        return disks
 
     def _target_storage(self, volume: VolumeId) -> str:
         """Returns the target's storage for a volume."""
@@ -163,19 +167,19 @@ class Outgoing:
         drive does not count as a CD here.
         """
         capabilities = self._storages.of(volume).capabilities
-        seen = capabilities.shared and self._target_storage(volume) == volume.storage
-        return not seen and (not disk.is_cdrom or is_cloudinit(disk))
+        stays_shared = capabilities.shared and self._target_storage(volume) == volume.storage
+        return not stays_shared and (not disk.is_cdrom or is_cloudinit(disk))
 
-    def _is_copied(self, each: VolumeReference) -> bool:
+    def _is_copied(self, ref: VolumeReference) -> bool:
         """Returns whether a migration would copy a volume's data. Always false for a cloud-init drive."""
-        if is_cloudinit(each.disk):
+        if is_cloudinit(ref.disk):
             return False
-        return self._needs_copy(each.volume, each.disk)
+        return self._needs_copy(ref.volume, ref.disk)
 
     def volumes_to_remove(self, request: Request) -> list[VolumeId]:
         """Returns the guest's own volumes that must be removed from this node after the migration."""
-        there = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
-        return [volume for volume in there if owner(volume) == self._options.vmid]
+        volumes = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
+        return [volume for volume in volumes if owner(volume) == self._options.vmid]
 
     async def measured(self, request: Request) -> Request:
         """Returns the request with the actual size of each disk that will be copied.

@@ -38,15 +38,15 @@ class Preparation:
         self._manager = manager
         self._storages = storages
 
-    async def check(self, request: Request, *, on_its_way: bool) -> list[str]:
+    async def check(self, request: Request, *, already_incoming: bool) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing.
 
-        ``on_its_way`` says that another migration of the guest to this node is under way.
+        ``already_incoming`` is true if another migration of the guest to this node is under way.
         """
         errors, free, missing = {}, {}, []
         for disk in request.disks:
             if disk.storage not in errors:
-                errors[disk.storage], free[disk.storage] = await self._storage(disk.storage)
+                errors[disk.storage], free[disk.storage] = await self._check_storage(disk.storage)
             if disk.shared and not errors[disk.storage]:
                 volume = VolumeId.parse(disk.volid)
                 path = self._storages.of(volume).path(volume)
@@ -65,14 +65,14 @@ class Preparation:
             missing=missing,
             unshared=[entry.id for entry in self._storages.config().entries if not entry.shared],
             bridges=[b for b in set(request.bridges.values()) if starter.resources.bridge_exists(b)],
-            busy=self._manager.running(request.vmid) is not None or on_its_way,
+            busy=self._manager.running(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
             memory_free_mib=psutil.virtual_memory().available >> 20,
             addresses=network.own_addresses() if request.network else (),
         )
         return problems(request, facts)
 
-    async def _storage(self, name: str) -> tuple[str, int]:
+    async def _check_storage(self, name: str) -> tuple[str, int]:
         """Check a storage on this node. Returns an error message (empty if it works) and the free bytes."""
         try:
             state = await self._storages.state(self._storages.config().get(name))
@@ -111,8 +111,8 @@ class Preparation:
         format = disk.format if disk.format in kind.capabilities.formats else None
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
-            same = name if format == disk.format and not name.startswith("base-") else None
-            return await kind.allocate(vmid, disk.size, format, same, reserving)
+            same_name = name if format == disk.format and not name.startswith("base-") else None
+            return await kind.allocate(vmid, disk.size, format, same_name, reserving)
         except StorageError:
             return await kind.allocate(vmid, disk.size, format, reserving=reserving)
 
@@ -129,7 +129,7 @@ class Preparation:
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages).write(config, key)
-        recorded = asyncio.create_task(asyncio.to_thread(session.remember))
+        saving = asyncio.create_task(asyncio.to_thread(session.remember))
         try:
             guest = await starter.start(
                 config,
@@ -144,8 +144,8 @@ class Preparation:
             session.guest = guest
             self._manager.adopt(guest)
         finally:
-            await asyncio.wait({recorded})
-        recorded.result()
+            await asyncio.wait({saving})
+        saving.result()
         monitor, address = guest.monitor, self._address(request)
         if request.secure or session.volumes:
             folder = secret.folder(starter.files.directory, request.vmid)
@@ -156,17 +156,18 @@ class Preparation:
         disk_port = await self._export_disks(session, address) if session.volumes else 0
         if not request.online:
             return Answer(address=address, disk_port=disk_port, volumes=volumes)
-        names = ["late-block-activate", "events", *(["multifd"] if request.channels else [])]
+        capabilities = ["late-block-activate", "events", *(["multifd"] if request.channels else [])]
         await monitor.execute(
-            "migrate-set-capabilities", {"capabilities": [{"capability": n, "state": True} for n in names]}
+            "migrate-set-capabilities",
+            {"capabilities": [{"capability": n, "state": True} for n in capabilities]},
         )
         parameters: dict[str, object] = {"tls-creds": secret.OBJECT if request.secure else ""}
         if request.channels:
             parameters["multifd-channels"] = request.channels
         await monitor.execute("migrate-set-parameters", parameters)
         await monitor.execute("migrate-incoming", {"uri": f"tcp:{_bracket(address)}:0"})
-        listening = (await monitor.execute("query-migrate")).get("socket-address", [])
-        ports = [int(item["port"]) for item in listening if item.get("type") == "inet"]
+        addresses = (await monitor.execute("query-migrate")).get("socket-address", [])
+        ports = [int(item["port"]) for item in addresses if item.get("type") == "inet"]
         if not ports:
             raise MigrationFailed(
                 f"VM {request.vmid}: QEMU on the target node does not report its listening address"
@@ -208,10 +209,10 @@ class Preparation:
 
     def _address(self, request: Request) -> str:
         if request.network:
-            found = network.within(request.network, network.own_addresses())
-            if len(found) != 1:  # the node's addresses have changed since the request was checked
-                raise GuestError(network.problem(request.network, found, self._manager.store.node))
-            return found[0]
+            addresses = network.within(request.network, network.own_addresses())
+            if len(addresses) != 1:  # the node's addresses have changed since the request was checked
+                raise GuestError(network.problem(request.network, addresses, self._manager.store.node))
+            return addresses[0]
         store = self._manager.store
         return store.membership.address_of(store.node) or "127.0.0.1"
 

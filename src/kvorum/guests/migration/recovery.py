@@ -22,7 +22,7 @@ from kvorum.guests.registry import lock_of
 
 log = logging.getLogger(__name__)
 
-_UNDER_WAY = frozenset({"setup", "active", "pre-switchover", "device", "cancelling", "wait-unplug"})
+_ACTIVE_STATUSES = frozenset({"setup", "active", "pre-switchover", "device", "cancelling", "wait-unplug"})
 
 
 def note_paused(manager: GuestManager, vmid: int, paused: bool) -> None:
@@ -84,23 +84,23 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.found(vmid)
-    here = owner == manager.store.node
+    is_local = owner == manager.store.node
     lock = lock_of(file.text) if file is not None else ""
-    if not here and file is not None and lock != "migrate" and await guest.refresh() == "postmigrate":
+    if not is_local and file is not None and lock != "migrate" and await guest.refresh() == "postmigrate":
         await manager.end(vmid, f"it was migrated to '{owner}'")
         return
     if file is not None and lock != "migrate":
         return
     await _stop_sending(guest)
     if file is not None and await guest.refresh() == "postmigrate":
-        if here and await _was_handed_over(manager, vmid, file.version):
+        if is_local and await _was_handed_over(manager, vmid, file.version):
             await manager.end(vmid, "migrated")
             return
         if not _paused_file(manager, vmid).exists():
             await guest.resume()
     await secret.forget(guest.monitor)
     secret.remove(secret.folder(manager.starter.files.directory, vmid))
-    if not here:
+    if not is_local:
         return
     try:
         await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
@@ -114,7 +114,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
 async def _stop_sending(guest: RunningGuest) -> None:
     """Cancel the transfer of the memory, and the block jobs that copy disks."""
     status = (await guest.monitor.execute("query-migrate")).get("status", "none")
-    if status in _UNDER_WAY:
+    if status in _ACTIVE_STATUSES:
         await guest.monitor.execute("migrate_cancel")
     jobs = [job["device"] for job in await guest.monitor.execute("query-block-jobs")]
     await cancel_disk_jobs(guest.monitor, [job.removeprefix("mirror-") for job in jobs])

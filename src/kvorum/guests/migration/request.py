@@ -66,21 +66,21 @@ def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     A volume is pending if it appears only in a pending change. A target with an older version of Kvorum
     ignores pending changes, so without these entries it would not receive the volumes.
     """
-    there = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
-    for each in volume_references(config):
-        if each.pending and not each.disc and each.disk.file not in there:
-            config = config.with_unused(each.disk)
-            there.add(each.disk.file)
+    known_files = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
+    for ref in volume_references(config):
+        if ref.pending and not ref.disc and ref.disk.file not in known_files:
+            config = config.with_unused(ref.disk)
+            known_files.add(ref.disk.file)
     return config
 
 
-def moved_text(request: Request, text: str, made: Mapping[str, str]) -> str:
+def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> str:
     """Returns the text of the guest's configuration for the target.
 
-    The lock is removed, and each copied volume is replaced by its copy. ``made`` maps disk keys to the ids of
-    these copies.
+    The lock is removed, and each copied volume is replaced by its copy. ``new_volumes`` maps disk keys to the
+    ids of these copies.
     """
-    names = {disk.volid: made[disk.key] for disk in request.disks if disk.key in made}
+    names = {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
     config = renamed(GuestConfig.parse(request.vmid, text), names)
     return config.edit({}, frozenset({"lock"})).document.render()
 
@@ -152,16 +152,16 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 def problems(request: Request, facts: TargetFacts) -> list[str]:
     """Returns all reasons why the guest can't migrate to the target, each as a sentence."""
-    found: list[str] = []
+    reasons: list[str] = []
     if facts.busy:
-        found.append(f"a process of VM {request.vmid} already runs on node '{facts.node}'; stop it first")
+        reasons.append(f"a process of VM {request.vmid} already runs on node '{facts.node}'; stop it first")
     if facts.owner != request.source:
-        found.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
+        reasons.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
     for storage in sorted({disk.storage for disk in request.disks}):
         if problem := facts.storages.get(storage, "unknown"):
-            found.append(f"node '{facts.node}': {problem}")
+            reasons.append(f"node '{facts.node}': {problem}")
     for volid in sorted(facts.missing):
-        found.append(_not_seen(request, facts, volid))
+        reasons.append(_missing_volume_message(request, facts, volid))
     needed: dict[str, int] = {}
     for disk in request.disks:
         if not disk.shared and disk.key not in request.copies:
@@ -169,21 +169,21 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     for storage, size in sorted(needed.items()):
         free = facts.free_bytes.get(storage, 0)
         if not facts.storages.get(storage, "unknown") and size > free:
-            found.append(
+            reasons.append(
                 f"storage '{storage}' on node '{facts.node}' has not enough space: {_gib(size)} needed, "
                 f"{_gib(free)} free"
             )
-    if request.network and (lacking := network.problem(request.network, facts.addresses, facts.node)):
-        found.append(lacking)
+    if request.network and (network_problem := network.problem(request.network, facts.addresses, facts.node)):
+        reasons.append(network_problem)
     for key, bridge in sorted(request.bridges.items()):
         if bridge not in facts.bridges:
-            found.append(f"{key}: bridge '{bridge}' does not exist on node '{facts.node}'; create it there")
+            reasons.append(f"{key}: bridge '{bridge}' does not exist on node '{facts.node}'; create it there")
     if request.online:
-        found += _machine_problems(request, facts)
-    return found
+        reasons += _machine_problems(request, facts)
+    return reasons
 
 
-def _not_seen(request: Request, facts: TargetFacts, volid: str) -> str:
+def _missing_volume_message(request: Request, facts: TargetFacts, volid: str) -> str:
     """Returns the error message for a volume in ``TargetFacts.missing``, with advice on what to do."""
     key = next((disk.key for disk in request.disks if disk.volid == volid), "")
     storage = volid.partition(":")[0]
@@ -199,25 +199,25 @@ def _not_seen(request: Request, facts: TargetFacts, volid: str) -> str:
 
 
 def _machine_problems(request: Request, facts: TargetFacts) -> list[str]:
-    found = []
+    reasons = []
     if request.machine not in facts.machine_types:
-        found.append(
+        reasons.append(
             f"QEMU {facts.version} on node '{facts.node}' does not support the machine type "
             f"'{request.machine}' (this node has QEMU {request.version}); upgrade QEMU there"
         )
     if request.accelerator == "kvm" and facts.accelerator != "kvm":
-        found.append(f"the VM runs with KVM, which node '{facts.node}' does not support: {facts.reason}")
+        reasons.append(f"the VM runs with KVM, which node '{facts.node}' does not support: {facts.reason}")
     if spice.wanted(GuestConfig.parse(request.vmid, request.config)) and not facts.has_spice:
-        found.append(
+        reasons.append(
             f"the VM has a SPICE display, which QEMU on node '{facts.node}' does not support; install "
             f"{spice.PACKAGE} there and restart pvedaemon"
         )
     if request.memory_mib > facts.memory_free_mib:
-        found.append(
+        reasons.append(
             f"node '{facts.node}' has only {facts.memory_free_mib} MiB of free memory; the VM needs "
             f"{request.memory_mib} MiB"
         )
-    return found
+    return reasons
 
 
 def _gib(size_bytes: int) -> str:

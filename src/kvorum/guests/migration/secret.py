@@ -24,7 +24,7 @@ Processors have special instructions for AES. But with pre-shared keys, GnuTLS b
 AES-128.
 """
 _USER = "qemu"
-_GROUP = """\
+_DH_PARAMETERS = """\
 -----BEGIN DH PARAMETERS-----
 MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
 +8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
@@ -45,9 +45,9 @@ def new_key() -> str:
     return secrets.token_hex(32)
 
 
-def folder(run: Path, vmid: int) -> Path:
+def folder(run_dir: Path, vmid: int) -> Path:
     """Returns the directory that holds the TLS key of a guest's migration."""
-    return run / f"{vmid}.tls"
+    return run_dir / f"{vmid}.tls"
 
 
 def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
@@ -59,7 +59,7 @@ def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
     with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as out:
         out.write(f"{_USER}:{key}\n")
     group = path / "dh-params.pem"
-    group.write_text(_GROUP)
+    group.write_text(_DH_PARAMETERS)
     resources.chown_to_guest(vmid, group)
     resources.chown_to_guest(vmid, file)
     resources.chown_to_guest(vmid, path, 0o700)
@@ -74,12 +74,12 @@ async def add(monitor: Monitor, path: Path, endpoint: str) -> None:
     """Load the TLS key in the directory ``path`` into a QEMU. ``endpoint`` is ``server`` or ``client``."""
     credentials = {"qom-type": "tls-creds-psk", "id": OBJECT, "dir": str(path), "endpoint": endpoint}
     user = {"username": _USER} if endpoint == "client" else {}
-    wanted = {**credentials, "priority": CIPHERS, **user}
+    arguments = {**credentials, "priority": CIPHERS, **user}
     try:
-        await monitor.execute("object-add", wanted)
+        await monitor.execute("object-add", arguments)
     except QmpRefused:  # the credentials of an earlier migration may still exist
         await forget(monitor)
-        await monitor.execute("object-add", wanted)
+        await monitor.execute("object-add", arguments)
 
 
 def option(path: Path, endpoint: str) -> str:

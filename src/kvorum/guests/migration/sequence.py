@@ -64,19 +64,19 @@ _UNDO_ORDER = (Do.CANCEL_MEMORY, Do.CANCEL_DISKS, Do.ABORT_TARGET, Do.RESUME_SOU
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The progress of a migration. ``ahead`` contains the remaining steps, starting with the current one."""
+    """The progress of a migration. The first step in ``remaining`` is the current one."""
 
-    ahead: tuple[Do, ...]
-    begun: tuple[Do, ...] = ()
+    remaining: tuple[Do, ...]
+    attempted: tuple[Do, ...] = ()
     committed: bool = False
-    backing_out: bool = False
+    undoing: bool = False
     reason: str = ""
     """Why the migration is being undone."""
 
     @property
     def current(self) -> Do | None:
         """The current step; ``None`` at the end."""
-        return self.ahead[0] if self.ahead else None
+        return self.remaining[0] if self.remaining else None
 
 
 def begin(*, online: bool, local_disks: bool) -> State:
@@ -106,23 +106,25 @@ def step(state: State, outcome: Outcome, reason: str = "") -> State:
     current = state.current
     assert current is not None, "a migration that has ended has no step"
     assert outcome is not Outcome.UNKNOWN or current in (Do.COMMIT, Do.SETTLE), current
-    begun = (*state.begun, current)
-    ahead = state.ahead[1:]
-    if state.backing_out or state.committed:
-        return replace(state, ahead=ahead, begun=begun)
+    attempted = (*state.attempted, current)
+    remaining = state.remaining[1:]
+    if state.undoing or state.committed:
+        return replace(state, remaining=remaining, attempted=attempted)
     if current is Do.COMMIT and outcome is Outcome.UNKNOWN:
-        return replace(state, ahead=(Do.SETTLE, *ahead), begun=begun, reason=reason)
+        return replace(state, remaining=(Do.SETTLE, *remaining), attempted=attempted, reason=reason)
     if current is Do.SETTLE and outcome is Outcome.UNKNOWN:
         return state
     if outcome is Outcome.DONE:
-        return replace(state, ahead=ahead, begun=begun, committed=current in (Do.COMMIT, Do.SETTLE))
-    return State(_back_out(begun), begun, False, True, reason or state.reason)
+        return replace(
+            state, remaining=remaining, attempted=attempted, committed=current in (Do.COMMIT, Do.SETTLE)
+        )
+    return State(_undo_steps(attempted), attempted, False, True, reason or state.reason)
 
 
-def _back_out(begun: Sequence[Do]) -> tuple[Do, ...]:
-    """Returns the steps that undo the steps in ``begun``.
+def _undo_steps(attempted: Sequence[Do]) -> tuple[Do, ...]:
+    """Returns the steps that undo the steps in ``attempted``.
 
     Their order preserves the invariants that are listed in the module's docstring.
     """
-    wanted = {undo for do in begun for undo in _UNDO.get(do, ())}
-    return tuple(do for do in _UNDO_ORDER if do in wanted)
+    needed = {undo for action in attempted for undo in _UNDO.get(action, ())}
+    return tuple(action for action in _UNDO_ORDER if action in needed)

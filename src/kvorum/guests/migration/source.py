@@ -79,7 +79,7 @@ class Migration:
     """The migration of one guest from this node to another."""
 
     def __init__(self, services: Services, options: MigrationOptions, log: TaskLog) -> None:
-        self._s = services
+        self._services = services
         self._options = options
         self._log = log
         self._manager = services.manager
@@ -89,7 +89,7 @@ class Migration:
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
         self._version = 0
-        self._text = ""
+        self._config_text = ""
         """The text of the guest's configuration, as it was right after this migration had locked it.
 
         The text that is sent to the target (``Request.config``) may differ.
@@ -97,36 +97,36 @@ class Migration:
         self._answer: Answer | None = None
         self._replica: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""
-        self._under_way: VolumeOperation | None = None
+        self._operation: VolumeOperation | None = None
         self._memory: MemoryTransfer | None = None
         self._ended_at: list[tuple[Do, float]] = []
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
         """Migrate the guest. If it stays on this node, raises ``MigrationFailed`` with the reason."""
         cancelled = False
         vmid = self._options.vmid
-        commit = config_path(self._options.target, vmid)
-        if self._s.copies is not None and any(not disk.shared for disk in self._request.disks):
-            self._replica = await self._s.copies.renew(vmid, self._options.target, self._log)
+        target_path = config_path(self._options.target, vmid)
+        if self._services.copies is not None and any(not disk.shared for disk in self._request.disks):
+            self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
-            local = any(not disk.shared for disk in self._request.disks)
-            state = begin(online=self._request.online, local_disks=local)
-            moving = self._outgoing.volumes_to_remove(self._request)
-            async with self._s.unfinished.operation(
-                vmid, "migration", volumes=moving, commit=commit, log=self._log
-            ) as self._under_way:
-                await self._use_copy()
+            has_local_disks = any(not disk.shared for disk in self._request.disks)
+            state = begin(online=self._request.online, local_disks=has_local_disks)
+            old_volumes = self._outgoing.volumes_to_remove(self._request)
+            async with self._services.unfinished.operation(
+                vmid, "migration", volumes=old_volumes, commit=target_path, log=self._log
+            ) as self._operation:
+                await self._use_replica()
                 while (current := state.current) is not None:
                     outcome, reason, was_cancelled = await self._attempt(state, current)
                     cancelled = cancelled or was_cancelled
                     state = step(state, outcome, reason)
-                    if was_cancelled and not (state.backing_out or state.committed):
+                    if was_cancelled and not (state.undoing or state.committed):
                         state = replace(state, reason="cancelled by the user")
-        if state.committed and not local and self._guest is not None:
+        if state.committed and not has_local_disks and self._guest is not None:
             self._forget_key()
             end_soon(self._manager, vmid, self._options.target)
         self._log_result(state)
@@ -138,21 +138,21 @@ class Migration:
                 f"it stays on '{self._manager.store.node}'"
             )
 
-    async def _use_copy(self) -> None:
+    async def _use_replica(self) -> None:
         """Add the target's replicated disks to the request, so that only their changes are sent.
 
         If the replicated disks are no longer usable (``Copies.is_current``), whole disks are sent instead.
         """
-        if self._replica is None or self._s.copies is None:
+        if self._replica is None or self._services.copies is None:
             return
-        if not await self._s.copies.is_current(self._options.vmid, self._replica):
+        if not await self._services.copies.is_current(self._options.vmid, self._replica):
             self._log.line("the disks were used after the last replication, so they are copied completely")
             self._replica = None
             return
-        local = {disk.key for disk in self._request.disks if not disk.shared}
-        found = {key: volume for key, volume in self._replica.volumes.items() if key in local}
-        self._request = msgspec.structs.replace(self._request, copies=found)
-        self._log.line(f"the target already has a copy of {', '.join(found)}; only changes are sent")
+        local_keys = {disk.key for disk in self._request.disks if not disk.shared}
+        replicas = {key: volume for key, volume in self._replica.volumes.items() if key in local_keys}
+        self._request = msgspec.structs.replace(self._request, copies=replicas)
+        self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
@@ -160,7 +160,7 @@ class Migration:
             self._log.line(current.value)
         task = asyncio.create_task(self._carry_out(current))
         cancelled = False
-        protected = state.backing_out or state.committed or current in _WHILE_PAUSED
+        protected = state.undoing or state.committed or current in _WHILE_PAUSED
         while not task.done():
             try:
                 await asyncio.shield(task)
@@ -181,13 +181,13 @@ class Migration:
             return Outcome.DONE, "", cancelled
         expected = isinstance(error, KvorumError)
         reason = str(error) if expected else f"{type(error).__name__}: {error}"
-        if state.backing_out or state.committed:
+        if state.undoing or state.committed:
             self._log.warn(f"{current.value}: {reason}")
         unknown = current in (Do.COMMIT, Do.SETTLE) and (not expected or isinstance(error, OutcomeUnknown))
         return (Outcome.UNKNOWN if unknown else Outcome.FAILED), reason, cancelled
 
-    async def _carry_out(self, do: Do) -> None:
-        match do:
+    async def _carry_out(self, action: Do) -> None:
+        match action:
             case Do.CHECK:
                 await self.check()
             case Do.LOCK:
@@ -216,9 +216,9 @@ class Migration:
                 await self._manager.end(guest.vmid, f"migrated to '{self._options.target}'")
                 self._forget_key()
             case Do.FREE_DISKS:
-                await self._free()
+                await self._free_disks()
             case _:
-                await self._undo(do)
+                await self._undo(action)
 
     async def _mirror(self) -> None:
         guest, answer = self._need_guest_and_answer()
@@ -239,18 +239,18 @@ class Migration:
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
-        own = asyncio.create_task(self._set_up())
+        setup = asyncio.create_task(self._set_up())
         try:
             raw = await self._target.call("prepare", {"request": msgspec.json.encode(self._request).decode()})
         finally:
-            await asyncio.wait({own})
-        own.result()
+            await asyncio.wait({setup})
+        setup.result()
         self._answer = msgspec.convert(raw, Answer)
         for key, volume in self._request.copies.items():
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
-        if self._under_way is not None and self._under_way.noted:
-            await durable.in_thread(self._under_way.record_commit, self._moved().data)
+        if self._operation is not None and self._operation.needs_cleanup:
+            await durable.in_thread(self._operation.record_commit, self._target_write().data)
         if network := self._request.network:
             self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
 
@@ -259,14 +259,14 @@ class Migration:
         if self._memory is not None:
             self._memory.resumed()
 
-    async def _undo(self, do: Do) -> None:
+    async def _undo(self, action: Do) -> None:
         guest = self._guest
-        match do:
+        match action:
             case Do.CANCEL_MEMORY if guest is not None and self._memory is not None:
-                await disconnect_target(guest.monitor, self._sent_to(), memory=not self._target.is_online)
+                await disconnect_target(guest.monitor, self._sent_keys(), memory=not self._target.is_online)
                 await self._memory.cancel()
             case Do.CANCEL_DISKS if guest is not None:
-                await cancel_disk_jobs(guest.monitor, self._sent_to())
+                await cancel_disk_jobs(guest.monitor, self._sent_keys())
             case Do.ABORT_TARGET:
                 await self._target.call("abort", {}, 30.0)
             case Do.RESUME_SOURCE if guest is not None and self._request.running:
@@ -303,15 +303,15 @@ class Migration:
             self._options.vmid, {"lock": "migrate"}, who=self._options.who, digest=file.digest
         )
         locked = self._manager.registry.file(self._options.vmid)
-        self._version, self._text = locked.version, locked.text
+        self._version, self._config_text = locked.version, locked.text
 
     async def _set_up(self) -> None:
         """Give this node's QEMU the TLS key, and set the parameters of the transfer."""
         if (guest := self._guest) is None:
             return
         starter, request, options = self._manager.starter, self._request, self._options
-        local = any(not disk.shared for disk in request.disks)
-        if request.secure or local:
+        has_local_disks = any(not disk.shared for disk in request.disks)
+        if request.secure or has_local_disks:
             folder = secret.folder(starter.files.directory, options.vmid)
             await durable.in_thread(secret.write, folder, starter.resources, options.vmid, request.key)
             await secret.add(guest.monitor, folder, "client")
@@ -323,7 +323,7 @@ class Migration:
             downtime_ms=int(float(config.text("migrate_downtime", "0.1")) * 1000),
             rate_bytes_s=min(filter(None, limits_kib_s), default=0) * 1024,
             secure=request.secure,
-            pauses=local,
+            hold_back=has_local_disks,
         )
 
     def _forget_key(self) -> None:
@@ -355,37 +355,43 @@ class Migration:
     async def _copy_disks(self, keys: Sequence[str], folder: Path) -> None:
         assert self._answer is not None
         await copy_disks(
-            self._request, keys, self._answer, self._s.storages, folder, self._log, self._options.rate_kib_s
+            self._request,
+            keys,
+            self._answer,
+            self._services.storages,
+            folder,
+            self._log,
+            self._options.rate_kib_s,
         )
 
     async def _commit(self) -> None:
         await move_configuration(
-            self._manager.store, self._options.vmid, self._version, self._options.target, self._moved(),
-            who=self._options.who,
+            self._manager.store, self._options.vmid, self._version, self._options.target,
+            self._target_write(), who=self._options.who,
         )  # fmt: skip
 
-    def _moved(self) -> Write:
+    def _target_write(self) -> Write:
         """Returns the store operation that writes the guest's configuration on the target."""
-        text = moved_text(self._request, self._text, self._answer.volumes if self._answer else {})
+        text = moved_text(self._request, self._config_text, self._answer.volumes if self._answer else {})
         return Write.of(config_path(self._options.target, self._options.vmid), text)
 
     async def _settle(self) -> None:
         """Find out whether the commit has succeeded."""
         await settle(self._manager, self._options.vmid, self._version, self._options.target)
 
-    async def _free(self) -> None:
+    async def _free_disks(self) -> None:
         if self._guest is not None and not self._guest.process.ended.is_set():
             raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
-        if self._replica is not None and self._s.copies is not None:
-            config = GuestConfig.parse(self._options.vmid, self._text)
+        if self._replica is not None and self._services.copies is not None:
+            config = GuestConfig.parse(self._options.vmid, self._config_text)
             try:
-                await self._s.copies.keep(config, self._replica)
+                await self._services.copies.keep(config, self._replica)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
         for volume in self._outgoing.volumes_to_remove(self._request):
-            await self._s.storages.of(volume).free(volume)
+            await self._services.storages.of(volume).free(volume)
 
-    def _sent_to(self) -> list[str]:
+    def _sent_keys(self) -> list[str]:
         """Returns the keys of the disks whose data or changes the guest's QEMU sends to the target."""
         return [*copied_attached(self._request), *self._request.copies]
 
@@ -395,11 +401,11 @@ class Migration:
         return self._guest, self._answer
 
     def _log_result(self, state: State) -> None:
-        seconds = time.monotonic() - self._began
+        seconds = time.monotonic() - self._started_at
         if not state.committed:
             return
-        self._log.line("steps: " + durations(self._began, self._ended_at))
-        if Do.RESUME_TARGET in state.begun and Do.RESUME_TARGET not in dict(self._ended_at):
+        self._log.line("steps: " + durations(self._started_at, self._ended_at))
+        if Do.RESUME_TARGET in state.attempted and Do.RESUME_TARGET not in dict(self._ended_at):
             vmid = self._options.vmid
             self._log.line(
                 f"migration finished with problems (duration {seconds:.1f} s): VM {vmid} now belongs to "
@@ -414,10 +420,10 @@ class Migration:
         self._log.line(f"migration finished successfully (duration {seconds:.1f} s){downtime}")
 
 
-def durations(began: float, ended_at: Sequence[tuple[Do, float]]) -> str:
+def durations(started_at: float, ended_at: Sequence[tuple[Do, float]]) -> str:
     """Returns the duration of each step, as text."""
-    starts = [began, *(end for _, end in ended_at)]
+    starts = [started_at, *(end for _, end in ended_at)]
     return ", ".join(
-        f"{do.value} {(end - start) * 1000:.0f} ms"
-        for (do, end), start in zip(ended_at, starts, strict=False)
+        f"{action.value} {(end - start) * 1000:.0f} ms"
+        for (action, end), start in zip(ended_at, starts, strict=False)
     )

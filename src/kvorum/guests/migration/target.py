@@ -68,32 +68,32 @@ class Incoming:
         self._preparation = Preparation(manager, storages)
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
-        self._arrived: dict[int, str] = {}
+        self._completed_tokens: dict[int, str] = {}
         """The token of each guest's last completed migration to this node, by VM id.
 
         It is used to recognize a ``resume`` call that arrives after the migration is over.
         """
-        self._closing: set[asyncio.Task[None]] = set()
+        self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
     async def check(self, request: Request) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing."""
         await until_gone(self._manager, request.vmid)
-        return await self._preparation.check(request, on_its_way=request.vmid in self._sessions)
+        return await self._preparation.check(request, already_incoming=request.vmid in self._sessions)
 
     async def prepare(self, request: Request) -> Answer:
         """Create the disks, and start a QEMU that waits for the guest. Undoes both after an error.
 
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
-        if found := await self.check(request):
-            raise GuestError("; ".join(found))
+        if problems := await self.check(request):
+            raise GuestError("; ".join(problems))
         session = self._begin(request)
         try:
             await self._preparation.make_disks(session)
             answer = await self._preparation.listen(session)
             self._follow_store(session, locked=False)
         except BaseException:
-            await asyncio.shield(self._roll_back(session, source_has_it=True))
+            await asyncio.shield(self._roll_back(session, source_has_disks=True))
             raise
         return answer
 
@@ -102,24 +102,24 @@ class Incoming:
 
         The clean-up continues in the background. Raises ``GuestError``.
         """
-        if self._arrived.get(vmid) == token:
+        if self._completed_tokens.get(vmid) == token:
             return
-        await self._resume(self._session(vmid, token), sent=True)
+        await self._resume(self._session(vmid, token), memory_sent=True)
 
     async def abort(self, vmid: int, token: str) -> None:
         """Remove the QEMU and the volumes of a cancelled migration. Does nothing if the migration is over."""
         session = self._sessions.get(vmid)
         if session is not None and session.request.token == token and not session.resumed:
-            await self._roll_back(session, source_has_it=True)
+            await self._roll_back(session, source_has_disks=True)
 
     async def recover(self, waiting: list[RunningGuest]) -> None:
         """Complete or undo the migrations that a restart of the daemon has interrupted."""
         guests = {guest.vmid: guest for guest in waiting}
-        for intent, found in await asyncio.to_thread(self._intents.unfinished):
+        for intent, record in await asyncio.to_thread(self._intents.unfinished):
             try:
-                if isinstance(found, str):
-                    raise ValueError(found)
-                request, names = found
+                if isinstance(record, str):
+                    raise ValueError(record)
+                request, names = record
                 volumes = {key: VolumeId.parse(name) for key, name in names.items()}
             except ValueError as error:
                 log.error(
@@ -139,7 +139,7 @@ class Incoming:
 
         The next daemon recovers the unfinished ones.
         """
-        await asyncio.gather(*self._closing, return_exceptions=True)
+        await asyncio.gather(*self._cleanup_tasks, return_exceptions=True)
         tasks = [s.watcher for s in self._sessions.values() if s.watcher]
         for task in tasks:
             task.cancel()
@@ -158,11 +158,11 @@ class Incoming:
             raise GuestError(f"VM {vmid} is no longer being migrated to node '{self._manager.store.node}'")
         return session
 
-    async def _resume_once(self, session: Session, *, sent: bool) -> bool:
+    async def _resume_once(self, session: Session, *, memory_sent: bool) -> bool:
         """Resume the guest after the commit. Returns ``False`` if another call has already resumed it.
 
-        If several calls overlap, the later ones wait for the first. Set ``sent`` if the source has certainly
-        sent all memory.
+        If several calls overlap, the later ones wait for the first. Set ``memory_sent`` if the source has
+        certainly sent all memory.
         """
         async with session.resuming:
             if session.resumed:
@@ -170,16 +170,16 @@ class Incoming:
             session.resumed = True
             try:
                 if session.guest is not None and session.request.online:
-                    await self._run(session, session.guest, sent)
+                    await self._resume_qemu(session, session.guest, memory_sent)
                 self._manager.notify_change()
             except BaseException:
                 session.resumed = False
                 raise
         return True
 
-    async def _run(self, session: Session, guest: RunningGuest, sent: bool) -> None:
+    async def _resume_qemu(self, session: Session, guest: RunningGuest, memory_sent: bool) -> None:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
-        if not sent and not await arrival.is_memory_complete(guest):
+        if not memory_sent and not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         session.announcer.announce()
         if session.volumes:
@@ -199,9 +199,9 @@ class Incoming:
     async def _close(self, session: Session) -> None:
         """Clean up after the guest has arrived. Other operations on the guest wait for the clean-up."""
         vmid = session.request.vmid
-        async with contextlib.AsyncExitStack() as held:
+        async with contextlib.AsyncExitStack() as stack:
             with contextlib.suppress(GuestLocked):  # if another operation holds the mutex, clean up anyway
-                await held.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
+                await stack.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
             await self._clean_up(session)
         if session.guest is not None and session.request.online:
             await announce.repeat(session.guest)
@@ -228,17 +228,17 @@ class Incoming:
                     await self._storages.of(volume).make_base(volume)
         await self._end(session)
 
-    async def _resume(self, session: Session, *, sent: bool) -> None:
-        if not await self._resume_once(session, sent=sent):
+    async def _resume(self, session: Session, *, memory_sent: bool) -> None:
+        if not await self._resume_once(session, memory_sent=memory_sent):
             return
         if not session.request.online:
             await self._close(session)
             return
-        closing = asyncio.create_task(self._close(session), name=f"arrived {session.request.vmid}")
-        self._closing.add(closing)
-        closing.add_done_callback(self._closing.discard)
+        task = asyncio.create_task(self._close(session), name=f"arrived {session.request.vmid}")
+        self._cleanup_tasks.add(task)
+        task.add_done_callback(self._cleanup_tasks.discard)
 
-    async def _resume_by_store(self, session: Session, *, sent: bool) -> None:
+    async def _resume_by_store(self, session: Session, *, memory_sent: bool) -> None:
         """Resume the guest once its configuration is on this node, without the source's ``resume`` call.
 
         Raises ``KvorumError``.
@@ -247,11 +247,11 @@ class Incoming:
         # The store acknowledges changes in order. So once it has acknowledged this empty transaction, it has
         # also acknowledged the move of the configuration.
         await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
-        await self._resume(session, sent=sent)
+        await self._resume(session, memory_sent=memory_sent)
 
     def _follow_store(self, session: Session, *, locked: bool) -> None:
-        waiting = self._watch(session, locked)
-        session.watcher = asyncio.create_task(waiting, name=f"incoming {session.request.vmid}")
+        watch = self._watch(session, locked)
+        session.watcher = asyncio.create_task(watch, name=f"incoming {session.request.vmid}")
 
     async def _watch(self, session: Session, locked: bool) -> None:
         """Wait until the store shows how the migration has ended, then resume, reboot or discard the guest.
@@ -259,30 +259,30 @@ class Incoming:
         After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
         ``abort`` call ends the session first.
         """
-        told = ""
+        last_error = ""
         while True:
             try:
                 return await self._end_by_store(session, locked)
             except (KvorumError, OSError) as error:
-                if str(error) != told:
+                if str(error) != last_error:
                     log.error(
                         "VM %d: can't complete its migration to this node: %s", session.request.vmid, error
                     )
-                told = str(error)
+                last_error = str(error)
             await asyncio.sleep(RETRY_S)
             locked = True  # by now, the source's lock has reached this node's copy of the store
 
     async def _end_by_store(self, session: Session, locked: bool) -> None:
         store, request = self._manager.store, session.request
-        found = asyncio.create_task(
+        ending = asyncio.create_task(
             arrival.wait_for_ending(store, request.vmid, request.source, locked=locked)
         )
         try:
-            silent = False
-            while not found.done():
-                await asyncio.wait({found}, timeout=ORPHAN_S)
-                before, silent = silent, not found.done() and await self._orphaned(session)
-                if before and silent:
+            orphaned = False
+            while not ending.done():
+                await asyncio.wait({ending}, timeout=ORPHAN_S)
+                was_orphaned, orphaned = orphaned, not ending.done() and await self._is_orphaned(session)
+                if was_orphaned and orphaned:
                     log.warning(
                         "VM %d: '%s' does not answer; stopping the VM's QEMU on this node",
                         request.vmid,
@@ -291,51 +291,52 @@ class Incoming:
                     session.announcer.close()
                     session.abandoned = True
                     await self._manager.end(request.vmid, "its migration was cancelled")
-            await self._carry_out(session, found.result())
+            await self._carry_out(session, ending.result())
         finally:
-            found.cancel()
-            await asyncio.gather(found, return_exceptions=True)
+            ending.cancel()
+            await asyncio.gather(ending, return_exceptions=True)
 
-    async def _carry_out(self, session: Session, found: Ending) -> None:
-        """Resume, reboot or discard the guest, depending on how its migration has ended (``found``).
+    async def _carry_out(self, session: Session, ending: Ending) -> None:
+        """Resume, reboot or discard the guest, depending on how its migration has ended (``ending``).
 
         Does nothing if the session is already over.
         """
         request = session.request
-        if found in (Ending.UNLOCKED, Ending.MOVED) or (found is Ending.COMMITTED and not request.online):
+        if ending in (Ending.UNLOCKED, Ending.MOVED) or (ending is Ending.COMMITTED and not request.online):
             await asyncio.sleep(STORE_GRACE_S)
         if session.resumed or session.done:
             return
-        match found:
-            case Ending.GIVEN_UP | Ending.GONE:
-                has_it = found is Ending.GIVEN_UP or self._manager.store.membership.is_online(request.source)
-                await self._roll_back(session, source_has_it=has_it)
+        match ending:
+            case Ending.CANCELLED | Ending.GONE:
+                has_disks = ending is Ending.CANCELLED or self._manager.store.membership.is_online(
+                    request.source
+                )
+                await self._roll_back(session, source_has_disks=has_disks)
             case Ending.MOVED:
                 await self._boot_again(session, committed=False)
             case Ending.COMMITTED | Ending.UNLOCKED:
                 try:
-                    await self._resume_by_store(session, sent=found is Ending.COMMITTED)
+                    await self._resume_by_store(session, memory_sent=ending is Ending.COMMITTED)
                 except Incomplete:
                     await self._boot_again(session, committed=True)
 
     async def _boot_again(self, session: Session, *, committed: bool) -> None:
         """End the QEMU of a guest whose memory did not arrive completely, and boot the guest again.
 
-        If the guest's disks may be incomplete too, the guest is not booted. The disks are kept in either
-        case.
+        If the guest's disks may be incomplete too, the guest is not booted. The disks are always kept.
         """
         vmid, guest, source = session.request.vmid, session.guest, session.request.source
         alive = guest is not None and not guest.process.ended.is_set()
-        whole = committed or not session.volumes
+        disks_complete = committed or not session.volumes
         if guest is not None and alive:
             online = session.request.online and not session.request.copies
-            whole = whole or (online and await arrival.are_disks_complete(guest))
+            disks_complete = disks_complete or (online and await arrival.are_disks_complete(guest))
             await self._manager.end(vmid, "its memory was transferred only partly")
         session.resumed = True  # so that its disks are kept
-        if whole and not committed:
+        if disks_complete and not committed:
             await self._commit(session)
         await self._end(session)
-        if not whole:
+        if not disks_complete:
             log.error(
                 "VM %d: '%s' went offline before its disks were copied, so the VM is not started here; "
                 "the incomplete copies are kept (%s), the complete disks are on '%s'",
@@ -375,7 +376,7 @@ class Incoming:
                 await store.transact([write], [Expect(file.path, file.version)], who="root@pam")
                 return
 
-    async def _orphaned(self, session: Session) -> bool:
+    async def _is_orphaned(self, session: Session) -> bool:
         """Returns whether the source has abandoned the migration while a QEMU here is waiting for the guest.
 
         That is the case if the source is offline, or if it has sent all memory but has not committed.
@@ -390,10 +391,10 @@ class Incoming:
         except GuestError:
             return False
 
-    async def _roll_back(self, session: Session, *, source_has_it: bool) -> None:
+    async def _roll_back(self, session: Session, *, source_has_disks: bool) -> None:
         """Remove everything that was created on this node for a migration that has failed.
 
-        Set ``source_has_it`` if the source certainly still has the guest's complete disks. Otherwise the
+        Set ``source_has_disks`` if the source certainly still has the guest's complete disks. Otherwise the
         copies of the disks on this node are kept.
         """
         if session.done:
@@ -404,7 +405,7 @@ class Incoming:
         for key, volume in session.volumes.items():
             if key in session.request.copies:
                 continue  # the copy existed before, and the next replication updates it
-            if source_has_it:
+            if source_has_disks:
                 with contextlib.suppress(KvorumError):
                     await self._storages.of(volume).free(volume)
             else:
@@ -417,7 +418,7 @@ class Incoming:
         session.announcer.close()
         vmid = session.request.vmid
         if session.resumed:
-            self._arrived[vmid] = session.request.token
+            self._completed_tokens[vmid] = session.request.token
         if session.guest is not None and session.resumed and session.request.online:
             await secret.forget(session.guest.monitor)
         secret.remove(secret.folder(self._manager.starter.files.directory, vmid))

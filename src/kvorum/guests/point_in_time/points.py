@@ -34,7 +34,7 @@ SOCKET = "nbd"
 BACKUP = "backup"
 """The ``purpose`` that a backup passes to ``take``. The guest's lock during a backup has the same name."""
 QEMU_EXIT_WAIT_S = 0.5
-_BEGIN = "begin to read the disks for "
+_BEGIN_PREFIX = "begin to read the disks for "
 DiskFilter = Callable[[str, Disk], bool]
 READER_GRACE_S = 5.0
 """How long the reader of a point in time gets to finish when another operation needs the guest's disks."""
@@ -111,20 +111,20 @@ class _ActivePoint:
     def __init__(self, point: PointInTime, guest: RunningGuest | None) -> None:
         self.point = point
         self.guest = guest
-        self.behind = contextlib.AsyncExitStack()
+        self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
         self._closing = asyncio.Lock()
 
-    async def close(self, lost: str = "") -> None:
+    async def close(self, reason: str = "") -> None:
         """End the point in time. It is safe to call this more than once.
 
-        ``lost`` is the error message for readers that have not finished yet.
+        ``reason`` is the error message for readers that have not finished yet.
         """
         async with self._closing:
             if not self.point.ended.is_set():
-                self.point.lost = lost
+                self.point.lost = reason
                 self.point.ended.set()
-                await self.behind.aclose()
+                await self.cleanup.aclose()
 
 
 class PointsInTime:
@@ -134,7 +134,7 @@ class PointsInTime:
         self._manager = manager
         self._storages = storages
         self._scratch = scratch
-        self._open: dict[int, _ActivePoint] = {}
+        self._active: dict[int, _ActivePoint] = {}
         self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes of an earlier point in time."""
         self._uses: Counter[int] = Counter()
@@ -142,7 +142,7 @@ class PointsInTime:
 
     def reading(self, vmid: int) -> str:
         """Returns the purpose for which a guest's disks are being read; empty if they are not."""
-        return self._open[vmid].point.purpose if vmid in self._open else ""
+        return self._active[vmid].point.purpose if vmid in self._active else ""
 
     def uses(self, vmid: int) -> int:
         """Returns how many operations have needed a guest's disks since the daemon started.
@@ -151,20 +151,21 @@ class PointsInTime:
         """
         return self._uses[vmid]
 
-    async def dirty_bytes(self, vmid: int, record: str, keys: Collection[str]) -> int | None:
+    async def dirty_bytes(self, vmid: int, bitmap: str, keys: Collection[str]) -> int | None:
         """Returns how many bytes have been written to the disks in ``keys``, according to a dirty bitmap.
 
-        ``record`` is the bitmap's name, ``TRACKER.ID``, where ``ID`` identifies the point in time at which
+        ``bitmap`` has the form ``TRACKER.ID``, where ``ID`` identifies the point in time at which
         the bitmap started. Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap.
         Raises ``GuestError``.
         """
         guest = self._manager.running(vmid)
         if guest is None:
             return None
-        found = [
-            each.get(record) for each in (await running.dirty_bitmaps(guest.monitor, list(keys))).values()
+        sizes = [
+            bitmaps.get(bitmap)
+            for bitmaps in (await running.dirty_bitmaps(guest.monitor, list(keys))).values()
         ]
-        return None if None in found else sum(filter(None, found))
+        return None if None in sizes else sum(filter(None, sizes))
 
     @contextlib.asynccontextmanager
     async def take(
@@ -186,18 +187,18 @@ class PointsInTime:
         ``GuestError`` if the point can't be created or becomes invalid. Other exceptions from the block pass
         through.
         """
-        opened = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
-        point = opened.point
-        watch = asyncio.create_task(self._watch(opened), name=f"point in time of VM {vmid}")
+        active = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
+        point = active.point
+        watcher = asyncio.create_task(self._watch(active), name=f"point in time of VM {vmid}")
         try:
             yield point
         except NbdError as error:
             if not point.lost and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
                 raise  # the error comes from another NBD server, such as the one that receives the copy
-            raise GuestError(f"VM {vmid}: {await self._why(opened, error)}") from error
+            raise GuestError(f"VM {vmid}: {await self._failure_reason(active, error)}") from error
         finally:
-            watch.cancel()
-            await asyncio.shield(self._close(opened))
+            watcher.cancel()
+            await asyncio.shield(self._close(active))
         if point.lost:
             raise GuestError(f"VM {vmid}: {point.lost}")
 
@@ -215,8 +216,8 @@ class PointsInTime:
     async def _begin(
         self, vmid: int, purpose: str, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
     ) -> _ActivePoint:
-        async with self._manager.exclusive(vmid, f"{_BEGIN}{purpose}"):
-            if vmid in self._open:
+        async with self._manager.exclusive(vmid, f"{_BEGIN_PREFIX}{purpose}"):
+            if vmid in self._active:
                 raise GuestLocked(
                     f"VM {vmid}: another operation is already reading its disks ({self.reading(vmid)})"
                 )
@@ -231,46 +232,46 @@ class PointsInTime:
             if guest is not None and guest.record.incoming:
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
             point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
-            opened = self._open[vmid] = _ActivePoint(point, guest)
+            active = self._active[vmid] = _ActivePoint(point, guest)
             try:
-                server = self._listen(opened)
+                server = self._listen(active)
                 if guest is None:
-                    await self._begin_stopped(opened, disks, server)
+                    await self._begin_stopped(active, disks, server)
                 else:
-                    await self._begin_running(opened, guest, disks, server, task_log, tracker, base)
+                    await self._begin_running(active, guest, disks, server, task_log, tracker, base)
             except BaseException:
-                await asyncio.shield(self._close(opened))
+                await asyncio.shield(self._close(active))
                 raise
-            return opened
+            return active
 
-    def _listen(self, opened: _ActivePoint) -> socket.socket:
-        files, vmid = self._manager.starter.files, opened.point.vmid
+    def _listen(self, active: _ActivePoint) -> socket.socket:
+        files, vmid = self._manager.starter.files, active.point.vmid
         try:
             files.prepare()
             server = files.listen(vmid, [SOCKET])[SOCKET]
         except OSError as error:
             raise GuestError(f"VM {vmid}: its disks can't be served: {error}") from error
-        opened.behind.callback(files.path(vmid, SOCKET).unlink, missing_ok=True)
-        opened.behind.callback(server.close)
+        active.cleanup.callback(files.path(vmid, SOCKET).unlink, missing_ok=True)
+        active.cleanup.callback(server.close)
         return server
 
     async def _begin_stopped(
-        self, opened: _ActivePoint, disks: Mapping[str, Disk], server: socket.socket
+        self, active: _ActivePoint, disks: Mapping[str, Disk], server: socket.socket
     ) -> None:
         nodes = {}
         for key, disk in disks.items():
             assert disk.volume is not None
             kind = self._storages.of(disk.volume)
             nodes[key] = storage_daemon.node(
-                await opened.behind.enter_async_context(kind.reading(disk.volume))
+                await active.cleanup.enter_async_context(kind.reading(disk.volume))
             )
-        await opened.behind.enter_async_context(storage_daemon.serving(server, nodes))
-        path = self._manager.starter.files.path(opened.point.vmid, SOCKET)
-        opened.point.disks.update({key: PointDisk(key, path) for key in disks})
+        await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
+        path = self._manager.starter.files.path(active.point.vmid, SOCKET)
+        active.point.disks.update({key: PointDisk(key, path) for key in disks})
 
     async def _begin_running(
         self,
-        opened: _ActivePoint,
+        active: _ActivePoint,
         guest: RunningGuest,
         disks: Mapping[str, Disk],
         server: socket.socket,
@@ -278,33 +279,36 @@ class PointsInTime:
         tracker: str,
         base: str,
     ) -> None:
-        point, keys = opened.point, [key for key in disks if key != "tpmstate0"]
-        usable: dict[str, str] = {}
+        point, keys = active.point, [key for key in disks if key != "tpmstate0"]
+        base_bitmaps: dict[str, str] = {}
         if tracker:
-            kept = f"{tracker}.{base}" if base else ""
-            usable = dict.fromkeys(await running.forget(guest.monitor, keys, tracker, kept), kept)
+            base_bitmap = f"{tracker}.{base}" if base else ""
+            base_bitmaps = dict.fromkeys(
+                await running.forget(guest.monitor, keys, tracker, base_bitmap), base_bitmap
+            )
         tpm = disks["tpmstate0"].volume if "tpmstate0" in disks else None
-        opened.behind.push_async_callback(self._end, guest)
-        async with Quiesce(self._manager, guest, task_log) as still:
+        active.cleanup.push_async_callback(self._end, guest)
+        async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(
-                guest, keys, self._scratch, opened.scratch, still, f"{tracker}.{point.id}" if tracker else "",
+                guest, keys, self._scratch, active.scratch, quiesce,
+                f"{tracker}.{point.id}" if tracker else "",
                 self._storages.of(tpm).path(tpm) if tpm is not None else None,
             )  # fmt: skip
             point.at = time.time()
-        await running.export(guest, server.fileno(), list(disks), usable)
+        await running.export(guest, server.fileno(), list(disks), base_bitmaps)
         server.close()  # now only QEMU has the socket open, so readers get an error once QEMU has ended
         path = self._manager.starter.files.path(point.vmid, SOCKET)
         by_blocks = running.mixes_blocks(guest)
-        point.disks.update({key: PointDisk(key, path, usable.get(key, ""), by_blocks) for key in disks})
+        point.disks.update({key: PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks) for key in disks})
 
-    async def _close(self, opened: _ActivePoint, lost: str = "") -> None:
+    async def _close(self, active: _ActivePoint, reason: str = "") -> None:
         try:
-            await opened.close(lost)
+            await active.close(reason)
         finally:
-            for file in opened.scratch:
+            for file in active.scratch:
                 file.close()
-            if self._open.get(opened.point.vmid) is opened:
-                del self._open[opened.point.vmid]
+            if self._active.get(active.point.vmid) is active:
+                del self._active[active.point.vmid]
 
     async def _end(self, guest: RunningGuest) -> None:
         """Remove the block nodes of a point in time from QEMU.
@@ -312,14 +316,14 @@ class PointsInTime:
         If this fails, it is tried again before the next operation on the guest's disks.
         """
         self._with_stale_nodes.add(guest.vmid)
-        for left in reversed(range(END_TRIES)):
+        for tries_left in reversed(range(END_TRIES)):
             try:
                 await running.end(guest, self._manager.starter.files.path(guest.vmid, SOCKET))
                 break
             except QmpLost:
                 break  # QEMU has ended
             except KvorumError as error:
-                if not left:
+                if not tries_left:
                     log.error("VM %d: QEMU still keeps a point in time of its disks: %s", guest.vmid, error)
                     return
         self._with_stale_nodes.discard(guest.vmid)
@@ -330,42 +334,42 @@ class PointsInTime:
         If the guest has the lock ``backup``, the point is left alone. If the operation starts the guest, the
         point ends at once. In all other cases, the reader first gets ``READER_GRACE_S`` to finish.
         """
-        if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN) and vmid in self._open):
+        if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN_PREFIX) and vmid in self._active):
             return
-        self._uses[vmid] += not purpose.startswith(_BEGIN)
-        guest, opened = self._manager.running(vmid), self._open.get(vmid)
-        if opened is not None and self._manager.registry.lock(vmid) != BACKUP:
+        self._uses[vmid] += not purpose.startswith(_BEGIN_PREFIX)
+        guest, active = self._manager.running(vmid), self._active.get(vmid)
+        if active is not None and self._manager.registry.lock(vmid) != BACKUP:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0 if purpose == "start" else READER_GRACE_S):
-                    await opened.point.ended.wait()
+                    await active.point.ended.wait()
             await self._close(
-                opened, f"reading its disks was cancelled, because another operation needs them ({purpose})"
+                active, f"reading its disks was cancelled, because another operation needs them ({purpose})"
             )
-        elif opened is None and vmid in self._with_stale_nodes and guest is not None:
+        elif active is None and vmid in self._with_stale_nodes and guest is not None:
             await self._end(guest)
 
-    async def _watch(self, opened: _ActivePoint) -> None:
+    async def _watch(self, active: _ActivePoint) -> None:
         """Watch the free space for the scratch files, and end the point in time before the space runs out."""
-        while opened.scratch:
+        while active.scratch:
             await asyncio.sleep(WATCH_S)
-            files = [file.fileno() for file in opened.scratch]
-            space, opened.point.scratch_bytes = await asyncio.to_thread(_space, files)
+            files = [file.fileno() for file in active.scratch]
+            space, active.point.scratch_bytes = await asyncio.to_thread(_scratch_usage, files)
             free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
             if free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
-                await asyncio.shield(self._close(opened, self._no_room()))
+                await asyncio.shield(self._close(active, self._no_space_message()))
                 return
 
-    async def _why(self, opened: _ActivePoint, error: NbdError) -> str:
+    async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
         """Returns the reason why a disk can't be read any more."""
-        if opened.point.lost:
-            return opened.point.lost
-        if opened.guest is None:
+        if active.point.lost:
+            return active.point.lost
+        if active.guest is None:
             return str(error)
-        if await opened.guest.process.wait(QEMU_EXIT_WAIT_S):
+        if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
             return "the VM stopped while its disks were being read"
-        return f"{self._no_room()} ({error})"
+        return f"{self._no_space_message()} ({error})"
 
-    def _no_room(self) -> str:
+    def _no_space_message(self) -> str:
         return (
             "its disks can't be read any further: the VM overwrites blocks faster than their old content "
             f"can be saved in '{self._scratch}', or no space is left there; free some space, or try "
@@ -373,9 +377,9 @@ class PointsInTime:
         )
 
 
-def _space(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
+def _scratch_usage(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
     """Returns the ``statvfs`` of the scratch files' file system, and how many bytes the files occupy.
 
-    Blocks.
+    This call blocks.
     """
     return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

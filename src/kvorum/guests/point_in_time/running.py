@@ -51,42 +51,42 @@ async def begin(
     keys: Sequence[str],
     scratch: Path,
     files: list[IO[bytes]],
-    still: Quiesce,
-    record: str,
+    quiesce: Quiesce,
+    bitmap_name: str,
     tpm: Path | None,
 ) -> None:
     """Begin a point in time: have QEMU preserve the current content of the disks in ``keys``.
 
-    The new scratch files are appended to ``files``. If ``record`` is not empty, each disk also gets a dirty
-    bitmap with that name, which records all writes from this instant on. ``tpm`` is the path of the TPM's
-    state file.
+    The new scratch files are appended to ``files``. If ``bitmap_name`` is not empty, each disk also gets a
+    dirty bitmap with that name, which records all writes from this instant on. ``tpm`` is the path of the
+    TPM's state file.
 
     If this raises ``GuestError``, the caller must call ``end``.
     """
     monitor = guest.monitor
     disks = await block_nodes.inserted(monitor, keys)
-    on = {key: str(disk["node-name"]) for key, disk in disks.items()}
+    nodes = {key: str(disk["node-name"]) for key, disk in disks.items()}
     for key, disk in disks.items():
         size = int(disk["image"]["virtual-size"])
         files.append(await asyncio.to_thread(_scratch_file, scratch, size))
-        saving = {
+        filter_node = {
             "driver": "copy-before-write",
             "node-name": FILTER + key,
-            "file": on[key],
+            "file": nodes[key],
             "target": SCRATCH + key,
             "discard": "unmap",
             "on-cbw-error": "break-snapshot",
             "cbw-timeout": SCRATCH_DEADLINE_S,
         }
-        await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", saving))
-    await still.freeze()
-    commands: list[Command] = [("stop", None)] if still.runs else []
-    commands += [("qom-set", _drive(key, FILTER + key)) for key in keys]
-    if record:
-        bitmap = {"name": record, "granularity": GRANULARITY_BYTES}
-        actions = [{"type": "block-dirty-bitmap-add", "data": {"node": on[key], **bitmap}} for key in keys]
+        await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", filter_node))
+    await quiesce.freeze()
+    commands: list[Command] = [("stop", None)] if quiesce.runs else []
+    commands += [("qom-set", _set_drive_arguments(key, FILTER + key)) for key in keys]
+    if bitmap_name:
+        bitmap = {"name": bitmap_name, "granularity": GRANULARITY_BYTES}
+        actions = [{"type": "block-dirty-bitmap-add", "data": {"node": nodes[key], **bitmap}} for key in keys]
         commands.append(("transaction", {"actions": actions}))
-    if still.runs and tpm is None:
+    if quiesce.runs and tpm is None:
         commands.append(("cont", None))
     await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:
@@ -94,10 +94,10 @@ async def begin(
         await _open(monitor, "tpmstate0", files[-1].fileno(), VIEW)
 
 
-async def export(guest: RunningGuest, server: int, keys: Sequence[str], records: Mapping[str, str]) -> None:
+async def export(guest: RunningGuest, server: int, keys: Sequence[str], bitmaps: Mapping[str, str]) -> None:
     """Serve the disks' point-in-time views over NBD, on the listening socket ``server``.
 
-    ``records`` maps a disk's key to the name of a dirty bitmap that is exported with the disk. Does nothing
+    ``bitmaps`` maps a disk's key to the name of a dirty bitmap that is exported with the disk. Does nothing
     if ``keys`` is empty. Raises ``GuestError``.
     """
     if not keys:
@@ -106,7 +106,7 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
     await monitor.send_fd(server, "getfd", {"fdname": "point-server"})
     address = {"type": "fd", "data": {"str": "point-server"}}
     commands: list[Command] = [("nbd-server-start", {"addr": address, "max-connections": 0})]
-    present = await block_nodes.query_nodes(monitor) if records else {}
+    nodes = await block_nodes.query_nodes(monitor) if bitmaps else {}
     for key in keys:
         view = VIEW + key
         if key != "tpmstate0":
@@ -115,8 +115,8 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], records:
         arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": key}
         # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
-        if key in records:
-            arguments["bitmaps"] = [{"node": _disk_node(present, key), "name": records[key]}]
+        if key in bitmaps:
+            arguments["bitmaps"] = [{"node": _disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))
     await _execute(monitor, commands)
 
@@ -132,8 +132,8 @@ def mixes_blocks(guest: RunningGuest) -> bool:
 
 
 def _is_older_than(guest: RunningGuest, major: int) -> bool:
-    own = guest.record.version.partition(".")[0]
-    return not own.isdigit() or int(own) < major
+    version = guest.record.version.partition(".")[0]
+    return not version.isdigit() or int(version) < major
 
 
 async def end(guest: RunningGuest, server: Path) -> None:
@@ -143,19 +143,19 @@ async def end(guest: RunningGuest, server: Path) -> None:
     once. Raises ``GuestError``.
     """
     monitor = guest.monitor
-    present = await block_nodes.query_nodes(monitor)
-    if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in present):
+    nodes = await block_nodes.query_nodes(monitor)
+    if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in nodes):
         return
     if _is_older_than(guest, 10):
-        await _disconnect_readers(monitor, server, [name for name in present if name.startswith(VIEW)])
+        await _disconnect_readers(monitor, server, [name for name in nodes if name.startswith(VIEW)])
     with contextlib.suppress(QmpRefused):
         await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
     devices = await monitor.execute("query-block")
     used = [str(device.get("inserted", {}).get("node-name", "")) for device in devices]
     keys = [name.removeprefix(FILTER) for name in used if name.startswith(FILTER)]
-    commands = _removing(present, VIEW)
-    commands += [("qom-set", _drive(key, _disk_node(present, key))) for key in keys]
-    await _execute(monitor, [*commands, *_removing(present, FILTER), *_removing(present, SCRATCH)])
+    commands = _delete_commands(nodes, VIEW)
+    commands += [("qom-set", _set_drive_arguments(key, _disk_node(nodes, key))) for key in keys]
+    await _execute(monitor, [*commands, *_delete_commands(nodes, FILTER), *_delete_commands(nodes, SCRATCH)])
 
 
 async def _disconnect_readers(monitor: Monitor, server: Path, exports: Sequence[str]) -> None:
@@ -176,9 +176,7 @@ async def _disconnect_readers(monitor: Monitor, server: Path, exports: Sequence[
 
 
 def _has_clients(server: Path) -> bool:
-    """Returns whether a Unix socket has connections, including those that were not accepted yet. This call
-    blocks.
-    """
+    """Returns whether a Unix socket has connections, accepted or still waiting. This call blocks."""
     rows = (line.split(None, 7) for line in Path("/proc/net/unix").read_bytes().splitlines())
     return any(row[7:] == [os.fsencode(server)] and row[5] != _UNCONNECTED for row in rows)
 
@@ -188,72 +186,70 @@ async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict
     return _dirty_bitmaps(await block_nodes.query_nodes(monitor), keys)
 
 
-async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, but: str = "") -> frozenset[str]:
-    """Remove all dirty bitmaps of ``tracker``, except for the bitmap named ``but``.
+async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, keep: str = "") -> frozenset[str]:
+    """Remove all dirty bitmaps of ``tracker``, except for the bitmap named ``keep``.
 
     Returns the keys of the disks that have this remaining bitmap. Raises ``QmpError``.
     """
-    present = await block_nodes.query_nodes(monitor)
-    found = _dirty_bitmaps(present, keys)
+    nodes = await block_nodes.query_nodes(monitor)
+    bitmaps = _dirty_bitmaps(nodes, keys)
     old = [
-        {"node": _disk_node(present, key), "name": name}
-        for key, names in found.items()
+        {"node": _disk_node(nodes, key), "name": name}
+        for key, names in bitmaps.items()
         for name in names
-        if name.startswith(f"{tracker}.") and name != but
+        if name.startswith(f"{tracker}.") and name != keep
     ]
-    await _execute(monitor, [("block-dirty-bitmap-remove", each) for each in old])
-    return frozenset(key for key, names in found.items() if but in names)
+    await _execute(monitor, [("block-dirty-bitmap-remove", arguments) for arguments in old])
+    return frozenset(key for key, names in bitmaps.items() if keep in names)
 
 
-def _dirty_bitmaps(
-    present: Mapping[str, Mapping[str, Any]], keys: Sequence[str]
-) -> dict[str, dict[str, int]]:
-    found: dict[str, dict[str, int]] = {}
+def _dirty_bitmaps(nodes: Mapping[str, Mapping[str, Any]], keys: Sequence[str]) -> dict[str, dict[str, int]]:
+    by_disk: dict[str, dict[str, int]] = {}
     for key in keys:
-        node = next((present[name] for name in block_nodes.names(key) if name in present), {})
+        node = next((nodes[name] for name in block_nodes.names(key) if name in nodes), {})
         bitmaps: Sequence[Mapping[str, Any]] = node.get("dirty-bitmaps", ())
-        found[key] = {
+        by_disk[key] = {
             str(bitmap.get("name", "")): int(bitmap.get("count", 0)) for bitmap in bitmaps
             if bitmap.get("recording") and not bitmap.get("inconsistent")
         }  # fmt: skip
-    return found
+    return by_disk
 
 
 async def _execute(monitor: Monitor, commands: Sequence[Command]) -> None:
     """Send all commands at once, in order. Waits for all answers, then raises the first error, if any."""
-    done = await asyncio.gather(*(monitor.execute(*each) for each in commands), return_exceptions=True)
-    if failed := next((each for each in done if isinstance(each, BaseException)), None):
-        raise failed
+    results = await asyncio.gather(*(monitor.execute(*item) for item in commands), return_exceptions=True)
+    if error := next((item for item in results if isinstance(item, BaseException)), None):
+        raise error
 
 
-def _removing(present: Mapping[str, object], prefix: str) -> list[Command]:
-    return [("blockdev-del", {"node-name": name}) for name in present if name.startswith(prefix)]
+def _delete_commands(nodes: Mapping[str, object], prefix: str) -> list[Command]:
+    return [("blockdev-del", {"node-name": name}) for name in nodes if name.startswith(prefix)]
 
 
-def _drive(key: str, node: str) -> dict[str, object]:
+def _set_drive_arguments(key: str, node: str) -> dict[str, object]:
     device = _DEVICES.get(key, f"/machine/peripheral/{key}")
     return {"path": device, "property": "drive", "value": node}
 
 
-def _disk_node(present: Collection[str], key: str) -> str:
+def _disk_node(nodes: Collection[str], key: str) -> str:
     """Returns the name of the block node that holds a disk's data, ignoring any filter above it."""
     for name in block_nodes.names(key):
-        if name in present:
+        if name in nodes:
             return name
     raise GuestError(f"QEMU no longer has the disk '{key}'")
 
 
-async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *then: Command) -> None:
-    """Have QEMU open a file descriptor as a block node, and then run the commands in ``then``."""
+async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *commands: Command) -> None:
+    """Have QEMU open a file descriptor as a block node, and then run ``commands``."""
     number = _FIRST_FD_SET + fd_set(key)
     await monitor.send_fd(descriptor, "add-fd", {"fdset-id": number})
     node = {"driver": "file", "node-name": prefix + key, "filename": f"/dev/fdset/{number}"}
     # The file vanishes when QEMU closes it, so it need not be durable. Without ``no-flush``, QEMU would sync
     # the file before closing it, and the guest would stall meanwhile.
     cache = {"direct": False, "no-flush": True}
-    opening: Command = ("blockdev-add", {**node, "discard": "unmap", "cache": cache})
+    add: Command = ("blockdev-add", {**node, "discard": "unmap", "cache": cache})
     remove: Command = ("remove-fd", {"fdset-id": number})  # the node has its own descriptor
-    await _execute(monitor, [opening, remove, *then])
+    await _execute(monitor, [add, remove, *commands])
 
 
 def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:

@@ -83,37 +83,37 @@ async def serving(
     raises ``GuestError``, the program's output is added to that error.
     """
     descriptor = server.fileno()
-    arguments = [word for each in objects for word in ("--object", each)]
-    for name, each in nodes.items():
-        arguments += ["--blockdev", msgspec.json.encode({**each, "node-name": name}).decode()]
+    arguments = [word for options in objects for word in ("--object", options)]
+    for name, options in nodes.items():
+        arguments += ["--blockdev", msgspec.json.encode({**options, "node-name": name}).decode()]
     tls = f",tls-creds={credentials}" if credentials else ""
     arguments += ["--nbd-server", f"addr.type=fd,addr.str={descriptor},max-connections=0{tls}"]
-    for name, each in nodes.items():
-        writable = "off" if each.get("read-only") else "on"
+    for name, options in nodes.items():
+        writable = "off" if options.get("read-only") else "on"
         arguments += ["--export", f"type=nbd,id={name},node-name={name},name={name},writable={writable}"]
-    with tempfile.TemporaryFile() as said, contextlib.ExitStack() as sockets:
-        passed = [server]
+    with tempfile.TemporaryFile() as output, contextlib.ExitStack() as sockets:
+        inherited = [server]
         if control is not None:
-            passed.append(sockets.enter_context(listening(control)))
-            arguments += ["--chardev", f"socket,id=control,fd={passed[1].fileno()},server=on,wait=off"]
+            inherited.append(sockets.enter_context(listening(control)))
+            arguments += ["--chardev", f"socket,id=control,fd={inherited[1].fileno()},server=on,wait=off"]
             arguments += ["--monitor", "chardev=control"]
         try:
             process = await asyncio.create_subprocess_exec(
                 *_DIE_WITH_PARENT, PROGRAM, *arguments, stdin=asyncio.subprocess.DEVNULL,
-                pass_fds=[each.fileno() for each in passed],
-                stdout=said, stderr=said, env={**os.environ, **_ENVIRONMENT},
+                pass_fds=[options.fileno() for options in inherited],
+                stdout=output, stderr=output, env={**os.environ, **_ENVIRONMENT},
             )  # fmt: skip
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error
-        for own in passed:
-            own.close()  # now only the server has the socket open, so clients get an error if it dies
+        for listener in inherited:
+            listener.close()  # now only the server has the socket open, so clients get an error if it dies
         try:
             yield
         except GuestError as error:
             if process.returncode:
-                said.seek(0)
-                why = said.read(4096).decode(errors="replace").strip().removeprefix(f"{PROGRAM}: ")
-                raise GuestError(f"{error}: {why}") from error
+                output.seek(0)
+                reason = output.read(4096).decode(errors="replace").strip().removeprefix(f"{PROGRAM}: ")
+                raise GuestError(f"{error}: {reason}") from error
             raise
         finally:
             await asyncio.shield(_end(process))

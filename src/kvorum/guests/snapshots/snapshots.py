@@ -41,7 +41,7 @@ from kvorum.storage import Storages, make_durable
 class Snapshots(Recoverer):
     """The snapshots of this node's guests. Callers must check the user's permissions."""
 
-    settles = "snapshots"
+    label = "snapshots"
 
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
         super().__init__(manager)
@@ -295,12 +295,12 @@ class Snapshots(Recoverer):
 
     # Clean-up
 
-    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Complete or undo interrupted operations. This needs quorum."""
         await self._recover_each(
             "a snapshot",
             self._needs_recovery,
-            lambda vmid: self._finish_or_undo(vmid, said or DaemonLog()),
+            lambda vmid: self._finish_or_undo(vmid, task_log or DaemonLog()),
         )
 
     def _needs_recovery(self, vmid: int) -> bool:

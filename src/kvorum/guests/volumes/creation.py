@@ -90,9 +90,9 @@ def _whole_kib(size_bytes: float) -> int:
 
 
 def _random_mac(prefix: str) -> str:
-    known = prefix.upper().split(":")
-    rest = [f"{secrets.randbelow(256):02X}" for _ in range(6 - len(known))]
-    return ":".join(known + rest)
+    octets = prefix.upper().split(":")
+    rest = [f"{secrets.randbelow(256):02X}" for _ in range(6 - len(octets))]
+    return ":".join(octets + rest)
 
 
 class VolumeCreator:
@@ -102,13 +102,13 @@ class VolumeCreator:
         self,
         storages: Storages,
         vmid: int,
-        under_way: VolumeOperation,
+        operation: VolumeOperation,
         log: Log,
         rates_kib_s: Mapping[str, int] = MappingProxyType({}),
     ) -> None:
         self._storages = storages
         self._vmid = vmid
-        self._under_way = under_way
+        self._operation = operation
         self._log = log
         self._rates_kib_s = rates_kib_s
 
@@ -123,35 +123,39 @@ class VolumeCreator:
     async def _create_volume(self, key: str, disk: Disk) -> Disk:
         volume = disk.volume
         if (storage := new_drive_storage(disk)) is not None:
-            made = await CloudInit(self._storages).allocate(self._vmid, storage, self._under_way.reserving)
-            return await self._sized(Disk(str(made), {**disk.options, "media": "cdrom"}), made)
+            new_volume = await CloudInit(self._storages).allocate(
+                self._vmid, storage, self._operation.reserving
+            )
+            return await self._with_size(
+                Disk(str(new_volume), {**disk.options, "media": "cdrom"}), new_volume
+            )
         if volume is None:
             return disk
         if disk.is_cdrom:
-            return await self._sized(disk, volume)
+            return await self._with_size(disk, volume)
         kind = self._storages.get(volume.storage)
-        format, reserving = disk.options.get("format"), self._under_way.reserving
+        format, reserving = disk.options.get("format"), self._operation.reserving
         size_gib = disk.new_size_gib
         if "import-from" in disk.options:
             source = await asyncio.to_thread(source_of, self._storages, disk.options["import-from"])
             rate_bytes_s = self._rates_kib_s.get(key, 0) * 1024
-            made = await kind.import_disk(
+            new_volume = await kind.import_disk(
                 self._vmid, source, format, reserving=reserving, rate_bytes_s=rate_bytes_s
             )
         elif size_gib is not None and key in STATE_DISKS:
             return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
             size_bytes = _whole_kib(size_gib * (1 << 30))
-            made = await kind.allocate(self._vmid, size_bytes, format, reserving=reserving)
+            new_volume = await kind.allocate(self._vmid, size_bytes, format, reserving=reserving)
         else:
             async with asyncio.timeout(_SIZE_DEADLINE_S):
                 size = await kind.size(volume)
             return disk if "size" in disk.options else disk.with_volume(volume, size)
-        size = (await inspect(kind.path(made), kind.format(made))).virtual_size
-        self._log(f"{key}: successfully created disk '{made},size={render_size(size)}'")
-        return disk.with_volume(made, size)
+        size = (await inspect(kind.path(new_volume), kind.format(new_volume))).virtual_size
+        self._log(f"{key}: successfully created disk '{new_volume},size={render_size(size)}'")
+        return disk.with_volume(new_volume, size)
 
-    async def _sized(self, disk: Disk, volume: VolumeId) -> Disk:
+    async def _with_size(self, disk: Disk, volume: VolumeId) -> Disk:
         """Returns a CD drive with the option ``size``, which API clients expect.
 
         The option is left out if the image's size can't be read, for example because the image is missing.
@@ -165,30 +169,32 @@ class VolumeCreator:
 
     async def _create_state_disk(self, key: str, disk: Disk, kind: StorageKind) -> Disk:
         """Create a fixed-size volume for the UEFI variables or the TPM's state. Ignores a requested size."""
-        format, reserving = disk.options.get("format"), self._under_way.reserving
+        format, reserving = disk.options.get("format"), self._operation.reserving
         if key == "tpmstate0":
             if format not in (None, "raw"):
                 raise GuestError(
                     f"tpmstate0: format={format}: swtpm can only use raw volumes; leave the format out"
                 )
-            made = await kind.allocate(self._vmid, TPM_BYTES, "raw", reserving=reserving)
-            size, more = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
-            if more["version"] == "v2.0" and (
-                lacking := await endorse(kind.path(made), self._storages.node_folder / "tpm-authority")
+            new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", reserving=reserving)
+            size, extra_options = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
+            if extra_options["version"] == "v2.0" and (
+                warning := await endorse(kind.path(new_volume), self._storages.node_folder / "tpm-authority")
             ):
-                self._log(f"tpmstate0: {lacking}")
+                self._log(f"tpmstate0: {warning}")
         else:
-            more = {"efitype": disk.options.get("efitype", "4m")}
-            variant = Uefi.of(replace(disk, options={**disk.options, **more}))
+            extra_options = {"efitype": disk.options.get("efitype", "4m")}
+            variant = Uefi.of(replace(disk, options={**disk.options, **extra_options}))
             if not variant.variables.exists():
                 raise GuestError(
                     f"efidisk0: '{variant.variables}' does not exist; install Debian's package ovmf"
                 )
             size = VARIABLES_BYTES
-            made = await kind.allocate(self._vmid, size, format, reserving=reserving)
-            await convert(variant.variables, "raw", ("-n", "-O", kind.format(made), str(kind.path(made))))
-        self._log(f"{key}: successfully created disk '{made},size={render_size(size)}'")
-        return replace(disk, options={**disk.options, **more}).with_volume(made, size)
+            new_volume = await kind.allocate(self._vmid, size, format, reserving=reserving)
+            await convert(
+                variant.variables, "raw", ("-n", "-O", kind.format(new_volume), str(kind.path(new_volume)))
+            )
+        self._log(f"{key}: successfully created disk '{new_volume},size={render_size(size)}'")
+        return replace(disk, options={**disk.options, **extra_options}).with_volume(new_volume, size)
 
 
 def source_of(storages: Storages, text: str) -> Path | Part:

@@ -15,11 +15,11 @@ def guests_naming(store: Store, storages: Storages, volume: VolumeId) -> set[str
     Searches the guests of all nodes if the volume's storage is shared, and otherwise only this node's guests.
     """
     shared = any(entry.id == volume.storage and entry.shared for entry in storages.config().entries)
-    named = re.compile(rf"(?<![\w.-]){re.escape(str(volume))}(?![\w.-])")
-    found = set()
+    pattern = re.compile(rf"(?<![\w.-]){re.escape(str(volume))}(?![\w.-])")
+    paths = set()
     for node in store.names("nodes") if shared else (store.node,):
         for name in store.names(f"nodes/{node}/qemu-server"):
             path = f"nodes/{node}/qemu-server/{name}"
-            if (file := store.read(path)) is not None and named.search(file.text):
-                found.add(path)
-    return found
+            if (file := store.read(path)) is not None and pattern.search(file.text):
+                paths.add(path)
+    return paths

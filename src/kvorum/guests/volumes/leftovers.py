@@ -26,7 +26,7 @@ from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import IncompleteVolumes, Storages, Volume
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 _GUEST_VOLUME_NAME = re.compile(r".*[:/](?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
 """Matches the names that Kvorum gives to guests' volumes.
 
@@ -84,14 +84,14 @@ class Leftovers:
         manager: GuestManager,
         storages: Storages,
         unfinished: Unfinished,
-        half_made: IncompleteVolumes,
-        settlers: Sequence[Recoverer],
+        incomplete: IncompleteVolumes,
+        recoverers: Sequence[Recoverer],
     ) -> None:
         self._manager = manager
         self._storages = storages
         self._unfinished = unfinished
-        self._half_made = half_made
-        self._recoverers = settlers
+        self._incomplete = incomplete
+        self._recoverers = recoverers
         self.keepers: list[Keeper] = []
 
     async def found(self) -> list[Leftover]:
@@ -100,7 +100,7 @@ class Leftovers:
         The order is: old data that a service keeps (see ``Keeper``), the leftovers of interrupted operations,
         unused volumes, and locks.
         """
-        return await self._found(lambda text: None)
+        return await self._find(lambda text: None)
 
     async def clean(self, log: TaskLog, *, orphans: bool = False) -> None:
         """Clean up after the interrupted operations now, instead of waiting for the next automatic attempt.
@@ -110,14 +110,14 @@ class Leftovers:
         volume that can't be removed, and a line for every other leftover.
         """
         self._manager.check_quorum()
-        await self._half_made.remove_leftovers(log.line)
-        for settler in self._recoverers:
-            await settler.recover_interrupted(log)
-        for left in await self._found(log.warn):
-            if left.kind == "orphan" and orphans:
-                await self._remove(left, log)
+        await self._incomplete.remove_leftovers(log.line)
+        for recoverer in self._recoverers:
+            await recoverer.recover_interrupted(log)
+        for leftover in await self._find(log.warn):
+            if leftover.kind == "orphan" and orphans:
+                await self._remove(leftover, log)
             else:
-                log.line(left.why)
+                log.line(leftover.why)
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
         """Remove the old data that services such as replication keep for a guest (see ``Keeper``).
@@ -138,23 +138,27 @@ class Leftovers:
             except KvorumError as error:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
-    async def _found(self, passed_over: Say) -> list[Leftover]:
-        left = [each for keeper in self.keepers for each in await keeper.found()] + await self._noted()
-        known = {each.volume for each in left} | {each.volume for each in self._half_made.under_way}
-        known |= {volume for each in self._unfinished.under_way for volume in each.volumes}
-        volumes = await all_volumes(self._storages, self._manager.store, passed_over)
+    async def _find(self, on_skip: LogLine) -> list[Leftover]:
+        leftovers = [
+            item for keeper in self.keepers for item in await keeper.found()
+        ] + await self._recorded()
+        known = {item.volume for item in leftovers} | {item.volume for item in self._incomplete.under_way}
+        known |= {volume for item in self._unfinished.under_way for volume in item.volumes}
+        volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
-        homes = owners(store.guests())
-        here = [store.read(config_path(store.node, v)) for v, node in homes.items() if node == store.node]
-        texts = [file.text for file in here if file is not None]
+        nodes = owners(store.guests())
+        local_files = [
+            store.read(config_path(store.node, v)) for v, node in nodes.items() if node == store.node
+        ]
+        texts = [file.text for file in local_files if file is not None]
         names = await asyncio.to_thread(lambda: names_in("\n".join(texts)))
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
-        busy = {vmid for vmid in homes if self._manager.held(vmid) or self._manager.running(vmid) is not None}
+        busy = {vmid for vmid in nodes if self._manager.held(vmid) or self._manager.running(vmid) is not None}
         busy |= self._containers()
-        left += strays(
-            volumes, {v: node == store.node for v, node in homes.items()}, names | known, local, busy
+        leftovers += strays(
+            volumes, {v: node == store.node for v, node in nodes.items()}, names | known, local, busy
         )
-        return left + self._locks()
+        return leftovers + self._locks()
 
     def _containers(self) -> set[int]:
         """Returns the ids of the LXC containers in /etc/pve. Kvorum must leave their volumes alone."""
@@ -162,41 +166,43 @@ class Leftovers:
         files = (name for node in store.names("nodes") for name in store.names(f"nodes/{node}/lxc"))
         return {int(name[:-5]) for name in files if re.fullmatch(r"\d+\.conf", name)}
 
-    async def _noted(self) -> list[Leftover]:
+    async def _recorded(self) -> list[Leftover]:
         """Returns the leftovers of interrupted operations, from their on-disk records."""
-        left = []
-        for made in await self._half_made.list_leftovers():
-            if isinstance(made, str):
-                left.append(Leftover(kind="noted", why=made))
+        leftovers = []
+        for record in await self._incomplete.list_leftovers():
+            if isinstance(record, str):
+                leftovers.append(Leftover(kind="noted", why=record))
                 continue
-            name = made.volume or made.file
-            left.append(
+            name = record.volume or record.file
+            leftovers.append(
                 Leftover(kind="noted", volume=name, why=f"'{name}' was not completed; {_CLEANUP_HINT}")
             )
-        for _, note in await self._unfinished.noted():
+        for _, note in await self._unfinished.interrupted():
             if isinstance(note, str):
-                left.append(Leftover(kind="noted", why=note))
+                leftovers.append(Leftover(kind="noted", why=note))
                 continue
-            why = f"{note.purpose} of VM {note.vmid} was not completed; {_CLEANUP_HINT}"
+            message = f"{note.purpose} of VM {note.vmid} was not completed; {_CLEANUP_HINT}"
             volumes = [*note.volumes, *(old for old, _ in note.handed)] or [""]
-            left += [Leftover(kind="noted", vmid=note.vmid, volume=name, why=why) for name in volumes]
-        return left
+            leftovers += [
+                Leftover(kind="noted", vmid=note.vmid, volume=name, why=message) for name in volumes
+            ]
+        return leftovers
 
     def _locks(self) -> list[Leftover]:
         """Returns a leftover for each guest that is locked although no operation is working on it.
 
         The lock of a hibernated guest doesn't count, because it is meant to stay until the next start.
         """
-        found = []
+        leftovers = []
         for vmid in self._manager.registry.vmids():
             try:
                 lock = self._manager.registry.config(vmid).lock
             except KvorumError:
                 continue
             if lock and lock != SUSPENDED and not self._manager.held(vmid):
-                why = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
-                found.append(Leftover(kind="lock", vmid=vmid, why=why))
-        return found
+                message = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
+                leftovers.append(Leftover(kind="lock", vmid=vmid, why=message))
+        return leftovers
 
 
 def strays(
@@ -206,32 +212,31 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
 ) -> list[Leftover]:
-    """Returns the volumes that no guest uses. Considers only volumes with Kvorum's naming scheme. Does no
-    I/O.
+    """Returns the volumes that no guest uses, among those with Kvorum's naming scheme. Does no I/O.
 
     - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
     - ``known`` contains the volumes that appear in this node's configurations or in records of operations.
     - ``local`` contains the storages that are not shared.
     - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
     """
-    found = []
-    for volume in sorted(volumes, key=lambda each: each.volid):
+    leftovers = []
+    for volume in sorted(volumes, key=lambda item: item.volid):
         vmid, volid = volume.vmid, volume.volid
         if not vmid or volid in known or vmid in busy or not _GUEST_VOLUME_NAME.fullmatch(volid):
             continue
-        kind, mend = "unnamed", f"run: qm disk rescan --vmid {vmid}"
+        kind, remedy = "unnamed", f"run: qm disk rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:
-            kind, whose = "orphan", "which does not exist"
-            mend = f"run: pvesm free {volid}; to remove all such volumes, run: qm disk cleanup --orphans 1"
+            kind, detail = "orphan", "which does not exist"
+            remedy = f"run: pvesm free {volid}; to remove all such volumes, run: qm disk cleanup --orphans 1"
         elif vmid not in guests:
-            kind, whose = "unsure", "which does not exist in this cluster"
-            mend = f"if no other cluster uses the storage, run: pvesm free {volid}"
+            kind, detail = "unsure", "which does not exist in this cluster"
+            remedy = f"if no other cluster uses the storage, run: pvesm free {volid}"
         elif guests[vmid]:
-            whose = "which does not name it"
+            detail = "which does not name it"
         elif volid.partition(":")[0] in local:
-            whose, mend = "which is on another node", f"run: pvesm free {volid}"
+            detail, remedy = "which is on another node", f"run: pvesm free {volid}"
         else:
             continue  # the storage is shared, so the guest's own node checks this volume
-        why = f"'{volid}' belongs to VM {vmid}, {whose}; {mend}"
-        found.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=why))
-    return found
+        message = f"'{volid}' belongs to VM {vmid}, {detail}; {remedy}"
+        leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=message))
+    return leftovers

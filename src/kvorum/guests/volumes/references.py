@@ -3,8 +3,8 @@
 A volume can be named by a drive, a pending change, a snapshot, or the setting for saved memory. Every
 operation that loops over a guest's volumes gets them from this module::
 
-    for each in volume_references(config):
-        if each.foreign:
+    for ref in volume_references(config):
+        if ref.foreign:
             ...  # it belongs to somebody else, so don't move, rename or remove it
 """
 
@@ -67,7 +67,7 @@ class VolumeReference:
         return owned(self.vmid, self.disk) is not None
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """The setting that names the volume, for an error message, such as ``scsi0 of snapshot 'a'``."""
         return f"{self.key} of snapshot '{self.snapshot}'" if self.snapshot else self.key
 
@@ -86,30 +86,32 @@ def volume_references(config: GuestConfig) -> list[VolumeReference]:
 
     Skips any line in a snapshot's section that can't be parsed.
     """
-    found = [*_references(config.vmid, config.settings, "")]
+    refs = [*_references(config.vmid, config.settings, "")]
     for section in config.document.sections:
         if ":" not in section:
-            settings = {key: each.value for key, each in config.document.settings(section).items()}
-            found += _references(config.vmid, settings, section)
-    return found
+            settings = {key: setting.value for key, setting in config.document.settings(section).items()}
+            refs += _references(config.vmid, settings, section)
+    return refs
 
 
 def own_volumes(config: GuestConfig) -> list[VolumeId]:
     """Returns the volumes that the guest owns, without duplicates. They are destroyed with the guest."""
-    return list(dict.fromkeys(each.volume for each in volume_references(config) if each.own))
+    return list(dict.fromkeys(ref.volume for ref in volume_references(config) if ref.own))
 
 
-def check_own(config: GuestConfig, what: str, concerned: Callable[[VolumeReference], bool]) -> None:
+def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeReference], bool]) -> None:
     """Raise ``GuestError`` if an operation would affect a volume that the guest does not own.
 
-    ``concerned`` returns whether the operation affects a given reference to a volume. ``what`` begins the
+    ``is_affected`` returns whether the operation affects a given reference to a volume. ``prefix`` begins the
     error message, for example "can't migrate VM 100".
     """
-    for each in volume_references(config):
-        if each.foreign and concerned(each):
-            vmid = owner(each.volume)
-            whose = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
-            raise GuestError(f"{what}: {each.place} is '{each.volume}', which {whose}; {each.remedy} first")
+    for ref in volume_references(config):
+        if ref.foreign and is_affected(ref):
+            vmid = owner(ref.volume)
+            ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
+            raise GuestError(
+                f"{prefix}: {ref.location} is '{ref.volume}', which {ownership}; {ref.remedy} first"
+            )
 
 
 def renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
@@ -127,12 +129,12 @@ def replaced(config: GuestConfig, old: VolumeId, new: VolumeId, size_bytes: int)
     but not the snapshots.
     """
 
-    def on_new(key: str, disk: Disk) -> Disk:
+    def with_new_volume(key: str, disk: Disk) -> Disk:
         if disk.file != str(old):
             return disk
         return Disk(str(new), {}) if key.startswith("unused") else disk.with_volume(new, size_bytes)
 
-    return _with_drives(config, on_new)
+    return _with_drives(config, with_new_volume)
 
 
 def _references(vmid: int, settings: Mapping[str, str], section: str) -> Iterator[VolumeReference]:
@@ -160,6 +162,6 @@ def _with_drives(config: GuestConfig, change: Callable[[str, Disk], Disk]) -> Gu
         return {key: str(after) for key, disk in drives.items() if (after := change(key, disk)) != disk}
 
     after, pending = config.edit(changed(config.settings)), config.pending
-    if waiting := changed(pending.changes):
-        after = after.with_pending(replace(pending, changes={**pending.changes, **waiting}))
+    if pending_changes := changed(pending.changes):
+        after = after.with_pending(replace(pending, changes={**pending.changes, **pending_changes}))
     return after

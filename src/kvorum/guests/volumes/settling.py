@@ -29,7 +29,7 @@ class Recoverer(ABC):
     Each subclass handles one kind of operation, such as snapshots.
     """
 
-    settles: str
+    label: str
     """The kind of operation, for the log."""
 
     def __init__(self, manager: GuestManager) -> None:
@@ -39,16 +39,16 @@ class Recoverer(ABC):
         """An event that is set when a clean-up has failed and must be retried."""
 
     @abstractmethod
-    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
         If something can't be finished now, sets the event ``left``, so that the clean-up is retried.
         """
 
     async def _recover_each(
-        self, what: str, concerned: Callable[[int], bool], settle: Callable[[int], Awaitable[None]]
+        self, purpose: str, needs_recovery: Callable[[int], bool], recover: Callable[[int], Awaitable[None]]
     ) -> None:
-        """Call ``settle`` for each guest on this node that needs it, according to the function ``concerned``.
+        """Call ``recover`` for each guest on this node for which ``needs_recovery`` returns true.
 
         Skips guests that are busy with another operation. After a ``KvorumError``, logs the error and sets
         the event ``left``, so that the clean-up is retried.
@@ -56,13 +56,13 @@ class Recoverer(ABC):
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
             try:
-                if concerned(vmid):
-                    async with self._manager.exclusive(vmid, f"clean up after {what}"):
-                        await settle(vmid)
+                if needs_recovery(vmid):
+                    async with self._manager.exclusive(vmid, f"clean up after {purpose}"):
+                        await recover(vmid)
             except GuestLocked:
                 continue  # another operation is under way
             except KvorumError as error:
-                log.info("VM %d: %s: %s", vmid, what, error)
+                log.info("VM %d: %s: %s", vmid, purpose, error)
                 self.left.set()
 
 

@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 FREE_DEADLINE_S = 30.0
 CREATE_LOCK = "create"
-Restore = Callable[[int, list[VolumeId]], Awaitable[None]]
+RestoreCallback = Callable[[int, list[VolumeId]], Awaitable[None]]
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +80,7 @@ class VolumeOperation:
         self._check_name = check_name
 
     @property
-    def noted(self) -> bool:
+    def needs_cleanup(self) -> bool:
         """Whether the operation has recorded anything that may need cleaning up."""
         return bool(self.note.volumes or self.note.handed) or self.note.created
 
@@ -93,15 +93,15 @@ class VolumeOperation:
         """
         if volume is not None:
             self._check_name(volume)
-        known = self.note.volumes
-        volumes = known[:-1] if volume is None else (*known, str(volume))
+        recorded = self.note.volumes
+        volumes = recorded[:-1] if volume is None else (*recorded, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
     def record_commit(self, data: bytes) -> None:
-        """Record the digest of ``data``, the configuration that a migration will write on its target. This
-        call blocks.
+        """Record the digest of ``data``, the configuration that a migration will write on its target.
 
-        The clean-up looks for this digest in the store to find out whether the guest has left this node.
+        The clean-up looks for this digest in the store to find out whether the guest has left this node. This
+        call blocks.
         """
         path, _ = self.note.commit
         self.write(msgspec.structs.replace(self.note, commit=(path, _digest(data))))
@@ -124,24 +124,24 @@ class VolumeOperation:
 class Unfinished(Recoverer):
     """Tracks this node's operations on guests' volumes, and cleans up after the interrupted ones."""
 
-    settles = "interrupted operations on guests"
+    label = "interrupted operations on guests"
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         super().__init__(manager)
         self._storages = storages
         self._intents = IntentLog(directory, Note)
         self.left = self._intents.left
-        self._before_removing: list[Restore] = []
+        self._restore_callbacks: list[RestoreCallback] = []
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
 
-    def before_removing(self, restore: Restore) -> None:
+    def before_removing(self, restore: RestoreCallback) -> None:
         """Register a callback that runs before the volumes of a failed operation are removed.
 
         The callback gets the guest's id and the operation's recorded volumes. It must make QEMU close each
         volume that will be removed. It raises ``KvorumError`` if the volumes can't be removed yet.
         """
-        self._before_removing.append(restore)
+        self._restore_callbacks.append(restore)
 
     @contextlib.asynccontextmanager
     async def operation(
@@ -164,8 +164,8 @@ class Unfinished(Recoverer):
         id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
         guest's configuration on the target; see ``VolumeOperation.record_commit``.
 
-        The caller must hold the guest's mutex (``GuestManager.exclusive``). The last thing that the block
-        does must be to commit the operation, by writing to the store.
+        The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the
+        write to the store that commits the operation.
         """
         note = Note(
             vmid=vmid,
@@ -175,26 +175,26 @@ class Unfinished(Recoverer):
             created=created,
             commit=(commit, ""),
         )
-        said = log or DaemonLog()
+        task_log = log or DaemonLog()
         with self._intents.operation(f"{vmid}-{secrets.token_hex(8)}") as intent:
-            under_way = VolumeOperation(intent, note, self.check_name)
-            if under_way.noted:
-                await durable.in_thread(under_way.write, note)
+            operation = VolumeOperation(intent, note, self.check_name)
+            if operation.needs_cleanup:
+                await durable.in_thread(operation.write, note)
             try:
-                yield under_way
+                yield operation
             except BaseException:
-                if under_way.noted:
-                    await self._clean_up(intent, under_way.note, said, decided=False)
+                if operation.needs_cleanup:
+                    await self._clean_up(intent, operation.note, task_log, committed=False)
                 raise
-            if under_way.noted:
-                await self._clean_up(intent, under_way.note, said, decided=True)
+            if operation.needs_cleanup:
+                await self._clean_up(intent, operation.note, task_log, committed=True)
 
     @property
     def under_way(self) -> list[Note]:
         """The records of the operations that this daemon is carrying out."""
         return self._intents.under_way
 
-    async def noted(self) -> list[tuple[Intent[Note], Note | str]]:
+    async def interrupted(self) -> list[tuple[Intent[Note], Note | str]]:
         """Returns the record of each interrupted operation, paired with the ``Intent`` that stores it.
 
         If a record can't be read, an error message takes its place in the pair.
@@ -215,67 +215,71 @@ class Unfinished(Recoverer):
                     "has not been renamed yet; run 'qm disk cleanup', then try again"
                 )
 
-    async def recover_interrupted(self, said: TaskLog | None = None) -> None:
+    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Clean up after the interrupted operations. This needs quorum."""
-        for intent, note in await self.noted():
-            task_log = said or DaemonLog(intent.path in self._warned)
+        for intent, note in await self.interrupted():
+            record_log = task_log or DaemonLog(intent.path in self._warned)
             if isinstance(note, str):
-                task_log.warn(note)
+                record_log.warn(note)
                 self._warned.add(intent.path)
                 continue
             try:
                 async with self._manager.exclusive(note.vmid, f"clean up after {note.purpose}"):
-                    await self._clean_up(intent, note, task_log, decided=False)
+                    await self._clean_up(intent, note, record_log, committed=False)
             except KvorumError as error:
-                (said.warn if said is not None else log.info)(str(error))
+                (task_log.warn if task_log is not None else log.info)(str(error))
                 self.left.set()
             except (OSError, ValueError) as error:  # a read-only disk, or a damaged record
-                task_log.warn(
+                record_log.warn(
                     f"'{intent.path}': can't clean up now: {error}; the node tries again every minute"
                 )
                 self._warned.add(intent.path)
                 self.left.set()
 
-    async def _clean_up(self, intent: Intent[Note], note: Note, said: TaskLog, *, decided: bool) -> None:
+    async def _clean_up(
+        self, intent: Intent[Note], note: Note, task_log: TaskLog, *, committed: bool
+    ) -> None:
         """Clean up after one operation. Whatever can't be done now stays in the record for a retry.
 
-        ``decided`` is true if the operation is known to be committed, because the store has acknowledged its
-        final write.
+        ``committed`` is true if the store has acknowledged the operation's final write. If it is false, the
+        operation may or may not be committed.
         """
-        left = await self._try_clean_up(note, said, decided)
-        if left is None:
+        remaining = await self._try_clean_up(note, task_log, committed)
+        if remaining is None:
             await durable.in_thread(intent.remove)
             self._warned.discard(intent.path)
             return
         self._warned.add(intent.path)
         self.left.set()
-        if left != note:
-            await durable.in_thread(VolumeOperation(intent, note, self.check_name).write, left)
+        if remaining != note:
+            await durable.in_thread(VolumeOperation(intent, note, self.check_name).write, remaining)
 
-    async def _try_clean_up(self, note: Note, said: TaskLog, decided: bool) -> Note | None:
+    async def _try_clean_up(self, note: Note, task_log: TaskLog, committed: bool) -> Note | None:
         """Clean up after one operation.
 
         Returns a record of the remaining work, or ``None`` if all is done.
         """
-        what = f"VM {note.vmid}: {note.purpose}"
+        prefix = f"VM {note.vmid}: {note.purpose}"
         try:
-            if not decided:
+            if not committed:
                 # The operation's final write may still be in flight. The store acknowledges this empty
                 # transaction after all earlier ones, so if that write isn't visible then, it has failed.
                 await self._store.transact((), who="root@pam")
-                if note.created and self._is_being_made(note.vmid):
+                if note.created and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
-                for restore in self._before_removing:
+                for restore in self._restore_callbacks:
                     await restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
             if note.created and await self._remove_configuration(note.vmid):
-                said.line(f"{what} was not completed; the configuration was removed")
+                task_log.line(f"{prefix} was not completed; the configuration was removed")
             if note.commit[0] and not await self._was_committed(*note.commit):
                 return None  # the guest has not left, so the volumes still belong to it
         except KvorumError as error:
-            said.warn(f"{what}: can't clean up yet: {error}")
+            task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
-        waiting = [pair for pair in note.handed if not await self._hand_over(what, note.vmid, *pair, said)]
-        left = []
+        unrenamed = [
+            pair for pair in note.handed if not await self._hand_over(prefix, note.vmid, *pair, task_log)
+        ]
+        unremoved = []
         for name in note.volumes:
             if not is_own(note.vmid, VolumeId.parse(name)) or self._is_referenced(VolumeId.parse(name)):
                 continue
@@ -283,16 +287,18 @@ class Unfinished(Recoverer):
                 kind = self._storages.of(VolumeId.parse(name))
                 async with asyncio.timeout(FREE_DEADLINE_S):
                     if await kind.free(VolumeId.parse(name)):
-                        said.line(f"{what}: removed '{name}'")
+                        task_log.line(f"{prefix}: removed '{name}'")
             except (KvorumError, TimeoutError) as error:
-                why = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
-                said.warn(f"{what}: could not remove '{name}': {why}; the node tries again every minute")
-                left.append(name)
-        if not (left or waiting):
+                reason = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
+                task_log.warn(
+                    f"{prefix}: could not remove '{name}': {reason}; the node tries again every minute"
+                )
+                unremoved.append(name)
+        if not (unremoved or unrenamed):
             return None
-        return msgspec.structs.replace(note, volumes=tuple(left), handed=tuple(waiting), created=False)
+        return msgspec.structs.replace(note, volumes=tuple(unremoved), handed=tuple(unrenamed), created=False)
 
-    async def _hand_over(self, what: str, vmid: int, old: str, new: str, said: TaskLog) -> bool:
+    async def _hand_over(self, prefix: str, vmid: int, old: str, new: str, task_log: TaskLog) -> bool:
         """Rename a reassigned volume from ``old`` to ``new``, but only if a configuration refers to ``new``.
 
         Returns ``False`` if the rename has failed and must be retried.
@@ -304,22 +310,23 @@ class Unfinished(Recoverer):
             async with asyncio.timeout(FREE_DEADLINE_S):
                 await self._storages.of(volume).hand_over(volume, vmid, _name_suffix(new, vmid))
         except (KvorumError, TimeoutError) as error:
-            why = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
-            said.warn(
-                f"{what}: '{old}' could not be renamed to '{new}': {why}; the node tries again every minute"
+            reason = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
+            task_log.warn(
+                f"{prefix}: '{old}' could not be renamed to '{new}': {reason}; "
+                "the node tries again every minute"
             )
             return False
-        said.line(f"{what}: '{old}' is now '{new}'")
+        task_log.line(f"{prefix}: '{old}' is now '{new}'")
         return True
 
     async def _remove_configuration(self, vmid: int) -> bool:
         """Remove a guest's configuration if the guest's creation was interrupted. Returns whether it did."""
-        if not self._is_being_made(vmid):
+        if not self._is_being_created(vmid):
             return False
         await self._manager.registry.remove(vmid, "root@pam")
         return True
 
-    def _is_being_made(self, vmid: int) -> bool:
+    def _is_being_created(self, vmid: int) -> bool:
         """Returns whether a guest's configuration has the lock ``create`` or ``clone``."""
         file = self._store.read(self._manager.registry.path(vmid))
         return file is not None and bool(re.search(r"^lock:\s*(create|clone)\s*$", file.text, re.MULTILINE))
@@ -361,17 +368,17 @@ def _name_suffix(volume: str, vmid: int) -> str:
 class DaemonLog:
     """A task log that writes to the daemon's log, for operations that have no task.
 
-    With ``told``, warnings are dropped. Set it for a retry, so that the same warnings aren't logged again.
+    With ``quiet``, warnings are dropped. Set it for a retry, so that the same warnings aren't logged again.
     """
 
-    def __init__(self, told: bool = False) -> None:
-        self._warned = told
+    def __init__(self, quiet: bool = False) -> None:
+        self._quiet = quiet
 
     def line(self, text: str) -> None:
         log.info("%s", text)
 
     def warn(self, text: str) -> None:
-        if not self._warned:
+        if not self._quiet:
             log.warning("%s", text)
 
     def progress(self, fraction: float, text: str = "") -> None:
