@@ -37,6 +37,7 @@ class Supervisor:
         self._lab = lab
         self._places = places
         self._faults = faults.Faults()
+        self._faults_lock = asyncio.Lock()
         self._machines = {
             m.name: MachineRuntime(m, lab, places, Cgroup(base.path / m.name), partial(self._reset, m.name))
             for m in lab.machines
@@ -160,20 +161,23 @@ class Supervisor:
         more = faults.parse_partition(
             str(request.get("sides")), self._machines, None if link is None else int(str(link))
         )
-        return await self._apply(self._faults.with_partitions(more))
+        return await self._change_faults(lambda active: active.with_partitions(more))
 
     async def _loss(self, request: dict[str, object]) -> Answer:
         link = request.get("link")
         loss = faults.parse_loss(float(str(request.get("percent"))), None if link is None else int(str(link)))
-        return await self._apply(self._faults.with_loss(loss))
+        return await self._change_faults(lambda active: active.with_loss(loss))
 
     async def _heal(self, request: dict[str, object]) -> Answer:
-        return await self._apply(faults.Faults())
+        return await self._change_faults(lambda _: faults.Faults())
 
-    async def _apply(self, wanted: faults.Faults) -> Answer:
-        await run("nft", "-f", "-", text=[faults.ruleset(wanted, self._lab.machines)])
-        self._faults = wanted
-        return {"faults": wanted.sentences()}, []
+    async def _change_faults(self, change: Callable[[faults.Faults], faults.Faults]) -> Answer:
+        """Replace the active network faults by the result of ``change``, one request at a time."""
+        async with self._faults_lock:
+            new = change(self._faults)
+            await run("nft", "-f", "-", text=[faults.ruleset(new, self._lab.machines)])
+            self._faults = new
+        return {"faults": new.sentences()}, []
 
     async def _clock(self, request: dict[str, object]) -> Answer:
         machine = self._find(request)
