@@ -73,7 +73,8 @@ def remove(folder: Path) -> bool:
 def exclusive_lock(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
     """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
 
-    The remains of interrupted builds and removals are deleted first.
+    The remains of interrupted builds and removals in ``folder`` are deleted first. So a build must hold the
+    lock of the folder in which it keeps its temporary files.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as file:
@@ -82,8 +83,9 @@ def exclusive_lock(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
         except BlockingIOError:
             tell(f"waiting for another build in {folder}")
             fcntl.flock(file, fcntl.LOCK_EX)
-        for left in (*folder.glob(".building-*"), *folder.glob(".removing-*")):
-            shutil.rmtree(left, ignore_errors=True)
+        for pattern in (".building-*", ".making-*", ".removing-*"):
+            for leftover in list(folder.glob(pattern)):
+                shutil.rmtree(leftover, ignore_errors=True)
         yield
 
 

@@ -66,7 +66,7 @@ def build(say: Callable[[str], None] = lambda line: None) -> CloudImage:
     """
     root = cached_root("cloud", PACKAGES, say=say)
     folder = cache_dir() / "images" / root.name
-    with exclusive_lock(cache_dir(), say):
+    with exclusive_lock(folder.parent, say):
         if not folder.is_dir():
             for old in folder.parent.glob("cloud-*"):
                 shutil.rmtree(old)
@@ -79,7 +79,6 @@ def _make(root: Path, folder: Path) -> None:
 
     They are written to a temporary folder, which is renamed when it is complete.
     """
-    folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".making-", dir=folder.parent) as scratch:
         made, raw = Path(scratch) / "made", Path(scratch) / "disk.raw"
         made.mkdir()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.lab import cache, rootfs
+from kvorum.lab import cache, cloud_image, rootfs
 
 HOLDER = """
 import sys
@@ -92,10 +92,28 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 def test_the_next_builder_removes_a_killed_builders_leftovers(tmp_path: Path) -> None:
-    for name in (".building-x", ".removing-node-base-1"):
+    for name in (".building-x", ".making-x", ".removing-node-base-1"):
         (tmp_path / name / "root").mkdir(parents=True)
     with cache.exclusive_lock(tmp_path, lambda line: None):
         assert [path.name for path in tmp_path.iterdir()] == ["lock"]
+
+
+def test_the_cloud_image_is_built_under_the_lock_of_the_folder_that_holds_its_scratch_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, the build of another image would take these files for leftovers and delete them."""
+    leftover = tmp_path / "images" / ".making-x"
+    leftover.mkdir(parents=True)
+
+    def make(root: Path, folder: Path) -> None:
+        with (folder.parent / "lock").open("w") as lock, pytest.raises(BlockingIOError):
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    monkeypatch.setenv("KVORUM_LAB_CACHE", str(tmp_path))
+    monkeypatch.setattr(cloud_image, "cached_root", lambda *_, **__: tmp_path / "cloud-base-1")
+    monkeypatch.setattr(cloud_image, "_make", make)
+    cloud_image.build()
+    assert not leftover.exists()
 
 
 def test_the_environment_moves_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
