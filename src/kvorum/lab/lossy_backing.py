@@ -20,15 +20,15 @@ from kvorum.lab.lossy_disk import Change, Inode
 def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     """Returns the synced inodes and the synced content of each file, both by inode number.
 
-    A file that was never synced is empty.
+    A file that was never synced is empty. The content of files without a name is deleted, because new files
+    may get the same inode numbers.
     """
     names_file = folder / "names"
-    if not names_file.exists():
-        return {}, {}
-    told = json.loads(names_file.read_text())
+    told = json.loads(names_file.read_text()) if names_file.exists() else {}
     names = {int(ino): Inode(**fields) for ino, fields in told.items()}
     linked = {1} | {ino for inode in names.values() for ino in inode.entries.values()}
     names = {ino: inode for ino, inode in names.items() if ino in linked}
+    _remove_other_contents(folder, names)
     contents = {}
     for ino, inode in names.items():
         if not inode.is_directory and not inode.target:
@@ -73,6 +73,11 @@ def _write_names(folder: Path, names: Mapping[int, Inode]) -> None:
     fresh = folder / "names.new"
     fresh.write_text(json.dumps(told))
     fresh.replace(folder / "names")
+    _remove_other_contents(folder, names)
+
+
+def _remove_other_contents(folder: Path, names: Mapping[int, Inode]) -> None:
+    """Delete the content of every file whose inode number is not in ``names``."""
     for path in folder.iterdir():
         if path.name.isdigit() and int(path.name) not in names:
             path.unlink()

@@ -206,3 +206,24 @@ def test_after_a_cut_a_file_has_exactly_its_last_synced_content(tmp_path_factory
     assert box.content("a") == now
     box.cut()
     assert box.content("a") == durable
+
+
+@pytest.mark.parametrize("fate", ["removed while open", "replaced while open", "cut during its first sync"])
+def test_a_new_file_never_gets_the_content_of_a_lost_file_with_the_same_inode_number(box, fate):
+    other, old = box.disk.add(ROOT, "other", FILE), box.disk.add(ROOT, "old", FILE)
+    box.disk.write(old, 0, b"stale")
+    box.sync(old)
+    if fate == "removed while open":
+        box.disk.remove(ROOT, "old", directory=False)
+        box.sync(ROOT)
+    elif fate == "replaced while open":
+        box.disk.rename(ROOT, "other", ROOT, "old")
+        box.sync(other)
+    else:
+        (box.folder / "names").unlink()
+    box.cut()
+    for name in ("a", "b"):
+        box.disk.add(ROOT, name, FILE)
+    box.sync(ROOT)
+    box.cut()
+    assert box.content("a") == box.content("b") == b""
