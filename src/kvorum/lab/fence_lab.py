@@ -4,7 +4,7 @@
 It reads ``key=value`` lines from standard input:
 
 - ``action`` is off, on, reboot, status, monitor or metadata.
-- ``plug`` is the machine's name.
+- ``plug`` is the machine's name. ``monitor`` needs none, and then only checks that the power switch answers.
 - ``ip`` is the path of the socket of the lab's power switch.
 - ``password`` is accepted and ignored.
 """
@@ -54,6 +54,8 @@ def main() -> int:
         except OSError as error:
             sys.stderr.write(f"Failed: Unable to connect/login to fencing device: {error}\n")
             return 1
+        if state and not plug:  # the action is ``monitor``, and even "no such machine" is an answer
+            return 0
         if state not in ("on", "off") or (step != "status" and state != step):
             sys.stderr.write(f"Failed: {state}\n")
             return 1
