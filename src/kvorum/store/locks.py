@@ -7,6 +7,10 @@ and are kept in memory only, so holding a lock causes no writes to disk.
 Each node measures a lock's age on its own clock, from the moment when it learns of the lock or its renewal. A
 node can miss renewals while it is stopped, read-only or out of the group. Afterwards it resets the age of all
 locks to zero, so it never breaks a lock early.
+
+Two nodes may try to break the same lock at once. The slower node must not delete the new lock that the faster
+node has taken since. A directory has no version that a precondition could check. So each removal of an
+expired lock also rewrites the empty file ``_MARKER``, and a break requires that this file has not changed.
 """
 
 from __future__ import annotations
@@ -16,13 +20,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvorum.core.errors import Conflict
-from kvorum.store.api import Change
+from kvorum.store.api import Change, Delete, Expect, Operation, Write
 from kvorum.store.protocol import Changed, Published, Status, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 
 LOCK_SECONDS = 120.0
 _PARENT = "priv/lock"
 _KEY = "lock:"
+_MARKER = f"{_PARENT}/.last-broken"
 
 
 def is_lock(path: str) -> bool:
@@ -65,6 +70,16 @@ class Locks:
         if held is not None and held.holder not in ("", self._driver.node) and not self.expired(path):
             raise Conflict(f"'{path}' is held by {held.holder}, and only that node can renew it")
         self._driver.publish(_KEY + path, b"", LOCK_SECONDS)
+
+    def removal(self, path: str) -> list[Operation]:
+        """Returns the operations that remove the directory ``path``, which may be a lock."""
+        if is_lock(path) and self.expired(path):
+            return [Delete(path), Write(_MARKER, b"")]
+        return [Delete(path)]
+
+    def break_precondition(self) -> Expect:
+        """Returns the precondition that no node removes an expired lock between now and the transaction."""
+        return Expect.as_read(_MARKER, self._driver.tree.read(_MARKER))
 
     def _new_hold(self, holder: str = "") -> _Held:
         return _Held(self._loop.time() + LOCK_SECONDS, holder)

@@ -184,6 +184,62 @@ async def test_to_take_a_lock_is_one_message_in_the_group(
     assert published == ["lock:priv/lock/x"]
 
 
+async def break_lock(face: Filesystem, path: str) -> None:
+    """Does what ``touch -d @0`` does."""
+    inode: Any = face._inodes.number(path)
+    fields: Any = SimpleNamespace(
+        update_size=False, update_mode=False, update_uid=False, update_gid=False, update_mtime=True
+    )
+    await face.setattr(inode, SimpleNamespace(st_mtime_ns=0), fields, None, CTX)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("broken_before", [False, True])
+@pytest.mark.parametrize(
+    ("rival_does", "error"),
+    [
+        ("break take", errno.EACCES),
+        ("rmdir take", errno.EACCES),
+        ("break", errno.ENOENT),
+        ("break-other", 0),
+    ],
+)
+async def test_a_delayed_break_removes_only_the_lock_that_has_expired(
+    face: Filesystem,
+    gate: Gate,
+    host: ReplicaDriver,
+    monkeypatch: pytest.MonkeyPatch,
+    rival_does: str,
+    error: int,
+    broken_before: bool,
+) -> None:
+    """A second file system plays another node, whose changes overtake this node's break."""
+    lock, other, earlier = "priv/lock/x", "priv/lock/other", "priv/lock/earlier"
+    monkeypatch.delattr(host, "transact")
+    rival = Filesystem(host, MembershipSource(None, "n1"))
+    parent: Any = rival._inodes.number("priv/lock")
+    with monkeypatch.context() as expiring:
+        expiring.setattr("kvorum.store.locks.LOCK_SECONDS", 0.0)
+        await host.transact([MakeDirectory(path) for path in (lock, other, earlier)], (), "", 5)
+    if broken_before:
+        await break_lock(rival, earlier)
+    with monkeypatch.context() as delaying:
+        delaying.setattr(host, "transact", gate.transact)
+        delayed = asyncio.create_task(break_lock(face, lock))
+        await gate.waiting.wait()
+    for step in rival_does.split():
+        if step == "take":
+            await rival.mkdir(parent, b"x", 0o750, CTX)  # type: ignore[arg-type]
+        elif step == "rmdir":
+            await rival.rmdir(parent, b"x", CTX)  # type: ignore[arg-type]
+        else:
+            await break_lock(rival, lock if step == "break" else other)
+    rival.close()
+    gate.open.set()
+    (outcome,) = await asyncio.gather(finished(delayed), return_exceptions=True)
+    assert host.tree.is_directory(lock) == ("take" in rival_does)
+    assert (outcome.errno if isinstance(outcome, pyfuse3.FUSEError) else outcome) == (error or None)
+
+
 @dataclass
 class Kernel:
     """Records the invalidations that are sent to the kernel."""

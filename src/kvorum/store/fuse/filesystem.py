@@ -37,6 +37,7 @@ from pyfuse3 import (
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.store.api import Delete, MakeDirectory, Rename
+from kvorum.store.conditional_change import ATTEMPTS
 from kvorum.store.fuse.answers import eio_on_exception
 from kvorum.store.fuse.attributes import BLOCK, Attributes
 from kvorum.store.fuse.corosync_conf import CorosyncConfValidator
@@ -198,12 +199,25 @@ class Filesystem(pyfuse3.Operations):
                 self._locks.renew(path)
             except Conflict as error:
                 raise FUSEError(errno.EACCES) from error
-        elif self._locks.expired(path):
-            log.info("the lock '%s' was not renewed for %d s and is now released", path, LOCK_SECONDS)
-            await self._transactions.commit(requester(ctx), Delete(path))
-            self._inodes.removed(path)
         else:
-            raise FUSEError(errno.EACCES)
+            await self._break_lock(ctx, path)
+
+    async def _break_lock(self, ctx: RequestContext, path: str) -> None:
+        """Remove an expired lock. Raises EACCES if it has not expired, and ENOENT if it is already gone."""
+        for _ in range(ATTEMPTS):
+            if not self._locks.expired(path):
+                break
+            expect = [self._locks.break_precondition()]
+            try:
+                await self._transactions.commit(requester(ctx), *self._locks.removal(path), expect=expect)
+            except FUSEError as error:
+                if error.errno != errno.EEXIST:
+                    raise
+                continue  # someone else has just removed an expired lock, perhaps this one
+            log.info("the lock '%s' was not renewed for %d s and is now released", path, LOCK_SECONDS)
+            self._inodes.removed(path)
+            return
+        raise FUSEError(errno.EACCES)
 
     async def readlink(self, inode: InodeT, ctx: RequestContext) -> FileNameT:
         path = self._inodes.existing(inode)
@@ -257,7 +271,7 @@ class Filesystem(pyfuse3.Operations):
         if self._tree.names(path):
             raise FUSEError(errno.ENOTEMPTY)
         with self._cache.removing(path):
-            await self._transactions.commit(requester(ctx), Delete(path))
+            await self._transactions.commit(requester(ctx), *self._locks.removal(path))
         self._inodes.removed(path)
 
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> None:

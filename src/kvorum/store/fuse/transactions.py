@@ -6,11 +6,12 @@ import contextlib
 import errno
 import logging
 import os
+from collections.abc import Sequence
 
 from pyfuse3 import FUSEError, RequestContext
 
 from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.store.api import Operation, Rename, Touch, Write
+from kvorum.store.api import Expect, Operation, Rename, Touch, Write
 from kvorum.store.fuse.corosync_conf import CorosyncConfValidator, Refused
 from kvorum.store.fuse.kernel_cache import KernelCache
 from kvorum.store.group.membership import MembershipSource
@@ -49,10 +50,11 @@ class Transactions:
         if not self._membership.current.quorate or (self.stopping and not begun):
             raise FUSEError(errno.EROFS)
 
-    async def commit(self, who: str, *operations: Operation) -> None:
+    async def commit(self, who: str, *operations: Operation, expect: Sequence[Expect] = ()) -> None:
         """Commit the operations as one transaction, and wait until all members have it.
 
-        Raises ``FUSEError`` if the transaction was refused or its outcome is unknown.
+        Raises ``FUSEError`` if the transaction was refused or its outcome is unknown. A failed precondition
+        in ``expect`` gives EEXIST.
         """
         paths = [path for operation in operations for path in _paths(operation)]
         directories = [
@@ -64,7 +66,7 @@ class Transactions:
         try:
             with self._cache.changing(paths, directories):
                 await self._corosync_conf.check(operations)
-                await self._driver.transact(operations, (), who, _WAIT_SECONDS)
+                await self._driver.transact(operations, expect, who, _WAIT_SECONDS)
         except NoQuorum as error:
             raise FUSEError(errno.EROFS) from error
         except Refused as error:
