@@ -56,7 +56,7 @@ def test_a_restored_guest_has_its_data_from_the_time_of_the_backup(
     own = numbers(cluster, vmid, 0, ring.OWN_RING_OFFSET_BYTES, tmp_path)
     other = numbers(cluster, vmid, 1, ring.OTHER_RING_OFFSET_BYTES, tmp_path)
     for written in (own, other):
-        assert written.missing == () and written.astray == ()
+        assert written.missing == () and written.misplaced == ()
         assert before - 10 <= written.last <= after + 10
     assert abs(own.last - other.last) <= 1, "both disks are of one instant"
     cluster.say("n1", "qm", "start", number)

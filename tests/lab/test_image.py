@@ -188,7 +188,7 @@ def test_flushed_counts_survive_a_power_cut_and_the_guest_continues_from_them(di
     second = sequence(disks / "second.qcow2", ring.OTHER_RING_OFFSET_BYTES)
     assert own.last >= told["vda2"]["flushed"] > 0
     assert second.last >= told["vdb"]["flushed"] > 0
-    assert own.missing == own.astray == second.missing == second.astray == ()
+    assert own.missing == own.misplaced == second.missing == second.misplaced == ()
 
     again = Guest(disks)
     try:

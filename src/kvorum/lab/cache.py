@@ -59,18 +59,18 @@ def remove(folder: Path) -> bool:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        going = folder.with_name(f".removing-{folder.name}")
-        folder.rename(going)
+        trash = folder.with_name(f".removing-{folder.name}")
+        folder.rename(trash)
     except BlockingIOError:
         return False
     finally:
         os.close(descriptor)
-    shutil.rmtree(going, ignore_errors=True)
+    shutil.rmtree(trash, ignore_errors=True)
     return True
 
 
 @contextmanager
-def exclusive_lock(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
+def exclusive_lock(folder: Path, log: Callable[[str], None]) -> Iterator[None]:
     """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
 
     The remains of interrupted builds and removals in ``folder`` are deleted first. So a build must hold the
@@ -81,7 +81,7 @@ def exclusive_lock(folder: Path, tell: Callable[[str], None]) -> Iterator[None]:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            tell(f"waiting for another build in {folder}")
+            log(f"waiting for another build in {folder}")
             fcntl.flock(file, fcntl.LOCK_EX)
         for pattern in (".building-*", ".making-*", ".removing-*"):
             for leftover in list(folder.glob(pattern)):

@@ -24,8 +24,8 @@ def hierarchy(mountinfo: str) -> Path | None:
     """
     for line in mountinfo.splitlines():
         fields = line.split()
-        kind = fields[fields.index("-") + 1]
-        if kind == "cgroup2":
+        fs_type = fields[fields.index("-") + 1]
+        if fs_type == "cgroup2":
             return Path(fields[4])
     return None
 
@@ -42,8 +42,8 @@ class Cgroup:
 
     def hand_down_controllers(self) -> None:
         """Enable all available controllers for the child groups. On a cgroup v1 host, none are available."""
-        offered = (self.path / "cgroup.controllers").read_text().split()
-        for name in offered:
+        controllers = (self.path / "cgroup.controllers").read_text().split()
+        for name in controllers:
             try:
                 (self.path / "cgroup.subtree_control").write_text(f"+{name}")
             except OSError:  # a controller that can't be enabled here is not needed
@@ -82,8 +82,8 @@ class Cgroup:
 
         Threads that the caller's PID namespace can't see are skipped.
         """
-        for listed in self.path.rglob("cgroup.threads"):
-            for thread in listed.read_text().split():
+        for threads_file in self.path.rglob("cgroup.threads"):
+            for thread in threads_file.read_text().split():
                 with suppress(OSError):
                     state = Path(f"/proc/{thread}/stat").read_text().rpartition(")")[2].split()[0]
                     if state == "R":
@@ -107,26 +107,26 @@ class Cgroup:
 
         If a process joins the group in the meantime, both steps are repeated.
         """
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         while self.path.exists():
             self.kill()
-            left = end - time.monotonic()
-            if left <= 0 or not self.wait_empty(left):
+            remaining_s = deadline - time.monotonic()
+            if remaining_s <= 0 or not self.wait_empty(remaining_s):
                 return False
             with suppress(OSError):
                 self.remove()
         return True
 
     def _wait(self, key: str, value: int, deadline_s: float) -> bool:
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         with (self.path / "cgroup.events").open("rb", buffering=0) as events:
             poll = select.poll()
             poll.register(events, select.POLLPRI)
             while True:
                 events.seek(0)
-                told = dict(line.split() for line in events.read().decode().splitlines())
-                if int(told.get(key, "0")) == value:
+                values = dict(line.split() for line in events.read().decode().splitlines())
+                if int(values.get(key, "0")) == value:
                     return True
-                left = end - time.monotonic()
-                if left <= 0 or not poll.poll(left * 1000):
+                remaining_s = deadline - time.monotonic()
+                if remaining_s <= 0 or not poll.poll(remaining_s * 1000):
                     return False

@@ -38,8 +38,8 @@ class Lab:
     """
 
     def __init__(self, directory: Path | None = None) -> None:
-        if directory is None and (named := os.environ.get("KVORUM_LAB_DIR")):
-            directory = Path(named)
+        if directory is None and (from_environment := os.environ.get("KVORUM_LAB_DIR")):
+            directory = Path(from_environment)
         self.places = plan.Places.under(directory.resolve()) if directory else plan.Places()
 
     # --- the whole lab -------------------------------------------------------------------------------------
@@ -51,23 +51,23 @@ class Lab:
         port on the host's 127.0.0.1, which is forwarded to the web page of the first node (port 8006). If it
         is None, nothing is forwarded.
         """
-        if lacking := needs.missing(needs.inspect_host()):
-            raise LabError(lacking)
+        if obstacle := needs.missing(needs.inspect_host()):
+            raise LabError(obstacle)
         with self._exclusive_lock():
             if self.is_up():
                 raise LabError(
                     "The lab is already up. See `kvorum lab status`, or stop it with `kvorum lab down`."
                 )
             self._clear()
-            page = self._listen(page_port) if page_port is not None and lab.nodes else None
+            page_socket = self._listen(page_port) if page_port is not None and lab.nodes else None
             try:
-                self._start(lab, roots, page)
+                self._start(lab, roots, page_socket)
             except BaseException:
                 self._clear()
                 raise
             finally:
-                if page:
-                    page.close()
+                if page_socket:
+                    page_socket.close()
 
     @contextmanager
     def _exclusive_lock(self) -> Iterator[None]:
@@ -75,9 +75,9 @@ class Lab:
 
         The lock is on the parent of the state directory, because ``down`` never removes the parent.
         """
-        place = self.places.state.parent
-        place.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
+        parent = self.places.state.parent
+        parent.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
             yield
@@ -85,20 +85,20 @@ class Lab:
             os.close(descriptor)
 
     def _listen(self, port: int) -> socket.socket:
-        listening = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            listening.bind(("127.0.0.1", port))
+            listener.bind(("127.0.0.1", port))
         except OSError as error:
-            listening.close()
+            listener.close()
             raise LabError(
                 f"Can't use 127.0.0.1:{port} for the lab's web page ({error.strerror}). Choose another "
                 "port with --page-port."
             ) from error
-        listening.listen(64)
-        return listening
+        listener.listen(64)
+        return listener
 
-    def _start(self, lab: plan.Plan, roots: Mapping[str, Path], page: socket.socket | None) -> None:
+    def _start(self, lab: plan.Plan, roots: Mapping[str, Path], page_socket: socket.socket | None) -> None:
         self.places.state.mkdir(parents=True, mode=0o700)
         self.places.machines.mkdir(parents=True, exist_ok=True, mode=0o711)
         self.places.password.touch(mode=0o600)
@@ -106,7 +106,7 @@ class Lab:
         base = self._cgroup()
         base.create()
         base.hand_down_controllers()
-        order = {
+        settings = {
             "state": str(self.places.state),
             "machines": str(self.places.machines),
             "cgroup": str(base.path),
@@ -114,16 +114,16 @@ class Lab:
             "plain": lab.plain,
             "lossy": lab.lossy,
             "roots": {kind: str(path) for kind, path in roots.items()},
-            "page_port": page.getsockname()[1] if page else None,
+            "page_port": page_socket.getsockname()[1] if page_socket else None,
         }
-        self.places.record.write_text(json.dumps(order))
-        told, tell = os.pipe()
-        argv = [sys.executable, "-m", "kvorum.lab.supervisor", json.dumps(order), str(tell)]
-        inherited = [tell]
-        if page:
-            argv.append(str(page.fileno()))
-            inherited.append(page.fileno())
-        with self.places.log.open("ab") as log, os.fdopen(told, "rb") as report:
+        self.places.record.write_text(json.dumps(settings))
+        read_fd, write_fd = os.pipe()
+        argv = [sys.executable, "-m", "kvorum.lab.supervisor", json.dumps(settings), str(write_fd)]
+        inherited = [write_fd]
+        if page_socket:
+            argv.append(str(page_socket.fileno()))
+            inherited.append(page_socket.fileno())
+        with self.places.log.open("ab") as log, os.fdopen(read_fd, "rb") as report:
             try:
                 starter = subprocess.Popen(
                     argv,
@@ -135,7 +135,7 @@ class Lab:
                     cwd="/",
                 )
             finally:
-                os.close(tell)
+                os.close(write_fd)
             starter.wait(_UP_S)
             self._await_startup_report(report)
 
@@ -145,8 +145,8 @@ class Lab:
             raise LabError(
                 f"The lab did not start within {_UP_S:g} s. Last output of its supervisor: {self._last_log()}"
             )
-        said = report.read()
-        answer = json.loads(said) if said else {"error": f"its supervisor ended: {self._last_log()}"}
+        data = report.read()
+        answer = json.loads(data) if data else {"error": f"its supervisor ended: {self._last_log()}"}
         if "error" in answer:
             raise LabError(f"The lab did not start: {answer['error']}")
 
@@ -159,14 +159,14 @@ class Lab:
 
         Returns whether there was anything to remove.
         """
-        was_there = self.places.state.exists() or self.places.machines.exists()
+        existed = self.places.state.exists() or self.places.machines.exists()
         if self.is_up():
             with suppress(KvorumError):  # if this fails, the kill below ends everything anyway
                 self._request("down")
         self._cgroup().kill()  # this also aborts a running `up`, which holds the lock
         with self._exclusive_lock():
             self._clear()
-        return was_there
+        return existed
 
     def _clear(self) -> None:
         base = self._cgroup()
@@ -184,11 +184,11 @@ class Lab:
 
     def _await_loop_devices(self) -> None:
         """Wait until the lab's loop devices are free. The kernel frees them soon after the last unmount."""
-        ours = f"{self.places.machines}/"
-        end = time.monotonic() + _DOWN_S
-        while any(path.startswith(ours) for path in _loop_backings()):
-            if time.monotonic() > end:
-                raise LabError(f"A loop device still uses a disk of {ours}. See `losetup --list`.")
+        prefix = f"{self.places.machines}/"
+        deadline = time.monotonic() + _DOWN_S
+        while any(path.startswith(prefix) for path in _loop_backing_files()):
+            if time.monotonic() > deadline:
+                raise LabError(f"A loop device still uses a disk of {prefix}. See `losetup --list`.")
             time.sleep(0.05)
 
     def is_up(self) -> bool:
@@ -243,7 +243,7 @@ class Lab:
         The special name ``switch`` is not a real machine. It runs the command with the host's files, in the
         lab's network namespace.
         """
-        with self._init_of(machine) as (init, group):
+        with self._open_init(machine) as (init, group):
             return _start_in_machine(machine, init, group, argv, (stdin, stdout, stderr))
 
     def exec(
@@ -260,12 +260,16 @@ class Lab:
         Raises ``LabError`` if the machine goes down while the command runs. With ``check``, a failed command
         raises ``LabError`` too. Raises ``DeadlineExceeded`` after ``timeout_s`` seconds.
         """
-        given = None if input is None else input.encode()
-        streams = (subprocess.DEVNULL if given is None else subprocess.PIPE, subprocess.PIPE, subprocess.PIPE)
-        with self._init_of(machine) as (init, group):
+        input_bytes = None if input is None else input.encode()
+        streams = (
+            subprocess.DEVNULL if input_bytes is None else subprocess.PIPE,
+            subprocess.PIPE,
+            subprocess.PIPE,
+        )
+        with self._open_init(machine) as (init, group):
             process = _start_in_machine(machine, init, group, argv, streams)
             try:
-                out, err = process.communicate(given, timeout=timeout_s)
+                out, err = process.communicate(input_bytes, timeout=timeout_s)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.communicate()
@@ -274,16 +278,16 @@ class Lab:
                 ) from None
             if process.returncode and not enter.can_enter(init):
                 raise LabError(f"{machine} went down while it ran '{' '.join(argv)}'")
-        done = subprocess.CompletedProcess(
+        result = subprocess.CompletedProcess(
             list(argv), process.returncode, out.decode(errors="replace"), err.decode(errors="replace")
         )
-        if check and done.returncode:
-            said = (done.stderr or done.stdout).strip()
-            raise LabError(f"'{' '.join(argv)}' on {machine} ended with {done.returncode}: {said}")
-        return done
+        if check and result.returncode:
+            output = (result.stderr or result.stdout).strip()
+            raise LabError(f"'{' '.join(argv)}' on {machine} ended with {result.returncode}: {output}")
+        return result
 
     @contextmanager
-    def _init_of(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
+    def _open_init(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
         """Yields a pidfd of the machine's init, and the machine's control group.
 
         The pseudo-machine ``switch`` has ``None`` as its control group.
@@ -365,22 +369,22 @@ class Lab:
     # --- the supervisor ------------------------------------------------------------------------------------
 
     def _cgroup(self) -> Cgroup:
-        mounted = hierarchy(Path("/proc/self/mountinfo").read_text())
-        if mounted is None:
+        mount_point = hierarchy(Path("/proc/self/mountinfo").read_text())
+        if mount_point is None:
             raise LabError(needs.missing(needs.inspect_host()) or "The lab needs version 2 control groups.")
-        return Cgroup(mounted / self.places.cgroup)
+        return Cgroup(mount_point / self.places.cgroup)
 
-    def _request(self, op: str, **more: object) -> tuple[dict[str, object], list[int]]:
-        asking = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        with asking:
-            asking.settimeout(_REQUEST_S)
+    def _request(self, op: str, **parameters: object) -> tuple[dict[str, object], list[int]]:
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        with connection:
+            connection.settimeout(_REQUEST_S)
             try:
-                asking.connect(str(self.places.socket))
+                connection.connect(str(self.places.socket))
             except OSError:
                 raise LabError("The lab is not up. Start it with `kvorum lab up`.") from None
             try:
-                asking.sendall(json.dumps({"op": op, **more}).encode() + b"\n")
-                data, descriptors = _receive(asking)
+                connection.sendall(json.dumps({"op": op, **parameters}).encode() + b"\n")
+                data, descriptors = _receive(connection)
             except ConnectionError:
                 data, descriptors = b"", []  # the supervisor was killed before it read the request
             except TimeoutError:
@@ -395,19 +399,19 @@ class Lab:
         return answer, descriptors
 
 
-def _receive(asking: socket.socket) -> tuple[bytes, list[int]]:
+def _receive(connection: socket.socket) -> tuple[bytes, list[int]]:
     data = b""
     descriptors: list[int] = []
     while not data.endswith(b"\n"):
-        more, ancillary, _, _ = asking.recvmsg(65536, socket.CMSG_SPACE(4 * array.array("i").itemsize))
+        chunk, ancillary, _, _ = connection.recvmsg(65536, socket.CMSG_SPACE(4 * array.array("i").itemsize))
         for level, kind, content in ancillary:
             if level == socket.SOL_SOCKET and kind == socket.SCM_RIGHTS:
-                got = array.array("i")
-                got.frombytes(content[: len(content) - len(content) % got.itemsize])
-                descriptors += got
-        if not more:
+                received = array.array("i")
+                received.frombytes(content[: len(content) - len(content) % received.itemsize])
+                descriptors += received
+        if not chunk:
             break
-        data += more
+        data += chunk
     return data, descriptors
 
 
@@ -422,9 +426,9 @@ def _start_in_machine(
         raise LabError(f"can't start '{argv[0]}' on {machine}: {error}") from error
 
 
-def _loop_backings() -> list[str]:
-    found = []
+def _loop_backing_files() -> list[str]:
+    paths = []
     for path in Path("/sys/block").glob("loop*/loop/backing_file"):
         with suppress(OSError):
-            found.append(path.read_text().strip())
-    return found
+            paths.append(path.read_text().strip())
+    return paths

@@ -59,14 +59,14 @@ class CloudImage:
             return int.from_bytes(file.read(32)[24:], "big") >> 20
 
 
-def build(say: Callable[[str], None] = lambda line: None) -> CloudImage:
+def build(log: Callable[[str], None] = lambda line: None) -> CloudImage:
     """Returns the image, and builds it if needed.
 
     A build downloads packages and takes two minutes. Raises ``RootError``.
     """
-    root = cached_root("cloud", PACKAGES, say=say)
+    root = cached_root("cloud", PACKAGES, on_progress=log)
     folder = cache_dir() / "images" / root.name
-    with exclusive_lock(folder.parent, say):
+    with exclusive_lock(folder.parent, log):
         if not folder.is_dir():
             for old in folder.parent.glob("cloud-*"):
                 shutil.rmtree(old)
@@ -80,20 +80,20 @@ def _make(root: Path, folder: Path) -> None:
     They are written to a temporary folder, which is renamed when it is complete.
     """
     with tempfile.TemporaryDirectory(prefix=".making-", dir=folder.parent) as scratch:
-        made, raw = Path(scratch) / "made", Path(scratch) / "disk.raw"
-        made.mkdir()
+        staging, raw = Path(scratch) / "made", Path(scratch) / "disk.raw"
+        staging.mkdir()
         write_disk(root, raw, _SPARE_BYTES)
-        _run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(raw), str(made / "disk.qcow2"))
+        _run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(raw), str(staging / "disk.qcow2"))
         for name, pattern in (("vmlinuz", "vmlinuz-*"), ("initrd", "initrd.img-*")):
-            shutil.copyfile(sorted((root / "boot").glob(pattern))[-1], made / name)
-        made.rename(folder)
+            shutil.copyfile(sorted((root / "boot").glob(pattern))[-1], staging / name)
+        staging.rename(folder)
 
 
 def _run(*command: str) -> str:
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise RootError(f"Can't create the cloud image: {command[0]}: {error}") from error
-    if done.returncode:
-        raise RootError(f"Can't create the cloud image: {command[0]}: {done.stderr.strip()}")
-    return done.stdout
+    if result.returncode:
+        raise RootError(f"Can't create the cloud image: {command[0]}: {result.stderr.strip()}")
+    return result.stdout

@@ -21,16 +21,16 @@ P = ParamSpec("P")
 
 
 def _report_errors(command: Callable[P, None]) -> Callable[P, None]:
-    """Print an error of the lab as one sentence instead of a traceback."""
+    """Decorate a command, so that it prints an error of the lab as one sentence instead of a traceback."""
 
     @wraps(command)
-    def reporting(*args: P.args, **kwargs: P.kwargs) -> None:
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
         try:
             command(*args, **kwargs)
         except (KvorumError, ValueError) as error:
             raise click.ClickException(str(error)) from error
 
-    return reporting
+    return wrapper
 
 
 @click.group()
@@ -74,18 +74,18 @@ def lab(context: click.Context, directory: Path | None) -> None:
 )
 @click.pass_obj
 @_report_errors
-def up(it: Lab, nodes: int, plain: int, lossy: bool, deb: str, root: Path | None, page_port: int) -> None:
+def up(client: Lab, nodes: int, plain: int, lossy: bool, deb: str, root: Path | None, page_port: int) -> None:
     """Create and boot a new lab."""
-    wanted = plan.Plan(nodes, plain, lossy)
-    if lacking := needs.missing(needs.inspect_host()):
-        raise click.ClickException(lacking)
-    if it.is_up():
+    lab_plan = plan.Plan(nodes, plain, lossy)
+    if obstacle := needs.missing(needs.inspect_host()):
+        raise click.ClickException(obstacle)
+    if client.is_up():
         raise click.ClickException(
             "The lab is already up. See `kvorum lab status`, or stop it with `kvorum lab down`."
         )
-    roots = {"node": root, "plain": root} if root else cached_roots(wanted, find_deb(deb))
-    it.up(wanted, roots, page_port or None)
-    _print_status(it.status())
+    roots = {"node": root, "plain": root} if root else cached_roots(lab_plan, find_deb(deb))
+    client.up(lab_plan, roots, page_port or None)
+    _print_status(client.status())
 
 
 def find_deb(choice: str) -> Path | None:
@@ -97,22 +97,22 @@ def find_deb(choice: str) -> Path | None:
     if choice == "none":
         return None
     if choice == "auto":
-        built = sorted(Path("dist").glob("kvorum_*.deb"), key=lambda path: path.stat().st_mtime)
-        return built[-1] if built else None
+        packages = sorted(Path("dist").glob("kvorum_*.deb"), key=lambda path: path.stat().st_mtime)
+        return packages[-1] if packages else None
     path = Path(choice)
     if not path.is_file():
         raise ValueError(f"there is no package '{path}'; build it with `make deb`, or use --deb none")
     return path
 
 
-def cached_roots(wanted: plan.Plan, deb: Path | None) -> dict[str, Path]:
-    """Returns a root file system for each kind of machine in ``wanted``, and builds it if it isn't cached."""
+def cached_roots(lab_plan: plan.Plan, deb: Path | None) -> dict[str, Path]:
+    """Returns a root file system for each kind of machine in ``lab_plan``, and builds it if needed."""
     from kvorum.lab.rootfs import cached_root
 
     roots = {}
-    if wanted.nodes:
+    if lab_plan.nodes:
         roots["node"] = cached_root("node", plan.PACKAGES, deb, offered=plan.OFFERED)
-    if wanted.plain:
+    if lab_plan.plain:
         roots["plain"] = cached_root("plain", plan.PLAIN_PACKAGES, offered=plan.PLAIN_OFFERED)
     return roots
 
@@ -120,36 +120,36 @@ def cached_roots(wanted: plan.Plan, deb: Path | None) -> dict[str, Path]:
 @lab.command()
 @click.pass_obj
 @_report_errors
-def down(it: Lab) -> None:
+def down(client: Lab) -> None:
     """Stop the lab and delete the disks of its machines."""
-    click.echo("The lab is down." if it.down() else "There is no lab.")
+    click.echo("The lab is down." if client.down() else "There is no lab.")
 
 
 @lab.command()
 @click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
 @click.pass_obj
 @_report_errors
-def status(it: Lab, as_json: bool) -> None:
+def status(client: Lab, as_json: bool) -> None:
     """Show the machines, the active faults, the address of the web page and root's password."""
-    told = it.status()
+    lab_status = client.status()
     if as_json:
-        click.echo(json.dumps(told, indent=2))
+        click.echo(json.dumps(lab_status, indent=2))
     else:
-        _print_status(told)
+        _print_status(lab_status)
 
 
-def _print_status(told: dict[str, object]) -> None:
-    machines = told["machines"]
-    faults = told["faults"]
+def _print_status(lab_status: dict[str, object]) -> None:
+    machines = lab_status["machines"]
+    faults = lab_status["faults"]
     assert isinstance(machines, list) and isinstance(faults, list)
     for machine in machines:
         kind = "plain" if machine["plain"] else "node"
         click.echo(f"{machine['name']:<5} {kind:<6} {machine['state']:<8} {'  '.join(machine['addresses'])}")
     for fault in faults:
         click.echo(f"fault: {fault}")
-    if told["page"]:
-        click.echo(f"page:  {told['page']}  (root, realm pam)")
-    click.echo(f"root's password: {told['password']}")
+    if lab_status["page"]:
+        click.echo(f"page:  {lab_status['page']}  (root, realm pam)")
+    click.echo(f"root's password: {lab_status['password']}")
 
 
 _COMMAND_FOLLOWS = {"allow_interspersed_args": False}
@@ -168,21 +168,21 @@ def _strip_double_dash(words: tuple[str, ...]) -> tuple[str, ...]:
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.pass_obj
 @_report_errors
-def exec_(it: Lab, machine: str, command: tuple[str, ...]) -> None:
+def exec_(client: Lab, machine: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in MACHINE. The machine `switch` has this host's files and the lab's network."""
     argv = _strip_double_dash(command)
     if not argv:
         raise click.UsageError("Missing argument 'COMMAND...'.")
-    sys.exit(_wait(it.popen(machine, argv)))
+    sys.exit(_wait(client.popen(machine, argv)))
 
 
 @lab.command()
 @click.argument("machine")
 @click.pass_obj
 @_report_errors
-def shell(it: Lab, machine: str) -> None:
+def shell(client: Lab, machine: str) -> None:
     """Open a root shell in MACHINE."""
-    sys.exit(_wait(it.popen(machine, ["/bin/bash", "-l"])))
+    sys.exit(_wait(client.popen(machine, ["/bin/bash", "-l"])))
 
 
 def _wait(process: subprocess.Popen[bytes]) -> int:
@@ -199,9 +199,9 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 @_report_errors
-def log(it: Lab, machine: str, arguments: tuple[str, ...]) -> None:
+def log(client: Lab, machine: str, arguments: tuple[str, ...]) -> None:
     """Show the journal of MACHINE, even if it is off. ARGUMENTS are for journalctl (-u pvedaemon -f)."""
-    argv = [*it.journal_argv(machine), *_strip_double_dash(arguments)]
+    argv = [*client.journal_argv(machine), *_strip_double_dash(arguments)]
     sys.stdout.flush()
     os.execvp(argv[0], argv)  # noqa: S606 (an argument list, no shell)
 
@@ -210,36 +210,36 @@ def log(it: Lab, machine: str, arguments: tuple[str, ...]) -> None:
 @click.argument("machine")
 @click.pass_obj
 @_report_errors
-def cut(it: Lab, machine: str) -> None:
+def cut(client: Lab, machine: str) -> None:
     """Cut the power of MACHINE."""
-    it.cut(machine)
+    client.cut(machine)
 
 
 @lab.command()
 @click.argument("machine")
 @click.pass_obj
 @_report_errors
-def power(it: Lab, machine: str) -> None:
+def power(client: Lab, machine: str) -> None:
     """Switch MACHINE on again. It keeps its disks."""
-    it.power(machine)
+    client.power(machine)
 
 
 @lab.command()
 @click.argument("machine")
 @click.pass_obj
 @_report_errors
-def freeze(it: Lab, machine: str) -> None:
+def freeze(client: Lab, machine: str) -> None:
     """Pause all processes of MACHINE."""
-    it.freeze(machine)
+    client.freeze(machine)
 
 
 @lab.command()
 @click.argument("machine")
 @click.pass_obj
 @_report_errors
-def thaw(it: Lab, machine: str) -> None:
+def thaw(client: Lab, machine: str) -> None:
     """Continue a frozen MACHINE."""
-    it.thaw(machine)
+    client.thaw(machine)
 
 
 @lab.command()
@@ -247,9 +247,9 @@ def thaw(it: Lab, machine: str) -> None:
 @click.option("--link", type=click.IntRange(0, 1), help="Only partition this Corosync link.")
 @click.pass_obj
 @_report_errors
-def partition(it: Lab, sides: str, link: int | None) -> None:
+def partition(client: Lab, sides: str, link: int | None) -> None:
     """Cut the network between sides ('n1,n2|n3') or in one direction ('n1>n3'). Earlier cuts stay."""
-    it.partition(sides, link)
+    client.partition(sides, link)
 
 
 @lab.command()
@@ -257,17 +257,17 @@ def partition(it: Lab, sides: str, link: int | None) -> None:
 @click.option("--link", type=click.IntRange(0, 1), help="Only drop packets on this Corosync link.")
 @click.pass_obj
 @_report_errors
-def loss(it: Lab, percent: float, link: int | None) -> None:
+def loss(client: Lab, percent: float, link: int | None) -> None:
     """Drop PERCENT of all frames between machines."""
-    it.loss(percent, link)
+    client.loss(percent, link)
 
 
 @lab.command()
 @click.pass_obj
 @_report_errors
-def heal(it: Lab) -> None:
+def heal(client: Lab) -> None:
     """End all network partitions and packet loss."""
-    it.heal()
+    client.heal()
 
 
 @lab.command(context_settings={"ignore_unknown_options": True})
@@ -275,13 +275,13 @@ def heal(it: Lab) -> None:
 @click.argument("seconds", type=float)
 @click.pass_obj
 @_report_errors
-def clock(it: Lab, machine: str, seconds: float) -> None:
+def clock(client: Lab, machine: str, seconds: float) -> None:
     """Shift the clock of MACHINE's Kvorum daemons by SECONDS (0 resets it).
 
     This restarts pve-cluster, pvedaemon, pveproxy, pve-ha-crm and pve-ha-lrm with libfaketime. All other
     programs keep the host's time, because the machines share the host's kernel.
     """
-    it.clock(machine, seconds)
+    client.clock(machine, seconds)
 
 
 _PASS_THROUGH = {"ignore_unknown_options": True, "help_option_names": []}
@@ -299,8 +299,8 @@ def image(arguments: tuple[str, ...]) -> None:
 @lab.command(context_settings=_PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
-def demo(it: Lab, arguments: tuple[str, ...]) -> None:
+def demo(client: Lab, arguments: tuple[str, ...]) -> None:
     """Migrate a guest to each node of the running lab, and show that no data is lost."""
     from kvorum.lab.demo import main
 
-    sys.exit(main(arguments, it))
+    sys.exit(main(arguments, client))

@@ -76,8 +76,8 @@ class DemoCluster:
 
     def run(self, node: str, *argv: str, input: str | None = None) -> str:
         """Run a command in a node and return its output. Raises ``LabError`` when it fails."""
-        done = self.lab.exec(node, argv, timeout_s=COMMAND_TIMEOUT_S, check=True, input=input)
-        return done.stdout
+        result = self.lab.exec(node, argv, timeout_s=COMMAND_TIMEOUT_S, check=True, input=input)
+        return result.stdout
 
     def api_get(self, node: str, path: str) -> object:
         """Returns the result of ``pvesh get PATH`` on a node."""
@@ -87,20 +87,20 @@ class DemoCluster:
     def form_cluster(self) -> None:
         """Join the nodes into a cluster with ``pvecm``, as a user would. Existing members are skipped."""
         first, *others = self.nodes
-        if not self._clustered(first):
+        if not self._is_clustered(first):
             self.run(first, "pvecm", "create", CLUSTER_NAME, *self._links(first))
         for node in others:
-            if self._clustered(node):
+            if self._is_clustered(node):
                 continue
-            told = self.api_get(first, "/cluster/config/join")
-            assert isinstance(told, dict)
-            peer = next(n for n in told["nodelist"] if n["name"] == first)
+            join_info = self.api_get(first, "/cluster/config/join")
+            assert isinstance(join_info, dict)
+            peer = next(n for n in join_info["nodelist"] if n["name"] == first)
             address = self._address(first, plan.LINKS[0])
             fingerprint = ("--fingerprint", str(peer["pve_fp"]))
             command = ("pvecm", "add", address, *fingerprint, *self._links(node))
             self.run(node, *command, input=self.lab.password + "\n")
 
-    def _clustered(self, node: str) -> bool:
+    def _is_clustered(self, node: str) -> bool:
         rows = self.api_get(node, "/cluster/status")
         return isinstance(rows, list) and any(row.get("type") == "cluster" for row in rows)
 
@@ -126,8 +126,8 @@ class DemoCluster:
 class Demonstration:
     """The guest of the demonstration, which migrates from node to node."""
 
-    def __init__(self, stage: DemoCluster, vmid: int) -> None:
-        self._stage = stage
+    def __init__(self, cluster: DemoCluster, vmid: int) -> None:
+        self._cluster = cluster
         self.vmid = vmid
         self._mac = f"52:54:00:6b:{(vmid >> 8) % 250:02x}:{vmid % 250 + 1:02x}"
         self.address = address_of(self._mac)
@@ -135,12 +135,12 @@ class Demonstration:
         """The path of the guest's second QMP socket, on the node where the guest runs."""
 
     @classmethod
-    def create(cls, stage: DemoCluster) -> Demonstration:
+    def create(cls, cluster: DemoCluster) -> Demonstration:
         """Create the guest on the first node. Its disk is a copy of the test image on the shared storage."""
-        first = stage.nodes[0]
-        vmid = int(str(stage.api_get(first, "/cluster/nextid")))
-        made = cls(stage, vmid)
-        shutil.copyfile(build(), stage.lab.places.shared / IMAGE_NAME)
+        first = cluster.nodes[0]
+        vmid = int(str(cluster.api_get(first, "/cluster/nextid")))
+        guest = cls(cluster, vmid)
+        shutil.copyfile(build(), cluster.lab.places.shared / IMAGE_NAME)
         settings = (
             "--name",
             "demo",
@@ -153,20 +153,20 @@ class Demonstration:
             "--agent",
             "1",
         )
-        net = ("--net0", f"virtio={made._mac},bridge=vmbr0")
-        stage.run(first, "qm", "create", str(vmid), *settings, *net)
+        net = ("--net0", f"virtio={guest._mac},bridge=vmbr0")
+        cluster.run(first, "qm", "create", str(vmid), *settings, *net)
         image = f"{SHARED_MOUNT}/{IMAGE_NAME}"
         target = ("--format", "qcow2", "--target-disk", "virtio0")
-        stage.run(first, "qm", "disk", "import", str(vmid), image, STORAGE, *target)
-        stage.run(first, "qm", "set", str(vmid), "--boot", "order=virtio0")
-        return made
+        cluster.run(first, "qm", "disk", "import", str(vmid), image, STORAGE, *target)
+        cluster.run(first, "qm", "set", str(vmid), "--boot", "order=virtio0")
+        return guest
 
     @contextmanager
     def watched(self, echo_interval_s: float = ECHO_INTERVAL_S) -> Iterator[Watches]:
         """Watch the guest while the block runs."""
-        lab, path = self._stage.lab, f"/run/qemu-server/{self.vmid}.serial0"
+        lab, path = self._cluster.lab, f"/run/qemu-server/{self.vmid}.serial0"
         with ExitStack() as stack:
-            serial = {node: SerialWatch(lab, node, path) for node in self._stage.nodes}
+            serial = {node: SerialWatch(lab, node, path) for node in self._cluster.nodes}
             echo = EchoWatch(lab, self.address, echo_interval_s)
             watches = Watches(serial, echo, PageWatch(lab, self.address))
             for watch in (*serial.values(), watches.echo, watches.page):
@@ -175,7 +175,7 @@ class Demonstration:
 
     def start(self, watches: Watches) -> None:
         """Start the guest and wait until its services answer. Raises ``LabError`` after two minutes."""
-        self._stage.run(self._stage.nodes[0], "qm", "start", str(self.vmid))
+        self._cluster.run(self._cluster.nodes[0], "qm", "start", str(self.vmid))
         answers = (watches.echo.first_answer, watches.page.first_answer)
         if not all(answer.wait(BOOT_TIMEOUT_S) for answer in answers):
             raise LabError(
@@ -188,31 +188,31 @@ class Demonstration:
         If the migration fails, the error is stored in the result instead of being raised.
         """
         time.sleep(WATCH_MARGIN_S)  # the guest is watched during this time, too
-        before = time.monotonic()
+        started_at = time.monotonic()
         command = ["qm", "migrate", str(self.vmid), target, "--online", "1", *options]
-        done = self._stage.lab.exec(source, command, timeout_s=COMMAND_TIMEOUT_S)
-        after = time.monotonic()
+        result = self._cluster.lab.exec(source, command, timeout_s=COMMAND_TIMEOUT_S)
+        ended_at = time.monotonic()
         time.sleep(WATCH_MARGIN_S)
-        begin, end = before - WATCH_MARGIN_S, after + WATCH_MARGIN_S
+        begin, end = started_at - WATCH_MARGIN_S, ended_at + WATCH_MARGIN_S
         gap_s = longest_gap_s(watches.echo.arrivals, begin, end)
-        seen = audit(counts(watches.chunks()))
-        said = (done.stderr or done.stdout).strip().splitlines()
+        checked = audit(counts(watches.chunks()))
+        output_lines = (result.stderr or result.stdout).strip().splitlines()
         return Leg(
             source,
             target,
-            after - before,
-            downtime_ms(done.stdout),
+            ended_at - started_at,
+            downtime_ms(result.stdout),
             gap_s * 1000,
-            len(seen.lost),
-            len(seen.repeated),
-            (said or ["failed without output"])[-1] if done.returncode else "",
+            len(checked.lost),
+            len(checked.repeated),
+            (output_lines or ["failed without output"])[-1] if result.returncode else "",
         )
 
     def remove(self, node: str) -> None:
         """Stop the guest and destroy it with its disk."""
         for verb in ("stop", "destroy"):
-            self._stage.lab.exec(node, ["qm", verb, str(self.vmid)], timeout_s=COMMAND_TIMEOUT_S)
-        (self._stage.lab.places.shared / IMAGE_NAME).unlink(missing_ok=True)
+            self._cluster.lab.exec(node, ["qm", verb, str(self.vmid)], timeout_s=COMMAND_TIMEOUT_S)
+        (self._cluster.lab.places.shared / IMAGE_NAME).unlink(missing_ok=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,26 +232,26 @@ class Watches:
         return [w.failure for w in (*self.serial.values(), self.echo, self.page) if w.failure]
 
 
-def prepare(lab: Lab, say: IO[str]) -> tuple[DemoCluster, Demonstration]:
+def prepare(lab: Lab, out: IO[str]) -> tuple[DemoCluster, Demonstration]:
     """Form the cluster and create the guest, which stays off. Raises ``KvorumError``."""
-    stage = DemoCluster(lab)
-    print(f"nodes: {', '.join(stage.nodes)}; forming the cluster and making the guest", file=say)
-    stage.form_cluster()
-    stage.add_shared_storage()
-    stage.add_guest_route()
-    return stage, Demonstration.create(stage)
+    cluster = DemoCluster(lab)
+    print(f"nodes: {', '.join(cluster.nodes)}; forming the cluster and making the guest", file=out)
+    cluster.form_cluster()
+    cluster.add_shared_storage()
+    cluster.add_guest_route()
+    return cluster, Demonstration.create(cluster)
 
 
-def start_only(lab: Lab, say: IO[str]) -> None:
+def start_only(lab: Lab, out: IO[str]) -> None:
     """Start a guest on the first node, leave it running, and print how to migrate it.
 
     Raises ``KvorumError``.
     """
-    stage, guest = prepare(lab, say)
+    cluster, guest = prepare(lab, out)
     with guest.watched() as watches:
         guest.start(watches)
-    first, second, *_ = stage.nodes
-    print(next_steps(lab.status(), command(lab.places), guest.vmid, first, second), file=say)
+    first, second, *_ = cluster.nodes
+    print(next_steps(lab.status(), command(lab.places), guest.vmid, first, second), file=out)
 
 
 def command(places: plan.Places) -> str:
@@ -267,29 +267,29 @@ def command(places: plan.Places) -> str:
     return f"{program} lab --dir {shlex.quote(str(places.state.parent))}"
 
 
-def next_steps(told: Mapping[str, object], lab: str, vmid: int, first: str, second: str) -> str:
+def next_steps(status: Mapping[str, object], lab_command: str, vmid: int, first: str, second: str) -> str:
     """Returns a text that tells the user how to log in to a new lab and migrate its guest.
 
-    ``told`` is the result of ``Lab.status``, and ``lab`` is the result of ``command``.
+    ``status`` is the result of ``Lab.status``, and ``lab_command`` is the result of ``command``.
     """
-    page = f"Open {told['page']} and log in as root with the password {told['password']}\n"
+    page = f"Open {status['page']} and log in as root with the password {status['password']}\n"
     return (
-        f"{page if told['page'] else ''}VM {vmid} 'demo' runs on {first}. To move it while it runs, choose "
-        f"Migrate on the page, or run:\n  {lab} exec {first} -- qm migrate {vmid} {second} --online"
+        f"{page if status['page'] else ''}VM {vmid} 'demo' runs on {first}. To move it while it runs, choose "
+        f"Migrate on the page, or run:\n  {lab_command} exec {first} -- qm migrate {vmid} {second} --online"
     )
 
 
-def run(lab: Lab, *, keep: bool, say: IO[str]) -> Report:
+def run(lab: Lab, *, keep: bool, out: IO[str]) -> Report:
     """Run the whole demonstration. Raises ``KvorumError``, such as ``LabError``, if it can't run at all."""
-    stage, guest = prepare(lab, say)
-    at = stage.nodes[0]
+    cluster, guest = prepare(lab, out)
+    current_node = cluster.nodes[0]
     legs: list[Leg] = []
     lost = repeated = 0
     try:
         with guest.watched() as watches:
             guest.start(watches)
-            print(f"the guest runs at {at} and answers at {guest.address}", file=say)
-            for source, target in round_trip(stage.nodes):
+            print(f"the guest runs at {current_node} and answers at {guest.address}", file=out)
+            for source, target in round_trip(cluster.nodes):
                 leg = guest.migrate(source, target, watches)
                 legs.append(
                     Leg(
@@ -302,17 +302,17 @@ def run(lab: Lab, *, keep: bool, say: IO[str]) -> Report:
                 )
                 lost, repeated = leg.counts_lost, leg.counts_repeated
                 if leg.error:
-                    print(f"{source} to {target} failed: {leg.error}", file=say)
+                    print(f"{source} to {target} failed: {leg.error}", file=out)
                     break
-                at = target
-                print(f"{source} to {target}: {leg.duration_s:.1f} s", file=say)
-            disks = _disks_healthy(watches.page)
+                current_node = target
+                print(f"{source} to {target}: {leg.duration_s:.1f} s", file=out)
+            disks_healthy = _disks_healthy(watches.page)
         if failures := watches.failures():
             raise LabError(f"the guest could not be watched: {'; '.join(failures)}")
-        return _report(legs, watches, disks)
+        return _report(legs, watches, disks_healthy)
     finally:
         if not keep:
-            guest.remove(at)
+            guest.remove(current_node)
 
 
 def _disks_healthy(page: PageWatch) -> bool:
@@ -329,12 +329,12 @@ def _disks_healthy(page: PageWatch) -> bool:
 
 
 def _report(legs: Sequence[Leg], watches: Watches, disks_in_order: bool) -> Report:
-    seen = audit(counts(watches.chunks()))
+    checked = audit(counts(watches.chunks()))
     return Report(
         legs=tuple(legs),
-        counted=seen.last - seen.first + 1,
-        counts_lost=len(seen.lost),
-        counts_repeated=len(seen.repeated),
+        counted=checked.last - checked.first + 1,
+        counts_lost=len(checked.lost),
+        counts_repeated=len(checked.repeated),
         echoes_sent=watches.echo.sent,
         echoes_back=len(watches.echo.arrivals),
         http_in_order=len(watches.page.answers) > 1 and in_order(watches.page.answers),
@@ -380,7 +380,7 @@ def main(argv: Sequence[str], lab: Lab | None = None) -> int:
         if options.start_only:
             start_only(lab or Lab(), sys.stderr)
             return 0
-        report = run(lab or Lab(), keep=options.keep, say=sys.stderr)
+        report = run(lab or Lab(), keep=options.keep, out=sys.stderr)
     except (KvorumError, ImageFailed, ValueError) as error:
         print(error, file=sys.stderr)
         return 1

@@ -44,7 +44,7 @@ class Audit:
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """The measurements of one migration.
+    """The measurements of one migration, which is one leg of the guest's round trip through the nodes.
 
     They include its duration, the downtime according to QEMU, and the longest time without a UDP echo from
     the guest.
@@ -80,13 +80,13 @@ def audit(numbers: Sequence[int]) -> Audit:
         raise ValueError(
             "the guest's serial console showed no count: was it connected, and did the guest boot?"
         )
-    times = Counter(numbers)
-    first, last = min(times), max(times)
+    occurrences = Counter(numbers)
+    first, last = min(occurrences), max(occurrences)
     return Audit(
         first,
         last,
-        tuple(n for n in range(first, last + 1) if n not in times),
-        tuple(sorted(n for n, seen in times.items() if seen > 1)),
+        tuple(n for n in range(first, last + 1) if n not in occurrences),
+        tuple(sorted(n for n, count in occurrences.items() if count > 1)),
         any(after < before for before, after in itertools.pairwise(numbers)),
     )
 
@@ -96,15 +96,15 @@ def longest_gap_s(arrivals: Sequence[float], begin_s: float, end_s: float) -> fl
 
     The time before the first echo and the time after the last one count as gaps too.
     """
-    inside = sorted(at for at in arrivals if begin_s <= at <= end_s)
-    marks = [begin_s, *inside, end_s]
-    return max(after - before for before, after in itertools.pairwise(marks))
+    in_window = sorted(arrival for arrival in arrivals if begin_s <= arrival <= end_s)
+    times = [begin_s, *in_window, end_s]
+    return max(after - before for before, after in itertools.pairwise(times))
 
 
 def downtime_ms(log: str) -> float | None:
     """Returns the last downtime in a migration's log, in milliseconds, if there is any."""
-    found = _DOWNTIME.findall(log)
-    return float(found[-1]) if found else None
+    matches = _DOWNTIME.findall(log)
+    return float(matches[-1]) if matches else None
 
 
 def round_trip(nodes: Sequence[str]) -> list[tuple[str, str]]:

@@ -50,14 +50,14 @@ class Watch:
 
     def __init__(self) -> None:
         self._stop_event = threading.Event()
-        self._thread = threading.Thread(target=self._guarded, daemon=True)
+        self._thread = threading.Thread(target=self._run, daemon=True)
         self.failure = ""
 
     def watch(self) -> None:
         """Watch until ``_stop_event`` is set. This runs in the thread."""
         raise NotImplementedError
 
-    def _guarded(self) -> None:
+    def _run(self) -> None:
         try:
             self.watch()
         except Exception as error:
@@ -121,7 +121,7 @@ class EchoWatch(Watch):
         self._socket = lab.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._peer = (address, 7)
         self.arrivals: list[float] = []
-        self._next = 0
+        self._next_number = 0
         self._first_answered: int | None = None
         self.first_answer = threading.Event()
 
@@ -131,7 +131,7 @@ class EchoWatch(Watch):
 
         Earlier packets don't count, because the guest was still booting.
         """
-        return 0 if self._first_answered is None else self._next - self._first_answered
+        return 0 if self._first_answered is None else self._next_number - self._first_answered
 
     def watch(self) -> None:
         """Send at fixed times, whether answers arrive or not."""
@@ -139,13 +139,13 @@ class EchoWatch(Watch):
         due = time.monotonic()
         while not self._stop_event.is_set():
             try:
-                self._socket.sendto(struct.pack("!Q", self._next), self._peer)
-                self._next += 1
+                self._socket.sendto(struct.pack("!Q", self._next_number), self._peer)
+                self._next_number += 1
             except (BlockingIOError, OSError):
                 pass  # no route or neighbour yet: the missing echo is itself a measurement
             due += self._interval_s
-            while (left := due - time.monotonic()) > 0:
-                if select.select([self._socket], [], [], left)[0]:
+            while (remaining_s := due - time.monotonic()) > 0:
+                if select.select([self._socket], [], [], remaining_s)[0]:
                     self._receive()
             if due < time.monotonic() - 1:
                 due = time.monotonic()
@@ -180,10 +180,10 @@ class PageWatch(Watch):
         """Request the counter repeatedly and record each answer. Failed requests are not recorded."""
         while not self._stop_event.wait(HTTP_INTERVAL_S):
             try:
-                told = self.fetch()
+                page = self.fetch()
             except (OSError, ValueError):
                 continue
-            count = told.get("count")
+            count = page.get("count")
             if isinstance(count, int):
                 self.answers.append((time.monotonic(), count))
                 self.first_answer.set()
@@ -195,12 +195,12 @@ class PageWatch(Watch):
             connection.connect((self._address, 80))
             connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
             answer = b""
-            while part := connection.recv(4096):
-                answer += part
-        told = json.loads(answer.partition(b"\r\n\r\n")[2])
-        if not isinstance(told, dict):
+            while chunk := connection.recv(4096):
+                answer += chunk
+        page = json.loads(answer.partition(b"\r\n\r\n")[2])
+        if not isinstance(page, dict):
             raise ValueError("the guest's answer is not an object")
-        return told
+        return page
 
 
 def in_order(answers: Sequence[tuple[float, int]]) -> bool:

@@ -80,7 +80,7 @@ def start(
             if can_enter(init):
                 raise OSError(f"its network namespace can't be entered ({error})") from error
             raise NotEntered from error
-    with _directory_of(init) as directory:
+    with _open_proc_directory(init) as directory:
         return subprocess.Popen(
             [*_JOIN, str(group.path / "cgroup.procs"), *_ENTER, *_REAPER, *argv],
             stdin=stdin,
@@ -109,7 +109,7 @@ def can_enter(init: int) -> bool:
 
 
 @contextlib.contextmanager
-def _directory_of(init: int) -> Iterator[int]:
+def _open_proc_directory(init: int) -> Iterator[int]:
     """Yields a descriptor of the directory /proc/PID of the machine's init.
 
     The descriptor never refers to another process, even if the pid is reused.

@@ -39,10 +39,10 @@ class Faults:
     partitions: tuple[Partition, ...] = ()
     loss: Loss | None = field(default=None)
 
-    def with_partitions(self, more: Sequence[Partition]) -> Faults:
-        """Returns a copy with the partitions in ``more`` added."""
-        fresh = tuple(p for p in more if p not in self.partitions)
-        return Faults(self.partitions + fresh, self.loss)
+    def with_partitions(self, added: Sequence[Partition]) -> Faults:
+        """Returns a copy that also has the partitions in ``added``."""
+        new = tuple(p for p in added if p not in self.partitions)
+        return Faults(self.partitions + new, self.loss)
 
     def with_loss(self, loss: Loss) -> Faults:
         """Returns a copy with the new packet loss setting ``loss``.
@@ -53,13 +53,15 @@ class Faults:
 
     def sentences(self) -> list[str]:
         """Returns each fault as a sentence for ``status``."""
-        told = []
+        sentences = []
         for partition in self.partitions:
             sources, targets = (",".join(sorted(s)) for s in (partition.sources, partition.targets))
-            told.append(f"nothing passes from {sources} to {targets}{_link_suffix(partition.networks)}")
+            sentences.append(f"nothing passes from {sources} to {targets}{_link_suffix(partition.networks)}")
         if self.loss:
-            told.append(f"{self.loss.percent:g} % of all frames are lost{_link_suffix(self.loss.networks)}")
-        return told
+            sentences.append(
+                f"{self.loss.percent:g} % of all frames are lost{_link_suffix(self.loss.networks)}"
+            )
+        return sentences
 
 
 def parse_partition(text: str, machines: Iterable[str], link: int | None = None) -> list[Partition]:
@@ -72,17 +74,17 @@ def parse_partition(text: str, machines: Iterable[str], link: int | None = None)
     Raises ``ValueError`` with a message for the user if the text or the link is invalid.
     """
     networks = _networks(link)
-    known = frozenset(machines)
+    machine_names = frozenset(machines)
     one_way = ">" in text
     if one_way == ("|" in text):
         raise ValueError(f"'{text}' is not a partition: write 'n1,n2|n3', or 'n1>n2' for one way only")
-    sides = [_side(part, text, known) for part in re.split(r"[|>]", text)]
+    sides = [_parse_side(part, text, machine_names) for part in re.split(r"[|>]", text)]
     if one_way and len(sides) != 2:
         raise ValueError(f"'{text}' is not a partition: one '>' at most, as in 'n1>n2'")
     seen: set[str] = set()
     for side in sides:
-        if twice := sorted(seen & side):
-            raise ValueError(f"'{text}' is not a partition: {twice[0]} is on both sides")
+        if duplicates := sorted(seen & side):
+            raise ValueError(f"'{text}' is not a partition: {duplicates[0]} is on both sides")
         seen |= side
     if one_way:
         return [Partition(sides[0], sides[1], networks)]
@@ -109,24 +111,25 @@ def ruleset(faults: Faults, machines: Sequence[Machine]) -> str:
                 lines.append(f"    iifname {{ {sources} }} oifname {{ {targets} }} drop")
     if faults.loss:
         ports = ", ".join(f'"{m.port(n)}"' for m in machines for n in m.networks if n in faults.loss.networks)
-        share = round(faults.loss.percent * 100)
-        chance = "" if share == 10000 else f"numgen random mod 10000 < {share} "
-        lines.append(f"    iifname {{ {ports} }} {chance}drop")
+        rate = round(faults.loss.percent * 100)  # lost frames per 10,000
+        match = "" if rate == 10000 else f"numgen random mod 10000 < {rate} "
+        lines.append(f"    iifname {{ {ports} }} {match}drop")
     lines += ["  }", "}"]
     return "\n".join(lines) + "\n"
 
 
 def _ports(names: frozenset[str], machines: dict[str, Machine], network: int) -> str:
-    chosen = (machines[name] for name in sorted(names))
-    return ", ".join(f'"{machine.port(network)}"' for machine in chosen if network in machine.networks)
+    selected = (machines[name] for name in sorted(names))
+    return ", ".join(f'"{machine.port(network)}"' for machine in selected if network in machine.networks)
 
 
-def _side(part: str, text: str, known: frozenset[str]) -> frozenset[str]:
+def _parse_side(part: str, text: str, machine_names: frozenset[str]) -> frozenset[str]:
     names = [name.strip() for name in part.split(",")]
     for name in names:
-        if name not in known:
+        if name not in machine_names:
             raise ValueError(
-                f"'{text}' is not a partition: there is no machine '{name}', only {', '.join(sorted(known))}"
+                f"'{text}' is not a partition: there is no machine '{name}', only "
+                f"{', '.join(sorted(machine_names))}"
             )
     return frozenset(names)
 

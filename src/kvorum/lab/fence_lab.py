@@ -38,8 +38,8 @@ def ask(path: str, action: str, plug: str) -> str:
 
 def main() -> int:
     """Run the action given on standard input, and return the exit status."""
-    given = dict(line.strip().partition("=")[::2] for line in sys.stdin if "=" in line)
-    action, plug, path = given.get("action", "reboot"), given.get("plug", ""), given.get("ip", SOCKET)
+    options = dict(line.strip().partition("=")[::2] for line in sys.stdin if "=" in line)
+    action, plug, path = options.get("action", "reboot"), options.get("plug", ""), options.get("ip", SOCKET)
     if action == "metadata":
         sys.stdout.write(METADATA)
         return 0

@@ -59,14 +59,15 @@ MODULES = (
 )  # fmt: skip
 COMPILE_TIMEOUT_S = 120.0
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
+"""A callback that gets a line of text for each step of a build."""
 
 
 class ImageFailed(Exception):
     """The image could not be built. The message names the cause and the remedy."""
 
 
-def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambda text: None) -> Path:
+def build(output: Path | None = None, *, refresh: bool = False, log: Log = lambda text: None) -> Path:
     """Returns the image's path, and builds the image if needed.
 
     With ``output``, the image is copied to that path, which is then returned. The Debian archive is searched
@@ -74,11 +75,11 @@ def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambd
     the same time. Raises ``ImageFailed``.
     """
     try:
-        images = _images()
-        with exclusive_lock(images, say):
-            image = None if refresh else _newest()
+        images = _images_dir()
+        with exclusive_lock(images, log):
+            image = None if refresh else _newest_image()
             if image is None:
-                image = _make_current(say)
+                image = _make_current(log)
     except (FetchFailed, OSError) as error:
         raise ImageFailed(f"can't create the guest image: {error}") from error
     if output is None:
@@ -88,18 +89,18 @@ def build(output: Path | None = None, *, refresh: bool = False, say: Say = lambd
     return output
 
 
-def _images() -> Path:
+def _images_dir() -> Path:
     """Returns the directory of images in the cache."""
     return cache_dir() / "images"
 
 
-def _newest() -> Path | None:
+def _newest_image() -> Path | None:
     """Returns the newest cached image that was built from this repository's current files, if any."""
-    fitting = sorted(_images().glob(f"guest-{_own_key()}-*.qcow2"), key=lambda p: p.stat().st_mtime)
-    return fitting[-1] if fitting else None
+    images = sorted(_images_dir().glob(f"guest-{_source_key()}-*.qcow2"), key=lambda p: p.stat().st_mtime)
+    return images[-1] if images else None
 
 
-def _own_key() -> str:
+def _source_key() -> str:
     """Returns a hash of everything that this repository adds to the image."""
     digest = hashlib.sha256(json.dumps([LAYOUT, SUITE, PACKAGES, UNUSED, MODULES]).encode())
     for name in SOURCE_FILES:
@@ -109,38 +110,38 @@ def _own_key() -> str:
     return digest.hexdigest()[:12]
 
 
-def _make_current(say: Say) -> Path:
+def _make_current(log: Log) -> Path:
     """Returns an image with the latest packages from the Debian archive, and builds it if it isn't cached."""
-    images = _images()
+    images = _images_dir()
     apt = Apt(images / f"apt-{SUITE}", suite=SUITE)
-    say("asking the Debian archive for packages")
+    log("asking the Debian archive for packages")
     apt.update()
     packages = [p for p in apt.closure(PACKAGES) if not p.startswith(UNUSED)]
     key = hashlib.sha256("\n".join(packages).encode()).hexdigest()[:12]
-    image = images / f"guest-{_own_key()}-{key}.qcow2"
+    image = images / f"guest-{_source_key()}-{key}.qcow2"
     if not image.exists():
         with tempfile.TemporaryDirectory(dir=images, prefix=".making-") as scratch:
-            made = _make(apt, packages, Path(scratch), say)
-            made.replace(image)
+            built = _make(apt, packages, Path(scratch), log)
+            built.replace(image)
         for old in sorted(images.glob("guest-*.qcow2"), key=lambda p: p.stat().st_mtime)[:-MAX_CACHED]:
             old.unlink()
     return image
 
 
-def _make(apt: Apt, packages: Sequence[str], scratch: Path, say: Say) -> Path:
+def _make(apt: Apt, packages: Sequence[str], scratch: Path, log: Log) -> Path:
     """Build the image in ``scratch``.
 
     This unpacks the packages, compiles pulse.c, creates the initramfs and writes the disk.
     """
     root = scratch / "root"
-    say(f"unpacking {len(packages)} packages")
+    log(f"unpacking {len(packages)} packages")
     apt.unpack(packages, root)
-    say("compiling pulse")
+    log("compiling pulse")
     pulse = scratch / "pulse"
     compiler = ["gcc", "-static", "-O2", "-Wall", "-o", str(pulse), str(GUEST_FILES / "pulse.c")]
     run(compiler, COMPILE_TIMEOUT_S)
     tools = Tools(root, scratch)
-    say("packing the root file system")
+    log("packing the root file system")
     initrd = scratch / "initrd"
     initrd.write_bytes(initramfs.archive(contents(root, pulse.read_bytes(), tools)))
     kernel = next((root / "boot").glob("vmlinuz-*"))
@@ -149,12 +150,12 @@ def _make(apt: Apt, packages: Sequence[str], scratch: Path, say: Say) -> Path:
     files["syslinux.cfg"] = scratch / "syslinux.cfg"
     files["startup.nsh"] = scratch / "startup.nsh"
     files["startup.nsh"].write_text(disk.uefi_script(files["syslinux.cfg"].read_text()), newline="")
-    say("writing the disk")
+    log("writing the disk")
     disk.make(scratch / "disk.raw", root, tools, files)
-    made = scratch / "guest.qcow2"
-    convert = ["qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(scratch / "disk.raw"), str(made)]
+    built = scratch / "guest.qcow2"
+    convert = ["qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(scratch / "disk.raw"), str(built)]
     run(convert, TIMEOUT_S)
-    return made
+    return built
 
 
 def contents(root: Path, pulse: bytes, tools: Tools) -> dict[str, initramfs.Entry]:
@@ -188,7 +189,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--refresh", action="store_true", help="look for newer Debian packages")
     options = parser.parse_args(argv)
     try:
-        print(build(options.output, refresh=options.refresh, say=lambda text: print(text, file=sys.stderr)))
+        print(build(options.output, refresh=options.refresh, log=lambda text: print(text, file=sys.stderr)))
     except ImageFailed as failure:
         print(failure, file=sys.stderr)
         return 1

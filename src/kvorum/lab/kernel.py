@@ -21,10 +21,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mount.argtypes = [ctypes.c_char_p] * 3 + [ctypes.c_ulong, ctypes.c_char_p]
 
 
-def _check(result: int, what: str) -> None:
+def _check(result: int, action: str) -> None:
     if result != 0:
         number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")
+        raise OSError(number, f"{action}: {os.strerror(number)}")
 
 
 def unshare(flags: int) -> None:
@@ -40,11 +40,11 @@ def setns(descriptor: int, kinds: int) -> None:
     _check(_libc.setns(descriptor, kinds), "setns")
 
 
-def mount(source: str, target: Path, kind: str, flags: int = 0, options: str = "") -> None:
+def mount(source: str, target: Path, fs_type: str, flags: int = 0, options: str = "") -> None:
     """Mount a file system (mount(2)). Raises ``OSError`` that names the target."""
     _check(
-        _libc.mount(source.encode(), bytes(target), kind.encode(), flags, options.encode()),
-        f"mounting {kind or source} at {target}",
+        _libc.mount(source.encode(), bytes(target), fs_type.encode(), flags, options.encode()),
+        f"mounting {fs_type or source} at {target}",
     )
 
 

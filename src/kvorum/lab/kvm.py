@@ -22,7 +22,7 @@ _RESULT_FILE = Path("run/kvorum/accelerator.json")
 """The file with the result of a node's KVM test, relative to the node's root directory."""
 
 
-class _Node(msgspec.Struct, frozen=True):
+class _NodeResult(msgspec.Struct, frozen=True):
     """The result of a node's KVM test, as read from ``_RESULT_FILE``.
 
     The file's boot id is ignored, because a node's boot id differs from the host's.
@@ -42,10 +42,10 @@ def runs_guests() -> bool:
     KVM is assumed to work, unless a node's KVM test has failed since the host booted.
     """
     try:
-        kept = msgspec.json.decode(_cache_file().read_bytes(), type=_CachedResult)
+        cached = msgspec.json.decode(_cache_file().read_bytes(), type=_CachedResult)
     except (FileNotFoundError, msgspec.MsgspecError):
         return True
-    return kept.boot != current_boot_id() or kept.result.name == "kvm"
+    return cached.boot != current_boot_id() or cached.result.name == "kvm"
 
 
 def cache_result(root: Path) -> None:
@@ -55,15 +55,15 @@ def cache_result(root: Path) -> None:
     result yet.
     """
     try:
-        found = msgspec.json.decode((root / _RESULT_FILE).read_bytes(), type=_Node)
+        node_test = msgspec.json.decode((root / _RESULT_FILE).read_bytes(), type=_NodeResult)
     except (FileNotFoundError, ProcessLookupError, msgspec.MsgspecError):
         return
-    place = _cache_file()
-    place.parent.mkdir(parents=True, exist_ok=True)
-    descriptor, draft = tempfile.mkstemp(prefix=".accelerator-", dir=place.parent)
+    cache_file = _cache_file()
+    cache_file.parent.mkdir(parents=True, exist_ok=True)
+    descriptor, temp_path = tempfile.mkstemp(prefix=".accelerator-", dir=cache_file.parent)
     with os.fdopen(descriptor, "wb") as file:
-        file.write(msgspec.json.encode(_CachedResult(current_boot_id(), found.result)))
-    Path(draft).replace(place)
+        file.write(msgspec.json.encode(_CachedResult(current_boot_id(), node_test.result)))
+    Path(temp_path).replace(cache_file)
 
 
 def _cache_file() -> Path:

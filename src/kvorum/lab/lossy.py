@@ -38,7 +38,7 @@ _FREE_FILES = 1 << 20
 
 
 @contextmanager
-def _as_fuse() -> Iterator[None]:
+def _fuse_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -55,7 +55,7 @@ class LossyOperations(pyfuse3.Operations):
         super().__init__()
         self._backing = backing
         self._disk = LossyDisk(*lossy_backing.load(backing))
-        self._open: Counter[int] = Counter()
+        self._open_counts: Counter[int] = Counter()
         self._lookup_counts: Counter[int] = Counter()
 
     def _attributes(self, ino: int) -> pyfuse3.EntryAttributes:
@@ -76,11 +76,11 @@ class LossyOperations(pyfuse3.Operations):
         return self._attributes(ino)
 
     def _maybe_forget(self, ino: int) -> None:
-        if not self._open[ino] and not self._lookup_counts[ino]:
+        if not self._open_counts[ino] and not self._lookup_counts[ino]:
             self._disk.forget(ino)
 
     async def lookup(self, parent_inode: Ino, name: Name, ctx: Ctx) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             return self._count_lookup(self._disk.find(parent_inode, os.fsdecode(name)))
 
     async def forget(self, inode_list: Sequence[tuple[Ino, int]]) -> None:
@@ -89,13 +89,13 @@ class LossyOperations(pyfuse3.Operations):
             self._maybe_forget(ino)
 
     async def getattr(self, inode: Ino, ctx: Ctx) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             return self._attributes(inode)
 
     async def setattr(
         self, inode: Ino, attr: Attr, fields: pyfuse3.SetattrFields, fh: Handle | None, ctx: Ctx
     ) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             if fields.update_size:
                 self._disk.truncate(inode, attr.st_size)
             self._disk.change(
@@ -112,52 +112,52 @@ class LossyOperations(pyfuse3.Operations):
         return self._disk.add(parent, os.fsdecode(name), inode)
 
     async def mkdir(self, parent_inode: Ino, name: Name, mode: pyfuse3.ModeT, ctx: Ctx) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             permissions = stat.S_IMODE(mode) & ~ctx.umask
             return self._count_lookup(self._add(parent_inode, name, stat.S_IFDIR | permissions, ctx))
 
     async def symlink(self, parent_inode: Ino, name: Name, target: Name, ctx: Ctx) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             return self._count_lookup(
                 self._add(parent_inode, name, stat.S_IFLNK | 0o777, ctx, os.fsdecode(target))
             )
 
     async def readlink(self, inode: Ino, ctx: Ctx) -> Name:
-        with _as_fuse():
+        with _fuse_errors():
             return pyfuse3.FileNameT(os.fsencode(self._disk.inode(inode).target))
 
     async def link(self, inode: Ino, new_parent_inode: Ino, new_name: Name, ctx: Ctx) -> Attr:
-        with _as_fuse():
+        with _fuse_errors():
             self._disk.link(inode, new_parent_inode, os.fsdecode(new_name))
             return self._count_lookup(inode)
 
     async def create(
         self, parent_inode: Ino, name: Name, mode: pyfuse3.ModeT, flags: pyfuse3.FlagT, ctx: Ctx
     ) -> tuple[pyfuse3.FileInfo, Attr]:
-        with _as_fuse():
+        with _fuse_errors():
             permissions = stat.S_IMODE(mode) & ~ctx.umask
             ino = self._add(parent_inode, name, stat.S_IFREG | permissions, ctx)
-            self._open[ino] += 1
+            self._open_counts[ino] += 1
             return pyfuse3.FileInfo(fh=pyfuse3.FileHandleT(ino)), self._count_lookup(ino)
 
     async def open(self, inode: Ino, flags: pyfuse3.FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
-        with _as_fuse():
+        with _fuse_errors():
             if flags & os.O_TRUNC:
                 self._disk.truncate(inode, 0)
             self._disk.inode(inode)
-            self._open[inode] += 1
+            self._open_counts[inode] += 1
             return pyfuse3.FileInfo(fh=pyfuse3.FileHandleT(inode), keep_cache=True)
 
     async def release(self, fh: Handle) -> None:
-        self._open[fh] -= 1
+        self._open_counts[fh] -= 1
         self._maybe_forget(fh)
 
     async def read(self, fh: Handle, off: int, size: int) -> bytes:
-        with _as_fuse():
+        with _fuse_errors():
             return self._disk.read(fh, off, size)
 
     async def write(self, fh: Handle, off: int, buf: bytes) -> int:
-        with _as_fuse():
+        with _fuse_errors():
             self._disk.change(fh, mtime_ns=time.time_ns())
             return self._disk.write(fh, off, bytes(buf))
 
@@ -168,15 +168,15 @@ class LossyOperations(pyfuse3.Operations):
         self._sync(fh)
 
     def _sync(self, ino: int) -> None:
-        with _as_fuse():
+        with _fuse_errors():
             lossy_backing.persist(self._backing, self._disk.sync(ino))
 
     async def unlink(self, parent_inode: Ino, name: Name, ctx: Ctx) -> None:
-        with _as_fuse():
+        with _fuse_errors():
             self._maybe_forget(self._disk.remove(parent_inode, os.fsdecode(name), directory=False))
 
     async def rmdir(self, parent_inode: Ino, name: Name, ctx: Ctx) -> None:
-        with _as_fuse():
+        with _fuse_errors():
             self._maybe_forget(self._disk.remove(parent_inode, os.fsdecode(name), directory=True))
 
     async def rename(
@@ -190,7 +190,7 @@ class LossyOperations(pyfuse3.Operations):
     ) -> None:
         if flags:
             raise pyfuse3.FUSEError(errno.EINVAL)
-        with _as_fuse():
+        with _fuse_errors():
             replaced = self._disk.rename(
                 parent_inode_old, os.fsdecode(name_old), parent_inode_new, os.fsdecode(name_new)
             )
@@ -201,38 +201,38 @@ class LossyOperations(pyfuse3.Operations):
         return pyfuse3.FileHandleT(inode)
 
     async def readdir(self, fh: Handle, start_id: int, token: pyfuse3.ReaddirToken) -> None:
-        with _as_fuse():
+        with _fuse_errors():
             entries = sorted(self._disk.inode(fh).entries.items(), key=lambda item: item[1])
         for name, ino in entries:
             if ino > start_id:
-                told = pyfuse3.FileNameT(os.fsencode(name))
-                if not pyfuse3.readdir_reply(token, told, self._attributes(ino), ino):
+                encoded_name = pyfuse3.FileNameT(os.fsencode(name))
+                if not pyfuse3.readdir_reply(token, encoded_name, self._attributes(ino), ino):
                     return
                 self._lookup_counts[ino] += 1
 
     async def statfs(self, ctx: Ctx) -> pyfuse3.StatvfsData:
-        told = pyfuse3.StatvfsData()
-        told.f_bsize = told.f_frsize = _BLOCK_BYTES
-        told.f_blocks = self._disk.capacity // _BLOCK_BYTES
-        told.f_bfree = told.f_bavail = self._disk.free // _BLOCK_BYTES
-        told.f_files = told.f_ffree = told.f_favail = _FREE_FILES
-        told.f_namemax = 255
-        return told
+        stats = pyfuse3.StatvfsData()
+        stats.f_bsize = stats.f_frsize = _BLOCK_BYTES
+        stats.f_blocks = self._disk.capacity // _BLOCK_BYTES
+        stats.f_bfree = stats.f_bavail = self._disk.free // _BLOCK_BYTES
+        stats.f_files = stats.f_ffree = stats.f_favail = _FREE_FILES
+        stats.f_namemax = 255
+        return stats
 
 
-async def _serve(report: int) -> None:
-    os.write(report, b"1")
-    os.close(report)
+async def _serve(report_fd: int) -> None:
+    os.write(report_fd, b"1")
+    os.close(report_fd)
     await pyfuse3.main()
 
 
 def main() -> None:
     """Mount the file system and serve it until it is unmounted or the process is killed."""
-    backing, mountpoint, report = Path(sys.argv[1]), sys.argv[2], int(sys.argv[3])
+    backing, mountpoint, report_fd = Path(sys.argv[1]), sys.argv[2], int(sys.argv[3])
     options = {*pyfuse3.default_options, "fsname=kvorum-lossy", "allow_other", "default_permissions"}
     pyfuse3.init(LossyOperations(backing), mountpoint, options)
     try:
-        trio.run(_serve, report)
+        trio.run(_serve, report_fd)
     finally:
         pyfuse3.close(unmount=True)
 

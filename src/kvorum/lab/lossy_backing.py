@@ -24,17 +24,17 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     may get the same inode numbers.
     """
     names_file = folder / "names"
-    told = json.loads(names_file.read_text()) if names_file.exists() else {}
-    names = {int(ino): Inode(**fields) for ino, fields in told.items()}
-    linked = {1} | {ino for inode in names.values() for ino in inode.entries.values()}
-    names = {ino: inode for ino, inode in names.items() if ino in linked}
-    _remove_other_contents(folder, names)
+    serialized = json.loads(names_file.read_text()) if names_file.exists() else {}
+    inodes = {int(ino): Inode(**fields) for ino, fields in serialized.items()}
+    linked = {1} | {ino for inode in inodes.values() for ino in inode.entries.values()}
+    inodes = {ino: inode for ino, inode in inodes.items() if ino in linked}
+    _remove_other_contents(folder, inodes)
     contents = {}
-    for ino, inode in names.items():
+    for ino, inode in inodes.items():
         if not inode.is_directory and not inode.target:
             path = folder / str(ino)
             contents[ino] = path.read_bytes() if path.exists() else b""
-    return names, contents
+    return inodes, contents
 
 
 def persist(folder: Path, change: Change) -> None:
@@ -45,7 +45,7 @@ def persist(folder: Path, change: Change) -> None:
     if change.is_file:
         descriptor = os.open(folder / str(change.ino), os.O_WRONLY | os.O_CREAT, 0o600)
         try:
-            os.ftruncate(descriptor, change.kept)
+            os.ftruncate(descriptor, change.min_length)
             for offset, data in change.ranges:
                 view = memoryview(data)
                 while view:
@@ -54,12 +54,12 @@ def persist(folder: Path, change: Change) -> None:
             os.ftruncate(descriptor, change.length)
         finally:
             os.close(descriptor)
-    if change.names is not None:
-        _write_names(folder, change.names)
+    if change.inodes is not None:
+        _write_names(folder, change.inodes)
 
 
-def _write_names(folder: Path, names: Mapping[int, Inode]) -> None:
-    told = {
+def _write_names(folder: Path, inodes: Mapping[int, Inode]) -> None:
+    serialized = {
         ino: {
             "mode": inode.mode,
             "uid": inode.uid,
@@ -68,16 +68,16 @@ def _write_names(folder: Path, names: Mapping[int, Inode]) -> None:
             "entries": dict(inode.entries),
             "target": inode.target,
         }
-        for ino, inode in names.items()
+        for ino, inode in inodes.items()
     }
-    fresh = folder / "names.new"
-    fresh.write_text(json.dumps(told))
-    fresh.replace(folder / "names")
-    _remove_other_contents(folder, names)
+    temp_file = folder / "names.new"
+    temp_file.write_text(json.dumps(serialized))
+    temp_file.replace(folder / "names")
+    _remove_other_contents(folder, inodes)
 
 
-def _remove_other_contents(folder: Path, names: Mapping[int, Inode]) -> None:
-    """Delete the content of every file whose inode number is not in ``names``."""
+def _remove_other_contents(folder: Path, inodes: Mapping[int, Inode]) -> None:
+    """Delete the content of every file whose inode number is not in ``inodes``."""
     for path in folder.iterdir():
-        if path.name.isdigit() and int(path.name) not in names:
+        if path.name.isdigit() and int(path.name) not in inodes:
             path.unlink()

@@ -61,7 +61,7 @@ class Content:
 
     data: bytearray = field(default_factory=bytearray)
     dirty: list[tuple[int, int]] = field(default_factory=list)
-    kept: int = 0
+    min_length: int = 0
     """The shortest length that the file has had since the last sync.
 
     The next sync first truncates the durable copy to this length.
@@ -72,15 +72,16 @@ class Content:
 class Change:
     """The data that one sync must make durable.
 
-    ``ranges`` are the changed parts of the file that is being synced. If any metadata has changed, ``names``
-    has all inodes of the file system. Otherwise, ``names`` is ``None``.
+    ``ranges`` are the changed parts of the file that is being synced. The durable copy of the file is
+    first truncated to ``min_length`` (see ``Content``), and ends up with the length ``length``. If any
+    metadata has changed, ``inodes`` has all inodes of the file system. Otherwise, ``inodes`` is ``None``.
     """
 
     ino: int
-    kept: int
+    min_length: int
     length: int
     ranges: tuple[tuple[int, bytes], ...]
-    names: Mapping[int, Inode] | None
+    inodes: Mapping[int, Inode] | None
     is_file: bool
 
 
@@ -91,14 +92,16 @@ class LossyDisk:
     """
 
     def __init__(
-        self, names: Mapping[int, Inode], contents: Mapping[int, bytes], capacity: int = CAPACITY_BYTES
+        self, inodes: Mapping[int, Inode], contents: Mapping[int, bytes], capacity: int = CAPACITY_BYTES
     ) -> None:
-        self._inodes = dict(names) or {ROOT: Inode(stat.S_IFDIR | 0o755, 0, 0, 0)}
-        self._contents = {ino: Content(bytearray(data), kept=len(data)) for ino, data in contents.items()}
-        self._names_dirty = False
-        self._next = max(self._inodes) + 1
+        self._inodes = dict(inodes) or {ROOT: Inode(stat.S_IFDIR | 0o755, 0, 0, 0)}
+        self._contents = {
+            ino: Content(bytearray(data), min_length=len(data)) for ino, data in contents.items()
+        }
+        self._metadata_dirty = False
+        self._next_ino = max(self._inodes) + 1
         self._capacity = capacity
-        self._used = sum(len(content.data) for content in self._contents.values())
+        self._used_bytes = sum(len(content.data) for content in self._contents.values())
 
     @property
     def capacity(self) -> int:
@@ -108,7 +111,7 @@ class LossyDisk:
     @property
     def free(self) -> int:
         """The remaining room for file content in bytes."""
-        return max(0, self._capacity - self._used)
+        return max(0, self._capacity - self._used_bytes)
 
     def inode(self, ino: int) -> Inode:
         """Returns the inode. Raises ``ENOENT`` if it was removed."""
@@ -138,9 +141,9 @@ class LossyDisk:
 
     def add(self, parent: int, name: str, inode: Inode) -> int:
         """Add a new inode under a name and return its number. Raises ``EEXIST``."""
-        self._must_be_free(parent, name)
-        ino = self._next
-        self._next += 1
+        self._require_free_name(parent, name)
+        ino = self._next_ino
+        self._next_ino += 1
         self._inodes[ino] = inode
         if stat.S_ISREG(inode.mode):
             self._contents[ino] = Content()
@@ -151,7 +154,7 @@ class LossyDisk:
         """Give a file a second name. Raises ``EEXIST``, or ``EPERM`` for a directory."""
         if self.inode(ino).is_directory:
             raise OSError(errno.EPERM, "a directory has one name")
-        self._must_be_free(parent, name)
+        self._require_free_name(parent, name)
         self._set_entry(parent, name, ino)
 
     def remove(self, parent: int, name: str, *, directory: bool) -> int:
@@ -198,7 +201,7 @@ class LossyDisk:
             gid=old.gid if gid is None else gid,
             mtime_ns=old.mtime_ns if mtime_ns is None else mtime_ns,
         )
-        self._names_dirty = True
+        self._metadata_dirty = True
 
     def read(self, ino: int, offset: int, length: int) -> bytes:
         """Returns ``length`` bytes of a file from ``offset`` on, or fewer if the file ends earlier."""
@@ -210,27 +213,27 @@ class LossyDisk:
         If ``offset`` is beyond the end of the file, the gap is filled with zeros.
         """
         content = self._content(ino)
-        old = len(content.data)
-        self._reserve_space(offset + len(data) - old)
-        if offset > old:
-            content.data.extend(bytes(offset - old))
+        old_length = len(content.data)
+        self._reserve_space(offset + len(data) - old_length)
+        if offset > old_length:
+            content.data.extend(bytes(offset - old_length))
         content.data[offset : offset + len(data)] = data
-        content.dirty.append((min(offset, old), offset + len(data)))
+        content.dirty.append((min(offset, old_length), offset + len(data)))
         return len(data)
 
     def truncate(self, ino: int, length: int) -> None:
         """Set a file's length. Added bytes are zeros. Raises ``ENOSPC`` without enough room."""
         content = self._content(ino)
-        old = len(content.data)
-        self._reserve_space(length - old)
-        if length < old:
+        old_length = len(content.data)
+        self._reserve_space(length - old_length)
+        if length < old_length:
             del content.data[length:]
-            self._used -= old - length
-            content.kept = min(content.kept, length)
+            self._used_bytes -= old_length - length
+            content.min_length = min(content.min_length, length)
             content.dirty = [(a, min(b, length)) for a, b in content.dirty if a < length]
-        elif length > old:
-            content.data.extend(bytes(length - old))
-            content.dirty.append((old, length))
+        elif length > old_length:
+            content.data.extend(bytes(length - old_length))
+            content.dirty.append((old_length, length))
 
     def sync(self, ino: int) -> Change:
         """Returns what a sync of ``ino`` must make durable.
@@ -238,14 +241,14 @@ class LossyDisk:
         The caller must save this change before reporting that the sync has succeeded.
         """
         self.inode(ino)
-        names = dict(self._inodes) if self._names_dirty else None
-        self._names_dirty = False
+        inodes = dict(self._inodes) if self._metadata_dirty else None
+        self._metadata_dirty = False
         content = self._contents.get(ino)
         if content is None:
-            return Change(ino, 0, 0, (), names, is_file=False)
+            return Change(ino, 0, 0, (), inodes, is_file=False)
         ranges = tuple((a, bytes(content.data[a:b])) for a, b in _merged(content.dirty))
-        change = Change(ino, content.kept, len(content.data), ranges, names, is_file=True)
-        content.dirty, content.kept = [], len(content.data)
+        change = Change(ino, content.min_length, len(content.data), ranges, inodes, is_file=True)
+        content.dirty, content.min_length = [], len(content.data)
         return change
 
     def forget(self, ino: int) -> bool:
@@ -257,8 +260,8 @@ class LossyDisk:
             return False
         del self._inodes[ino]
         content = self._contents.pop(ino, None)
-        self._used -= len(content.data) if content is not None else 0
-        self._names_dirty = True
+        self._used_bytes -= len(content.data) if content is not None else 0
+        self._metadata_dirty = True
         return True
 
     def _has_name(self, ino: int) -> bool:
@@ -269,12 +272,12 @@ class LossyDisk:
             raise OSError(errno.EISDIR, "not a file")
         return self._contents[ino]
 
-    def _reserve_space(self, more: int) -> None:
-        if more > self.free:
+    def _reserve_space(self, added_bytes: int) -> None:
+        if added_bytes > self.free:
             raise OSError(errno.ENOSPC, "the disk is full")
-        self._used += max(0, more)
+        self._used_bytes += max(0, added_bytes)
 
-    def _must_be_free(self, parent: int, name: str) -> None:
+    def _require_free_name(self, parent: int, name: str) -> None:
         if name in self.inode(parent).entries:
             raise OSError(errno.EEXIST, name)
         if not self.inode(parent).is_directory:
@@ -289,7 +292,7 @@ class LossyDisk:
         else:
             entries[name] = ino
         self._inodes[parent] = replace(self.inode(parent), entries=entries)
-        self._names_dirty = True
+        self._metadata_dirty = True
 
 
 def _merged(ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:

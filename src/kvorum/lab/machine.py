@@ -54,12 +54,12 @@ class MachineRuntime:
         self.state = "off"
         self._lab = lab
         self._places = places
-        self._own_places = places.machine(machine.name)
+        self._machine_places = places.machine(machine.name)
         self._cgroup = cgroup
         self._nspawn: asyncio.subprocess.Process | None = None
-        self._lossy: asyncio.subprocess.Process | None = None
-        self._watch: asyncio.Task[None] | None = None
-        self.watchdog = SimulatedWatchdog(self._own_places.watchdog, reset)
+        self._lossy_server: asyncio.subprocess.Process | None = None
+        self._exit_watcher: asyncio.Task[None] | None = None
+        self.watchdog = SimulatedWatchdog(self._machine_places.watchdog, reset)
 
     @property
     def cgroup(self) -> Cgroup:
@@ -72,14 +72,14 @@ class MachineRuntime:
 
     async def create_filesystems(self, root: Path, password_hash: str) -> None:
         """Create the machine's disks and its overlay over ``root``. Raises ``OSError`` or ``KvorumError``."""
-        own = self._own_places
-        for folder in (own.root, own.upper, own.work, own.vz, own.btrfs, own.disks):
+        places = self._machine_places
+        for folder in (places.root, places.upper, places.work, places.vz, places.btrfs, places.disks):
             folder.mkdir(parents=True, exist_ok=True)
         kernel.mount(
             "overlay",
-            own.root,
+            places.root,
             "overlay",
-            options=f"lowerdir={root},upperdir={own.upper},workdir={own.work}",
+            options=f"lowerdir={root},upperdir={places.upper},workdir={places.work}",
         )
         self._write_files(password_hash)
         if not self.machine.plain:
@@ -87,7 +87,7 @@ class MachineRuntime:
             await self.watchdog.open()
 
     def _write_files(self, password_hash: str) -> None:
-        root = self._own_places.root
+        root = self._machine_places.root
         files = machine_setup.machine_files(self.machine, self._lab, password_hash, secrets.token_hex(16))
         for name, file in files.items():
             target = root / name
@@ -140,11 +140,11 @@ class MachineRuntime:
 
     async def _make_disks(self) -> None:
         for name in ("btrfs.img", "zfs.img"):
-            with (self._own_places.disks / name).open("ab") as disk:
+            with (self._machine_places.disks / name).open("ab") as disk:
                 disk.truncate(plan.DISK_BYTES)
-        disk_path = str(self._own_places.disks / "btrfs.img")
+        disk_path = str(self._machine_places.disks / "btrfs.img")
         await run("mkfs.btrfs", "--quiet", "--label", self.machine.name, disk_path)
-        await run("mount", "-t", "btrfs", "-o", "loop", disk_path, str(self._own_places.btrfs))
+        await run("mount", "-t", "btrfs", "-o", "loop", disk_path, str(self._machine_places.btrfs))
 
     async def boot(self) -> None:
         """Switch the machine on and wait until its systemd has started everything.
@@ -170,40 +170,40 @@ class MachineRuntime:
         if self._has_lossy:
             await self._start_lossy()
         await self._plug_in()
-        heard = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        notify = self._places.state / f"{self.machine.name}.notify"
-        notify.unlink(missing_ok=True)
-        heard.bind(str(notify))
-        wanted = (*_DEVICES, kvm.DEVICE) if kvm.runs_guests() else _DEVICES
-        devices = tuple(d for d in wanted if os.access(d, os.F_OK))
+        notify_socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        notify_path = self._places.state / f"{self.machine.name}.notify"
+        notify_path.unlink(missing_ok=True)
+        notify_socket.bind(str(notify_path))
+        candidates = (*_DEVICES, kvm.DEVICE) if kvm.runs_guests() else _DEVICES
+        devices = tuple(d for d in candidates if os.access(d, os.F_OK))
         argv = machine_setup.nspawn_argv(self.machine, self._places, lossy=self._has_lossy, devices=devices)
-        with heard, self._own_places.console.open("ab") as console:
+        with notify_socket, self._machine_places.console.open("ab") as console:
             self._nspawn = await asyncio.create_subprocess_exec(
                 *argv,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=console,
                 stderr=console,
-                env={**os.environ, "NOTIFY_SOCKET": str(notify)},
+                env={**os.environ, "NOTIFY_SOCKET": str(notify_path)},
                 preexec_fn=self._cgroup.join,
             )
-            await self._wait_ready(heard, self._nspawn)
-        notify.unlink(missing_ok=True)
+            await self._wait_ready(notify_socket, self._nspawn)
+        notify_path.unlink(missing_ok=True)
         if kvm.DEVICE in devices and not self.machine.plain:
             kvm.cache_result(Path(f"/proc/{self.leader}/root"))
-        self._watch = asyncio.create_task(self._follow(self._nspawn))
+        self._exit_watcher = asyncio.create_task(self._watch_exit(self._nspawn))
 
-    async def _wait_ready(self, heard: socket.socket, nspawn: asyncio.subprocess.Process) -> None:
+    async def _wait_ready(self, notify_socket: socket.socket, nspawn: asyncio.subprocess.Process) -> None:
         loop = asyncio.get_running_loop()
-        gone = asyncio.create_task(nspawn.wait())
+        exited = asyncio.create_task(nspawn.wait())
         try:
             async with asyncio.timeout(_BOOT_S):
                 while True:
-                    said = asyncio.create_task(loop.sock_recv(heard, 4096))
-                    await asyncio.wait({said, gone}, return_when=asyncio.FIRST_COMPLETED)
-                    if not said.done():
-                        said.cancel()
+                    notification = asyncio.create_task(loop.sock_recv(notify_socket, 4096))
+                    await asyncio.wait({notification, exited}, return_when=asyncio.FIRST_COMPLETED)
+                    if not notification.done():
+                        notification.cancel()
                         raise KvorumError(f"{self.machine.name} did not boot: {self._console_tail()}")
-                    for line in said.result().decode(errors="replace").splitlines():
+                    for line in notification.result().decode(errors="replace").splitlines():
                         if line.startswith("X_NSPAWN_LEADER_PID="):
                             self.leader = int(line.partition("=")[2])
                         elif line == "READY=1":
@@ -213,15 +213,14 @@ class MachineRuntime:
                 f"{self.machine.name} was not up within {_BOOT_S:g} s: {self._console_tail()}"
             ) from None
         finally:
-            gone.cancel()
+            exited.cancel()
 
     def _console_tail(self) -> str:
-        lines = [
-            line for line in self._own_places.console.read_text(errors="replace").splitlines() if line.strip()
-        ]
-        return f"{lines[-1] if lines else 'it printed nothing'} (complete output: {self._own_places.console})"
+        console = self._machine_places.console
+        lines = [line for line in console.read_text(errors="replace").splitlines() if line.strip()]
+        return f"{lines[-1] if lines else 'it printed nothing'} (complete output: {console})"
 
-    async def _follow(self, nspawn: asyncio.subprocess.Process) -> None:
+    async def _watch_exit(self, nspawn: asyncio.subprocess.Process) -> None:
         """Wait until the machine goes down by itself, and boot it again if it asked for a reboot."""
         code = await nspawn.wait()
         self.leader = None
@@ -242,11 +241,11 @@ class MachineRuntime:
         processes, and the peers would notice at once. A real power cut gives them no such signal.
         """
         self.watchdog.disarm()
-        if self._watch:
-            self._watch.cancel()
+        if self._exit_watcher:
+            self._exit_watcher.cancel()
             with suppress(asyncio.CancelledError):
-                await self._watch
-            self._watch = None
+                await self._exit_watcher
+            self._exit_watcher = None
         for network in self.machine.networks:
             with suppress(KvorumError):  # it was off, or went down just now
                 await run("ip", "link", "set", self.machine.port(network), "down")
@@ -272,34 +271,34 @@ class MachineRuntime:
 
     async def unmount_filesystems(self) -> None:
         """Unmount the machine's file systems. It must be off."""
-        for target in (self._own_places.btrfs, self._own_places.root):
+        for target in (self._machine_places.btrfs, self._machine_places.root):
             with suppress(OSError):
                 kernel.unmount(target)
 
     async def _start_lossy(self) -> None:
-        own = self._own_places
-        for folder in (own.lossy_backing, own.lossy_mount):
+        places = self._machine_places
+        for folder in (places.lossy_backing, places.lossy_mount):
             folder.mkdir(exist_ok=True)
-        told, tell = os.pipe()
-        self._lossy = await asyncio.create_subprocess_exec(
+        read_fd, write_fd = os.pipe()
+        self._lossy_server = await asyncio.create_subprocess_exec(
             sys.executable,
             "-m",
             "kvorum.lab.lossy",
-            str(own.lossy_backing),
-            str(own.lossy_mount),
-            str(tell),
+            str(places.lossy_backing),
+            str(places.lossy_mount),
+            str(write_fd),
             stdin=asyncio.subprocess.DEVNULL,
-            pass_fds=(tell,),
+            pass_fds=(write_fd,),
         )
-        os.close(tell)
+        os.close(write_fd)
         try:
             async with asyncio.timeout(_TOOL_TIMEOUT_S):
-                if await asyncio.to_thread(os.read, told, 1) != b"1":
+                if await asyncio.to_thread(os.read, read_fd, 1) != b"1":
                     raise KvorumError(
                         f"the lossy disk of {self.machine.name} did not start; see {self._places.log}"
                     )
         finally:
-            os.close(told)
+            os.close(read_fd)
 
     async def _plug_in(self) -> None:
         name = self.machine.name
@@ -312,13 +311,13 @@ class MachineRuntime:
 
         Anything that is already gone is skipped.
         """
-        if self._lossy:
+        if self._lossy_server:
             with suppress(ProcessLookupError):
-                self._lossy.kill()
-            await self._lossy.wait()
-            self._lossy = None
+                self._lossy_server.kill()
+            await self._lossy_server.wait()
+            self._lossy_server = None
             with suppress(OSError):
-                kernel.unmount(self._own_places.lossy_mount, kernel.MNT_DETACH)
+                kernel.unmount(self._machine_places.lossy_mount, kernel.MNT_DETACH)
         for network in self.machine.networks:
             with suppress(KvorumError):
                 await run("ip", "link", "delete", self.machine.port(network))
@@ -337,10 +336,10 @@ async def run(*argv: str, text: Sequence[str] | None = None) -> None:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
-    given = None if text is None else ("\n".join(text) + "\n").encode()
+    input_bytes = None if text is None else ("\n".join(text) + "\n").encode()
     async with asyncio.timeout(_TOOL_TIMEOUT_S):
-        said, _ = await process.communicate(given)
+        output, _ = await process.communicate(input_bytes)
     if process.returncode:
         raise KvorumError(
-            f"{shutil.which(argv[0]) or argv[0]} failed: {said.decode(errors='replace').strip()}"
+            f"{shutil.which(argv[0]) or argv[0]} failed: {output.decode(errors='replace').strip()}"
         )

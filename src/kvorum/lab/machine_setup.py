@@ -33,7 +33,7 @@ def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple
     The machine does not get CAP_SYS_TIME. The kernel has only one clock, so ``date -s`` in a node would set
     the host's clock too.
     """
-    own = places.machine(machine.name)
+    machine_places = places.machine(machine.name)
     argv = [
         "nsenter",  # otherwise the machine's /sys/class/net would show the switch's interfaces
         f"--net=/run/netns/{machine.name}",
@@ -51,20 +51,20 @@ def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple
         "--capability=all",
         "--drop-capability=CAP_SYS_TIME",
         f"--machine={machine.name}",
-        f"--directory={own.root}",
+        f"--directory={machine_places.root}",
         f"--network-namespace-path=/run/netns/{machine.name}",
     ]
     if not machine.plain:
         argv += [f"--bind={device}" for device in devices]
         argv += [
-            f"--bind={own.vz}:/var/lib/vz",
-            f"--bind={own.btrfs}:/mnt/btrfs",
-            f"--bind={own.disks}:/var/lib/lab-disks",
+            f"--bind={machine_places.vz}:/var/lib/vz",
+            f"--bind={machine_places.btrfs}:/mnt/btrfs",
+            f"--bind={machine_places.disks}:/var/lib/lab-disks",
             f"--bind={places.shared}:/mnt/shared",
-            f"--bind={own.watchdog}:{WATCHDOG.parent}",
+            f"--bind={machine_places.watchdog}:{WATCHDOG.parent}",
         ]
         if lossy:
-            argv.append(f"--bind={own.lossy_mount}:/var/lib/pve-cluster")
+            argv.append(f"--bind={machine_places.lossy_mount}:/var/lib/pve-cluster")
     return [*argv, "--boot"]
 
 

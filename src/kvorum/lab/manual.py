@@ -32,27 +32,27 @@ def _group(name: str, group: click.Group) -> Iterator[Command]:
 
     If the group has options of its own, an entry for them comes first. One entry for each subcommand follows.
     """
-    if own := _options(group):
-        yield Command(f"{name} [OPTIONS] <COMMAND>", _one_line(group.help), own)
-    for word, command in sorted(group.commands.items()):
-        arguments = [_argument(each) for each in command.params if isinstance(each, click.Argument)]
+    if group_options := _options(group):
+        yield Command(f"{name} [OPTIONS] <COMMAND>", _one_line(group.help), group_options)
+    for subcommand, command in sorted(group.commands.items()):
+        arguments = [_argument(param) for param in command.params if isinstance(param, click.Argument)]
         options = _options(command)
-        usage = " ".join([name, word, *arguments, *(["[OPTIONS]"] if options else [])])
+        usage = " ".join([name, subcommand, *arguments, *(["[OPTIONS]"] if options else [])])
         yield Command(usage, _one_line(command.help), options)
 
 
 def _argument(argument: click.Argument) -> str:
-    shown = f"<{argument.human_readable_name}>" + ("..." if argument.nargs != 1 else "")
-    return shown if argument.required else f"[{shown}]"
+    placeholder = f"<{argument.human_readable_name}>" + ("..." if argument.nargs != 1 else "")
+    return placeholder if argument.required else f"[{placeholder}]"
 
 
 def _options(command: click.Command) -> dict[str, str]:
-    found = {}
+    options = {}
     for option in command.params:
         if isinstance(option, click.Option):
             value = "" if option.is_flag else f" <{option.type.name.removesuffix(' range')}>"
-            found[f"{option.opts[-1]}{value}"] = _one_line(option.help)
-    return found
+            options[f"{option.opts[-1]}{value}"] = _one_line(option.help)
+    return options
 
 
 def _one_line(text: str | None) -> str:

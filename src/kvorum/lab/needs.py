@@ -62,7 +62,7 @@ def inspect_host(which: Callable[[str], str | None] = shutil.which) -> Host:
         loop=Path("/dev/loop-control").exists(),
         capabilities=_capabilities(Path("/proc/self/status").read_text()),
         namespaces=_can_create_namespaces(),
-        container=any(Path(mark).exists() for mark in _CONTAINER_MARKS),
+        container=any(Path(marker).exists() for marker in _CONTAINER_MARKS),
         cgroup_kill=tuple(int(part) for part in os.uname().release.split("-")[0].split(".")[:2]) >= (5, 14),
     )
 
@@ -82,8 +82,8 @@ def _can_create_namespaces() -> bool:
 
 def missing(host: Host) -> str | None:
     """Returns a message that says why this host can't run a lab, or ``None`` if it can."""
-    if found := fatal_obstacle(host):
-        return found
+    if obstacle := fatal_obstacle(host):
+        return obstacle
     absent = [tool for tool in _TOOLS if tool not in host.tools]
     if absent:
         packages = " ".join(_TOOLS[tool] for tool in absent)
@@ -101,18 +101,20 @@ def fatal_obstacle(host: Host) -> str | None:
     """
     if host.uid != 0:
         return "The lab needs root. Run it with sudo."
-    if lacking := [name for bit, name in _CAPABILITIES.items() if not host.capabilities >> bit & 1]:
+    if missing_capabilities := [
+        name for bit, name in _CAPABILITIES.items() if not host.capabilities >> bit & 1
+    ]:
         return (
-            f"The lab needs {' and '.join(lacking)}, which root does not have here, as in most "
+            f"The lab needs {' and '.join(missing_capabilities)}, which root does not have here, as in most "
             "containers. Run the lab on the host or in a virtual machine, or start the container with "
             "--privileged."
         )
-    kinds = {line.split()[-1] for line in host.filesystems.splitlines() if line.strip()}
-    for kind in ("overlay", "btrfs", "cgroup2"):
-        if kind not in kinds:
+    fs_types = {line.split()[-1] for line in host.filesystems.splitlines() if line.strip()}
+    for fs_type in ("overlay", "btrfs", "cgroup2"):
+        if fs_type not in fs_types:
             return (
-                f"The lab needs the file system {kind}, which this kernel does not support. Try "
-                f"`modprobe {kind}`."
+                f"The lab needs the file system {fs_type}, which this kernel does not support. Try "
+                f"`modprobe {fs_type}`."
             )
     if hierarchy(host.mountinfo) is None:
         return (
@@ -120,8 +122,8 @@ def fatal_obstacle(host: Host) -> str | None:
             "/sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified`."
         )
     if not host.fuse:
-        way = "start the container with `--device /dev/fuse`" if host.container else "try `modprobe fuse`"
-        return f"The lab needs /dev/fuse, which is missing on this host: {way}."
+        remedy = "start the container with `--device /dev/fuse`" if host.container else "try `modprobe fuse`"
+        return f"The lab needs /dev/fuse, which is missing on this host: {remedy}."
     if not host.loop:
         return (
             "The lab needs loop devices, but /dev/loop-control is missing on this host. Try `modprobe loop`."
@@ -138,7 +140,7 @@ def main() -> int:
 
     If it can't, print the reason and return 1. Otherwise return 0.
     """
-    if lack := fatal_obstacle(inspect_host()):
-        print(lack, file=sys.stderr)
+    if obstacle := fatal_obstacle(inspect_host()):
+        print(obstacle, file=sys.stderr)
         return 1
     return 0

@@ -21,6 +21,7 @@ LAB_HOST = 254
 NODES_MAX = 32
 PLAIN_MAX = 8
 PLAIN_FIRST = 201
+"""The last octet of the addresses of p1, the first plain machine (one without Kvorum)."""
 DISK_BYTES = 8 << 30
 """Size of each node's btrfs and ZFS disk (sparse files)."""
 EXIT_REBOOT = 133

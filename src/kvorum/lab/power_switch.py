@@ -26,10 +26,10 @@ async def serve(folder: Path, switch: Switch) -> asyncio.Server:
         with contextlib.suppress(OSError, ValueError):
             action, _, name = (await reader.readline()).decode().strip().partition(" ")
             try:
-                said = await switch(action, name)
+                reply = await switch(action, name)
             except (KvorumError, ValueError, OSError, TimeoutError) as error:
-                said = str(error) or type(error).__name__
-            writer.write(f"{said}\n".encode())
+                reply = str(error) or type(error).__name__
+            writer.write(f"{reply}\n".encode())
             await writer.drain()
         writer.close()
 

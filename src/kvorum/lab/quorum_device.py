@@ -19,8 +19,8 @@ _ROOT_LOGIN = (
 def add_quorum_device(lab: Lab, nodes: Sequence[str], machine: str = "p1") -> None:
     """Set up a QDevice unless the cluster has one, and wait for its vote. Raises ``LabError``."""
 
-    def run(where: str, *argv: str, input: str | None = None) -> str:
-        return lab.exec(where, list(argv), timeout_s=180.0, check=True, input=input).stdout
+    def run(host: str, *argv: str, input: str | None = None) -> str:
+        return lab.exec(host, list(argv), timeout_s=180.0, check=True, input=input).stdout
 
     if "Qdevice" not in run(nodes[0], "pvecm", "status"):
         run(machine, "sh", "-c", _INSTALL.format("corosync-qnetd"))
@@ -30,9 +30,9 @@ def add_quorum_device(lab: Lab, nodes: Sequence[str], machine: str = "p1") -> No
         key = run(machine, "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
         machines = lab.status()["machines"]
         assert isinstance(machines, list)
-        address = next(each["addresses"][0] for each in machines if each["name"] == machine)
+        address = next(entry["addresses"][0] for entry in machines if entry["name"] == machine)
         setup = ("pvecm", "qdevice", "setup", address, "--hostkey", key)
         run(nodes[0], *setup, input=f"{lab.password}\n")
     for node in nodes:
-        vote = "until pvecm status | grep -q '^0x.*A,V,NMW.*(local)'; do sleep 0.1; done"
-        run(node, "timeout", "60", "sh", "-c", vote)
+        wait_for_vote = "until pvecm status | grep -q '^0x.*A,V,NMW.*(local)'; do sleep 0.1; done"
+        run(node, "timeout", "60", "sh", "-c", wait_for_vote)

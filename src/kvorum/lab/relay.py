@@ -10,23 +10,23 @@ _CONNECT_S = 10.0
 _CHUNK_BYTES = 1 << 16
 
 
-async def serve(listening: socket.socket, host: str, port: int) -> asyncio.Server:
-    """Accept connections on the host's socket ``listening``, and relay them to ``host:port`` in the lab."""
+async def serve(listener: socket.socket, host: str, port: int) -> asyncio.Server:
+    """Accept connections on the host's socket ``listener``, and relay them to ``host:port`` in the lab."""
 
-    async def one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def relay_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(_CONNECT_S):
-                far_reader, far_writer = await asyncio.open_connection(host, port)
+                node_reader, node_writer = await asyncio.open_connection(host, port)
         except (OSError, TimeoutError):
             writer.close()
             return
         async with asyncio.TaskGroup() as group:
-            group.create_task(_pump(reader, far_writer))
-            group.create_task(_pump(far_reader, writer))
-        for each in (writer, far_writer):
-            each.close()
+            group.create_task(_pump(reader, node_writer))
+            group.create_task(_pump(node_reader, writer))
+        for stream in (writer, node_writer):
+            stream.close()
 
-    return await asyncio.start_server(one, sock=listening)
+    return await asyncio.start_server(relay_connection, sock=listener)
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

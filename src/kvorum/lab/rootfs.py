@@ -72,7 +72,7 @@ def cached_root(
     *,
     offered: Sequence[str] = (),
     cache: Path | None = None,
-    say: Callable[[str], None] | None = None,
+    on_progress: Callable[[str], None] | None = None,
 ) -> Path:
     """Returns a read-only Debian 13 root with ``packages`` and ``deb`` installed, and builds it if needed.
 
@@ -83,25 +83,27 @@ def cached_root(
     at least until this process ends. For each variant, the cache keeps the ``MAX_CACHED`` most recently used
     roots and all that are in use.
 
+    ``on_progress`` gets a line of text for each step of a build. By default, the lines go to stderr.
+
     Raises ``RootError``.
     """
-    tell = say or _say
+    log = on_progress or _log_to_stderr
     folder = cache or cache_dir()
-    needed = sorted({*packages, *(dependencies(deb) if deb else ())})
-    content = [*needed, *(f"offered {package}" for package in offered)]
-    base_name = f"{variant}-base-{key(variant, content, None)}"
-    name = f"{variant}-deb-{key(variant, content, deb)}" if deb else base_name
+    all_packages = sorted({*packages, *(dependencies(deb) if deb else ())})
+    key_parts = [*all_packages, *(f"offered {package}" for package in offered)]
+    base_name = f"{variant}-base-{key(variant, key_parts, None)}"
+    name = f"{variant}-deb-{key(variant, key_parts, deb)}" if deb else base_name
     root = folder / name
     if hold(root):
         return root
     _check_host()
-    with exclusive_lock(folder, tell):
+    with exclusive_lock(folder, log):
         base = _build_atomically(
-            folder / base_name, lambda beside: _bootstrap(beside, variant, needed, offered, tell)
+            folder / base_name, lambda path: _bootstrap(path, variant, all_packages, offered, log)
         )
         if deb:
             package = deb
-            _build_atomically(root, lambda beside: _install(base, beside, variant, package, tell))
+            _build_atomically(root, lambda path: _install(base, path, variant, package, log))
         if not hold(root):
             raise RootError(
                 f"The root {root} was removed while it was being built. Run the same command again."
@@ -135,9 +137,9 @@ def names_in(fields: str) -> list[str]:
 
     For alternatives (``a | b``), only the first is returned.
     """
-    listed = ",".join(line.partition(":")[2] for line in _unfolded(fields))
-    firsts = (entry.split("|")[0].strip() for entry in listed.split(","))
-    return [re.split(r"[\s:(\[]", first, maxsplit=1)[0] for first in firsts if first]
+    entries = ",".join(line.partition(":")[2] for line in _unfolded(fields))
+    choices = (entry.split("|")[0].strip() for entry in entries.split(","))
+    return [re.split(r"[\s:(\[]", choice, maxsplit=1)[0] for choice in choices if choice]
 
 
 def sources(mirror: str) -> list[str]:
@@ -159,16 +161,21 @@ def in_root(root: Path, command: Sequence[str], cause: str, **environment: str) 
 
     Raises ``RootError`` with ``cause`` and the last lines of the output.
     """
-    clean = {"PATH": _PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive"}
-    return _run(["chroot", str(root), *command], cause, clean | environment)
+    base_environment = {
+        "PATH": _PATH,
+        "HOME": "/root",
+        "LC_ALL": "C.UTF-8",
+        "DEBIAN_FRONTEND": "noninteractive",
+    }
+    return _run(["chroot", str(root), *command], cause, base_environment | environment)
 
 
 def write_disk(root: Path, raw: Path, spare_bytes: int = 64 << 20) -> None:
     """Write the content of ``root`` as an ext4 file system into the file ``raw``. Raises ``RootError``."""
     cause = f"A disk of '{root}' can't be made"
-    used = int(_run(["du", "--summarize", "--bytes", "--one-file-system", str(root)], cause).split()[0])
+    used_bytes = int(_run(["du", "--summarize", "--bytes", "--one-file-system", str(root)], cause).split()[0])
     with raw.open("wb") as file:
-        file.truncate(-(-(used + used // 4 + spare_bytes) // (1 << 20)) << 20)
+        file.truncate(-(-(used_bytes + used_bytes // 4 + spare_bytes) // (1 << 20)) << 20)
     _run(["mke2fs", "-q", "-F", "-t", "ext4", "-d", str(root), str(raw)], cause)
 
 
@@ -176,7 +183,7 @@ def _unfolded(fields: str) -> list[str]:
     return re.sub(r"\n[ \t]+", " ", fields).splitlines()
 
 
-def _say(line: str) -> None:
+def _log_to_stderr(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
@@ -195,21 +202,21 @@ def _build_atomically(root: Path, build: Callable[[Path], None]) -> Path:
     if root.is_dir():
         os.utime(root)
         return root
-    beside = Path(tempfile.mkdtemp(prefix=".building-", dir=root.parent))
+    scratch = Path(tempfile.mkdtemp(prefix=".building-", dir=root.parent))
     try:
-        tree = beside / "root"
+        tree = scratch / "root"
         build(tree)
         os.utime(tree)
         tree.rename(root)
     finally:
-        shutil.rmtree(beside, ignore_errors=True)
+        shutil.rmtree(scratch, ignore_errors=True)
     return root
 
 
 def _bootstrap(
-    root: Path, variant: str, packages: Sequence[str], offered: Sequence[str], tell: Callable[[str], None]
+    root: Path, variant: str, packages: Sequence[str], offered: Sequence[str], log: Callable[[str], None]
 ) -> None:
-    tell(
+    log(
         f"building a Debian 13 root '{variant}' of {len(packages)} packages (half a minute and the downloads)"
     )
     mirror = os.environ.get("KVORUM_DEBIAN_MIRROR") or MIRROR
@@ -232,7 +239,7 @@ def _bootstrap(
         f"The Debian root '{variant}' can't be built",
     )
     if offered:
-        _index(root / REPOSITORY)
+        _write_index(root / REPOSITORY)
 
 
 def _download_options(offered: Sequence[str]) -> list[str]:
@@ -249,7 +256,7 @@ def _download_options(offered: Sequence[str]) -> list[str]:
     return [f"--customize-hook={fetch}"]
 
 
-def _index(folder: Path) -> None:
+def _write_index(folder: Path) -> None:
     """Write the index ``Packages`` for a folder of .deb files, so that apt can use it as a repository."""
     entries = []
     for package in sorted(folder.glob("*.deb")):
@@ -263,8 +270,8 @@ def _index(folder: Path) -> None:
     (folder / "Packages").write_text("\n".join(entries))
 
 
-def _install(base: Path, root: Path, variant: str, deb: Path, tell: Callable[[str], None]) -> None:
-    tell(f"installing {deb.name} into the root '{variant}'")
+def _install(base: Path, root: Path, variant: str, deb: Path, log: Callable[[str], None]) -> None:
+    log(f"installing {deb.name} into the root '{variant}'")
     _run(["cp", "--archive", "--reflink=auto", str(base), str(root)], "The base root can't be copied")
     shutil.copyfile(deb, root / "kvorum.deb")
     in_root(root, ["dpkg", "--install", "/kvorum.deb"], f"{deb.name} can't be installed")
@@ -277,7 +284,7 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
     If it fails, ``RootError`` is raised with ``cause`` and the last lines of the output.
     """
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -292,10 +299,10 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
         raise RootError(f"{cause}: this host lacks {command[0]}.") from error
     except subprocess.TimeoutExpired as error:
         raise RootError(f"{cause}: {command[0]} did not end within {BUILD_S} s.") from error
-    if done.returncode != 0:
-        last = "\n".join(done.stdout.strip().splitlines()[-12:])
-        raise RootError(f"{cause}: {command[0]} ended with status {done.returncode}:\n{last}")
-    return done.stdout
+    if result.returncode != 0:
+        output_tail = "\n".join(result.stdout.strip().splitlines()[-12:])
+        raise RootError(f"{cause}: {command[0]} ended with status {result.returncode}:\n{output_tail}")
+    return result.stdout
 
 
 def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
@@ -304,17 +311,17 @@ def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
     The ``MAX_CACHED`` newest roots of each layer stay. So do the roots in ``keep``, and those that a process
     has locked or mounted.
     """
-    mounted = _mounted()
+    mounted = _mount_tables()
     for layer in ("base", "deb"):
-        found = sorted(
+        roots = sorted(
             folder.glob(f"{variant}-{layer}-*"), key=lambda root: root.stat().st_mtime, reverse=True
         )
-        for root in found[MAX_CACHED:]:
+        for root in roots[MAX_CACHED:]:
             if root not in keep and str(root) not in mounted:
                 remove(root)
 
 
-def _mounted() -> str:
+def _mount_tables() -> str:
     """Returns the mount tables of all processes as one text.
 
     The text reveals roots that are still mounted although no process has locked them in the cache.

@@ -67,8 +67,8 @@ class Supervisor:
                 for name, runtime in self._machines.items():
                     root = roots["plain" if runtime.machine.plain else "node"]
                     group.create_task(self._first_boot(name, root, password_hash))
-        except* (KvorumError, OSError) as several:
-            raise several.exceptions[0] from None
+        except* (KvorumError, OSError) as errors:
+            raise errors.exceptions[0] from None
 
     async def _first_boot(self, name: str, root: Path, password_hash: str) -> None:
         async with self._locks[name]:
@@ -84,7 +84,7 @@ class Supervisor:
             raise ValueError(f"the lab's supervisor knows no '{request.get('op')}'")
         return await op(request)
 
-    def _find(self, request: dict[str, object]) -> MachineRuntime:
+    def _find_machine(self, request: dict[str, object]) -> MachineRuntime:
         name = str(request.get("machine"))
         if name not in self._machines:
             raise ValueError(f"there is no machine '{name}' in this lab, only {', '.join(self._machines)}")
@@ -104,7 +104,7 @@ class Supervisor:
         return {"machines": machines, "faults": self._faults.sentences(), "lossy": self._lab.lossy}, []
 
     async def _cut(self, request: dict[str, object]) -> Answer:
-        machine = self._find(request)
+        machine = self._find_machine(request)
         async with self._locks[machine.machine.name]:
             if machine.state == "cut":
                 raise Conflict(f"{machine.machine.name} is cut already: switch it on by `kvorum lab power`")
@@ -112,7 +112,7 @@ class Supervisor:
         return {}, []
 
     async def _power(self, request: dict[str, object]) -> Answer:
-        machine = self._find(request)
+        machine = self._find_machine(request)
         async with self._locks[machine.machine.name]:
             if machine.state not in ("cut", "off"):
                 raise Conflict(
@@ -131,7 +131,7 @@ class Supervisor:
 
     async def _switch(self, action: str, name: str) -> str:
         """Run a fence agent's action on a machine, as its BMC would. Returns ``on`` or ``off``."""
-        machine = self._find({"machine": name})
+        machine = self._find_machine({"machine": name})
         if action not in ("on", "off", "status"):
             raise ValueError(f"the power switch knows no '{action}'")
         if action != "status":
@@ -143,25 +143,25 @@ class Supervisor:
         return "off" if machine.state in ("cut", "off") else "on"
 
     async def _freeze(self, request: dict[str, object]) -> Answer:
-        return await self._set_frozen(self._find(request), frozen=True)
+        return await self._set_frozen(self._find_machine(request), frozen=True)
 
     async def _thaw(self, request: dict[str, object]) -> Answer:
-        return await self._set_frozen(self._find(request), frozen=False)
+        return await self._set_frozen(self._find_machine(request), frozen=False)
 
     async def _set_frozen(self, machine: MachineRuntime, *, frozen: bool) -> Answer:
         async with self._locks[machine.machine.name]:
-            wanted = "running" if frozen else "frozen"
-            if machine.state != wanted:
-                raise Conflict(f"{machine.machine.name} is {machine.state}, not {wanted}")
+            required_state = "running" if frozen else "frozen"
+            if machine.state != required_state:
+                raise Conflict(f"{machine.machine.name} is {machine.state}, not {required_state}")
             await machine.freeze(frozen)
         return {}, []
 
     async def _partition(self, request: dict[str, object]) -> Answer:
         link = request.get("link")
-        more = faults.parse_partition(
+        partitions = faults.parse_partition(
             str(request.get("sides")), self._machines, None if link is None else int(str(link))
         )
-        return await self._change_faults(lambda active: active.with_partitions(more))
+        return await self._change_faults(lambda active: active.with_partitions(partitions))
 
     async def _loss(self, request: dict[str, object]) -> Answer:
         link = request.get("link")
@@ -180,7 +180,7 @@ class Supervisor:
         return {"faults": new.sentences()}, []
 
     async def _clock(self, request: dict[str, object]) -> Answer:
-        machine = self._find(request)
+        machine = self._find_machine(request)
         if machine.state != "running":
             raise Conflict(f"{machine.machine.name} is {machine.state}: its clock can be set while it runs")
         seconds = float(str(request.get("seconds")))
@@ -198,25 +198,25 @@ class Supervisor:
     async def _enter(self, request: dict[str, object]) -> Answer:
         if request.get("machine") == "switch":
             return {"cgroup": None}, [os.pidfd_open(os.getpid())]
-        machine = self._find(request)
+        machine = self._find_machine(request)
         name = machine.machine.name
         if machine.state == "booting":
             raise Conflict(f"{name} is booting: try again when it runs")
         if machine.state != "running":
             hint = "thaw" if machine.state == "frozen" else "power"
             raise Conflict(f"{name} is {machine.state}: first `kvorum lab {hint} {name}`")
-        inside = Cgroup(machine.cgroup.path / "exec")
+        exec_group = Cgroup(machine.cgroup.path / "exec")
         try:
             if machine.leader is None:
                 raise ProcessLookupError
-            inside.create()
+            exec_group.create()
             return {"cgroup": f"{name}/exec"}, [os.pidfd_open(machine.leader)]
         except (ProcessLookupError, FileNotFoundError):
             raise Conflict(f"{name} went down just now: try again when it runs") from None
 
     async def _socket(self, request: dict[str, object]) -> Answer:
-        made = socket.socket(int(str(request["family"])), int(str(request["type"])))
-        return {}, [made.detach()]
+        lab_socket = socket.socket(int(str(request["family"])), int(str(request["type"])))
+        return {}, [lab_socket.detach()]
 
     async def _down(self, request: dict[str, object]) -> Answer:
         for runtime in self._machines.values():
@@ -233,19 +233,19 @@ async def _handle_connection(supervisor: Supervisor, connection: socket.socket) 
         try:
             data = b""
             while not data.endswith(b"\n"):
-                more = await loop.sock_recv(connection, 65536)
-                if not more:
+                chunk = await loop.sock_recv(connection, 65536)
+                if not chunk:
                     return
-                data += more
-            told, descriptors = await supervisor.answer(json.loads(data))
-            told = {"ok": True, **told}
+                data += chunk
+            reply, descriptors = await supervisor.answer(json.loads(data))
+            reply = {"ok": True, **reply}
         except (KvorumError, ValueError, OSError, TimeoutError) as error:
-            told = {"ok": False, "error": str(error) or type(error).__name__}
+            reply = {"ok": False, "error": str(error) or type(error).__name__}
         except Exception as error:
             traceback.print_exc()
-            told = {"ok": False, "error": f"the lab's supervisor failed: {error!r}"}
+            reply = {"ok": False, "error": f"the lab's supervisor failed: {error!r}"}
         try:
-            socket.send_fds(connection, [json.dumps(told).encode() + b"\n"], descriptors)
+            socket.send_fds(connection, [json.dumps(reply).encode() + b"\n"], descriptors)
         except OSError as error:
             sys.stderr.write(f"an answer could not be given: {error}\n")
         finally:
@@ -253,11 +253,11 @@ async def _handle_connection(supervisor: Supervisor, connection: socket.socket) 
                 os.close(descriptor)
 
 
-async def _serve(order: dict[str, object], report: int, page: int | None) -> None:
-    places = plan.Places(Path(str(order["state"])), Path(str(order["machines"])))
-    lab = plan.Plan(int(str(order["nodes"])), int(str(order["plain"])), bool(order["lossy"]))
+async def _serve(settings: dict[str, object], report_fd: int, page_fd: int | None) -> None:
+    places = plan.Places(Path(str(settings["state"])), Path(str(settings["machines"])))
+    lab = plan.Plan(int(str(settings["nodes"])), int(str(settings["plain"])), bool(settings["lossy"]))
     supervisor = Supervisor(lab, places, Cgroup(Path("/sys/fs/cgroup") / places.cgroup))
-    roots = order["roots"]
+    roots = settings["roots"]
     assert isinstance(roots, dict)
     for root in roots.values():
         cache.hold(Path(root))  # keep it cached, because a machine that is off boots from it again
@@ -265,38 +265,38 @@ async def _serve(order: dict[str, object], report: int, page: int | None) -> Non
         await supervisor.up(
             {k: Path(v) for k, v in roots.items()}, kernel.password_hash(places.password.read_text().strip())
         )
-        if page is not None:
-            _page = await relay.serve(socket.socket(fileno=page), lab.machines[0].address(0), 8006)
-        listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        listening.bind(str(places.socket))
+        if page_fd is not None:
+            _relay = await relay.serve(socket.socket(fileno=page_fd), lab.machines[0].address(0), 8006)
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        listener.bind(str(places.socket))
         places.socket.chmod(0o600)
-        listening.listen(64)
+        listener.listen(64)
     except (KvorumError, OSError, TimeoutError) as error:
-        os.write(report, json.dumps({"error": str(error) or type(error).__name__}).encode())
+        os.write(report_fd, json.dumps({"error": str(error) or type(error).__name__}).encode())
         raise
-    os.write(report, b"{}")
-    os.close(report)
-    running: set[asyncio.Task[None]] = set()
+    os.write(report_fd, b"{}")
+    os.close(report_fd)
+    handlers: set[asyncio.Task[None]] = set()
     loop = asyncio.get_running_loop()
     while True:
-        connection, _ = await loop.sock_accept(listening)
+        connection, _ = await loop.sock_accept(listener)
         task = asyncio.create_task(_handle_connection(supervisor, connection))
-        running.add(task)
-        task.add_done_callback(running.discard)
+        handlers.add(task)
+        task.add_done_callback(handlers.discard)
 
 
 def _prepare_namespaces() -> None:
     kernel.mount("none", Path("/"), "", kernel.MS_REC | kernel.MS_SLAVE)
     kernel.mount("proc", Path("/proc"), "proc")
     kernel.mount("none", Path("/sys/fs/cgroup"), "cgroup2")
-    bridged = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
-    if bridged.exists():  # each network namespace has its own setting
-        bridged.write_text("0")
+    bridge_setting = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
+    if bridge_setting.exists():  # each network namespace has its own setting
+        bridge_setting.write_text("0")
     Path("/run/netns").mkdir(exist_ok=True)
     kernel.mount("none", Path("/run/netns"), "tmpfs")
 
 
-def _be_init(child: int) -> int:
+def _run_as_init(child: int) -> int:
     """Act as the init of a PID namespace: reap processes until ``child`` exits, and return its status."""
     while True:
         pid, status = os.wait()
@@ -306,31 +306,31 @@ def _be_init(child: int) -> int:
 
 def main() -> None:
     """Start a lab for ``kvorum lab up``: ``python -m kvorum.lab.supervisor ORDER REPORT_FD [PAGE_FD]``."""
-    order = json.loads(sys.argv[1])
-    report = int(sys.argv[2])
-    page = int(sys.argv[3]) if len(sys.argv) > 3 else None
-    places = plan.Places(Path(order["state"]), Path(order["machines"]))
+    settings = json.loads(sys.argv[1])
+    report_fd = int(sys.argv[2])
+    page_fd = int(sys.argv[3]) if len(sys.argv) > 3 else None
+    places = plan.Places(Path(settings["state"]), Path(settings["machines"]))
     try:
-        own = Cgroup(Path(order["cgroup"]) / "supervisor")
-        own.create()
-        own.join()
+        cgroup = Cgroup(Path(settings["cgroup"]) / "supervisor")
+        cgroup.create()
+        cgroup.join()
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWPID)
         init = os.fork()
         if init:
-            places.record.write_text(json.dumps({**order, "init": init}))
+            places.record.write_text(json.dumps({**settings, "init": init}))
             os._exit(0)
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         _prepare_namespaces()
         supervisor = os.fork()
         if supervisor:
-            os.close(report)
-            if page is not None:
-                os.close(page)
-            os._exit(_be_init(supervisor) & 0xFF)
+            os.close(report_fd)
+            if page_fd is not None:
+                os.close(page_fd)
+            os._exit(_run_as_init(supervisor) & 0xFF)
     except OSError as error:
-        os.write(report, json.dumps({"error": str(error)}).encode())
+        os.write(report_fd, json.dumps({"error": str(error)}).encode())
         raise
-    asyncio.run(_serve(order, report, page))
+    asyncio.run(_serve(settings, report_fd, page_fd))
 
 
 if __name__ == "__main__":

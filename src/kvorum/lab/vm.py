@@ -31,7 +31,7 @@ from kvorum.lab.vm_image import VmImage
 PROGRAM = "qemu-system-x86_64"
 PYTHON = "/usr/lib/kvorum/bin/python"
 BOOT_S = 180.0
-"""The time limit for a boot, in seconds. Booting usually takes ten, but a busy host needs much longer."""
+"""The time limit for a boot, in seconds. Booting usually takes 10 s, but a busy host needs much longer."""
 COMMAND_S = 120.0
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
@@ -101,12 +101,12 @@ class Vm:
         machine goes down or the command times out. With ``check``, a nonzero exit status raises ``VmError``
         too.
         """
-        done = asyncio.run(self._run(command, input, timeout_s))
-        if check and done.returncode:
+        result = asyncio.run(self._run(command, input, timeout_s))
+        if check and result.returncode:
             raise VmError(
-                f"{' '.join(command)[:200]} ended with {done.returncode}: {done.stderr or done.stdout}"
+                f"{' '.join(command)[:200]} ended with {result.returncode}: {result.stderr or result.stdout}"
             )
-        return done
+        return result
 
     def shell(self, script: str, **options: Any) -> str:
         """Run a shell script and return its output. The script stops at the first command that fails."""
@@ -140,8 +140,8 @@ class Vm:
             self._monitor.close()
 
     async def _await_agent(self) -> None:
-        end = time.monotonic() + BOOT_S
-        while self.is_running and time.monotonic() < end:
+        deadline = time.monotonic() + BOOT_S
+        while self.is_running and time.monotonic() < deadline:
             try:
                 await self._agent.ask("guest-ping")
                 return
@@ -151,9 +151,9 @@ class Vm:
                 raise KernelPanic(f"the machine did not boot: {self._console_tail()}")
         raise VmError(f"the machine did not boot: {self._console_tail()}")
 
-    async def _run(self, command: Sequence[str], given: str, timeout_s: float) -> CompletedProcess[str]:
-        end = time.monotonic() + timeout_s
-        encoded = base64.b64encode(given.encode()).decode()
+    async def _run(self, command: Sequence[str], input: str, timeout_s: float) -> CompletedProcess[str]:
+        deadline = time.monotonic() + timeout_s
+        encoded = base64.b64encode(input.encode()).decode()
         program = {
             "path": command[0],
             "arg": list(command[1:]),
@@ -162,7 +162,7 @@ class Vm:
         }
         try:
             started: Any = await self._agent.ask("guest-exec", program)
-            while time.monotonic() < end:  # the agent has no event for the end of a program
+            while time.monotonic() < deadline:  # the agent has no event for the end of a program
                 status: Any = await self._agent.ask("guest-exec-status", {"pid": started["pid"]})
                 if status["exited"]:
                     code = status.get("exitcode", -status.get("signal", 0))

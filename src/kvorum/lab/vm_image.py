@@ -45,7 +45,8 @@ OVERRIDES_DIR = "instead"
 INIT = Path(__file__).with_name("vm_init")
 _TIMEOUT_S = 120.0
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
+"""A callback that gets a line of text for each step of a build."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +59,7 @@ class VmImage:
     initrd: Path
 
 
-def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmImage:
+def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False) -> VmImage:
     """Returns the image for a node's root file system, from the cache or newly built.
 
     The very first build downloads packages and takes a minute. Later builds for other root file systems take
@@ -71,17 +72,17 @@ def build(root: Path, say: Say = lambda line: None, *, zfs: bool = False) -> VmI
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
     """
     images = cache_dir() / "images"
-    own = json.dumps([PACKAGES, UNUSED, EARLY_MODULES, zfs]).encode()
+    settings = json.dumps([PACKAGES, UNUSED, EARLY_MODULES, zfs]).encode()
     sources = (Path(__file__), INIT, Path(initramfs.__file__), *([Path(vm_zfs.__file__)] if zfs else []))
-    key = hashlib.sha256(own + b"".join(source.read_bytes() for source in sources)).hexdigest()[:16]
+    key = hashlib.sha256(settings + b"".join(source.read_bytes() for source in sources)).hexdigest()[:16]
     apt = Apt(images / "apt", vm_zfs.COMPONENTS if zfs else "main")
     kind = "vm-zfs-kernel" if zfs else "vm-kernel"
-    kernel = _cached_folder(kind, key, lambda folder: _make_kernel(apt, folder, say, zfs=zfs), say)
-    disk = _cached_folder("vm-root", root.name, lambda folder: write_disk(root, folder / "disk.raw"), say)
+    kernel = _cached_folder(kind, key, lambda folder: _make_kernel(apt, folder, log, zfs=zfs), log)
+    disk = _cached_folder("vm-root", root.name, lambda folder: write_disk(root, folder / "disk.raw"), log)
     return VmImage(disk / "disk.raw", kernel / "disk.raw", kernel / "vmlinuz", kernel / "initrd")
 
 
-def _cached_folder(kind: str, key: str, make: Callable[[Path], None], say: Say) -> Path:
+def _cached_folder(kind: str, key: str, make: Callable[[Path], None], log: Log) -> Path:
     """Returns the cache folder for ``kind`` and ``key``. If it is missing, ``make`` is called to fill it.
 
     The folder is locked against removal until this process ends.
@@ -90,7 +91,7 @@ def _cached_folder(kind: str, key: str, make: Callable[[Path], None], say: Say) 
     folder = images / f"{kind}-{key}"
     if hold(folder):
         return folder
-    with exclusive_lock(images, say):
+    with exclusive_lock(images, log):
         _fill(kind, folder, make)
     return folder
 
@@ -104,47 +105,49 @@ def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
     images = folder.parent
     if not folder.is_dir():
         with tempfile.TemporaryDirectory(prefix=".building-", dir=images) as scratch:
-            made = Path(scratch) / "made"
-            made.mkdir()
-            make(made)
-            made.rename(folder)
+            staging = Path(scratch) / "made"
+            staging.mkdir()
+            make(staging)
+            staging.rename(folder)
     hold(folder)
     for old in sorted(images.glob(f"{kind}-*"), key=lambda path: path.stat().st_mtime)[:-MAX_CACHED]:
         remove(old)
 
 
-def _make_kernel(apt: Apt, folder: Path, say: Say, *, zfs: bool) -> None:
+def _make_kernel(apt: Apt, folder: Path, log: Log, *, zfs: bool) -> None:
     """Write the kernel, the initramfs and the disk with the modules into ``folder``."""
-    say("fetching a kernel from the Debian archive")
+    log("fetching a kernel from the Debian archive")
     apt.update()
     with tempfile.TemporaryDirectory(prefix=".building-", dir=folder.parent) as scratch:
         root = Path(scratch) / "root"
-        apt.unpack([each for each in apt.closure(PACKAGES) if not each.startswith(UNUSED)], root)
-        (tree,) = (root / "usr/lib/modules").iterdir()
+        apt.unpack([package for package in apt.closure(PACKAGES) if not package.startswith(UNUSED)], root)
+        (modules_tree,) = (root / "usr/lib/modules").iterdir()
         if zfs:
-            _add_zfs(apt, root, tree, say)
-        _index_modules(root, tree.name)
-        shutil.copyfile(root / "boot" / f"vmlinuz-{tree.name}", folder / "vmlinuz")
-        (folder / "initrd").write_bytes(initramfs.archive(_initramfs_files(root, tree)))
+            _add_zfs(apt, root, modules_tree, log)
+        _index_modules(root, modules_tree.name)
+        shutil.copyfile(root / "boot" / f"vmlinuz-{modules_tree.name}", folder / "vmlinuz")
+        (folder / "initrd").write_bytes(initramfs.archive(_initramfs_files(root, modules_tree)))
         shutil.rmtree(root / "boot")
         write_disk(root, folder / "disk.raw")
 
 
-def _add_zfs(apt: Apt, root: Path, tree: Path, say: Say) -> None:
+def _add_zfs(apt: Apt, root: Path, modules_tree: Path, log: Log) -> None:
     """Add ZFS's kernel modules and programs to ``root``. The programs replace those of the node's zfs-fuse.
 
     The caller must have the cache's exclusive lock (``exclusive_lock``).
     """
-    chosen = [each for each in apt.closure(vm_zfs.PROGRAMS) if each.partition("=")[0] in vm_zfs.PROGRAMS]
-    apt.unpack(chosen, root / OVERRIDES_DIR)
+    packages = [
+        package for package in apt.closure(vm_zfs.PROGRAMS) if package.partition("=")[0] in vm_zfs.PROGRAMS
+    ]
+    apt.unpack(packages, root / OVERRIDES_DIR)
     versions = hashlib.sha256("\n".join(vm_zfs.versions(apt)).encode()).hexdigest()[:16]
-    built = cache_dir() / "images" / f"vm-zfs-modules-{versions}"
-    if not built.is_dir():
-        say("building ZFS's kernel modules, which takes ten minutes of processor time")
-    _fill("vm-zfs-modules", built, lambda folder: vm_zfs.make_modules(apt, folder))
-    (tree / "extra").mkdir()
+    modules_dir = cache_dir() / "images" / f"vm-zfs-modules-{versions}"
+    if not modules_dir.is_dir():
+        log("building ZFS's kernel modules, which takes ten minutes of processor time")
+    _fill("vm-zfs-modules", modules_dir, lambda folder: vm_zfs.make_modules(apt, folder))
+    (modules_tree / "extra").mkdir()
     for name in vm_zfs.MODULES:
-        shutil.copyfile(built / f"{name}.ko", tree / "extra" / f"{name}.ko")
+        shutil.copyfile(modules_dir / f"{name}.ko", modules_tree / "extra" / f"{name}.ko")
 
 
 def _index_modules(root: Path, version: str) -> None:
@@ -154,13 +157,13 @@ def _index_modules(root: Path, version: str) -> None:
     ``root``.
     """
     loader, libraries = root / "usr/lib64/ld-linux-x86-64.so.2", root / "usr/lib/x86_64-linux-gnu"
-    by_loader = [str(loader), "--argv0", "depmod", "--library-path", str(libraries)]
-    run([*by_loader, str(root / "usr/bin/kmod"), "--basedir", str(root), version], _TIMEOUT_S)
+    loader_command = [str(loader), "--argv0", "depmod", "--library-path", str(libraries)]
+    run([*loader_command, str(root / "usr/bin/kmod"), "--basedir", str(root), version], _TIMEOUT_S)
 
 
-def _initramfs_files(root: Path, tree: Path) -> dict[str, initramfs.Entry]:
+def _initramfs_files(root: Path, modules_tree: Path) -> dict[str, initramfs.Entry]:
     """Returns the files of the initramfs: busybox, ``vm_init``, and the modules for the disks."""
-    modules = initramfs.modules(tree, EARLY_MODULES)
+    modules = initramfs.modules(modules_tree, EARLY_MODULES)
     return {
         "init": initramfs.file(b"#!/bin/busybox sh\n" + INIT.read_bytes(), executable=True),
         "bin/busybox": initramfs.file((root / "usr/bin/busybox").read_bytes(), executable=True),

@@ -41,7 +41,11 @@ def versions(apt: Apt) -> list[str]:
 
     Together, these versions identify a build of the modules.
     """
-    return [each for each in apt.closure([SOURCE, HEADERS]) if each.startswith((SOURCE, "linux-headers-"))]
+    return [
+        package
+        for package in apt.closure([SOURCE, HEADERS])
+        if package.startswith((SOURCE, "linux-headers-"))
+    ]
 
 
 def make_modules(apt: Apt, folder: Path) -> None:
@@ -49,7 +53,7 @@ def make_modules(apt: Apt, folder: Path) -> None:
     with tempfile.TemporaryDirectory(prefix=".building-", dir=folder.parent) as scratch:
         root = Path(scratch) / "root"
         packages = apt.closure([SOURCE, HEADERS, *_TOOLS])
-        apt.unpack([each for each in packages if not each.startswith(_UNUSED)], root)
+        apt.unpack([package for package in packages if not package.startswith(_UNUSED)], root)
         for name, number in _DEVICES.items():
             (root / "dev").mkdir(exist_ok=True)
             os.mknod(root / "dev" / name, stat.S_IFCHR | 0o666, os.makedev(*number))

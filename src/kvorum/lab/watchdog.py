@@ -27,7 +27,7 @@ class SimulatedWatchdog:
         self._path = folder / NAME
         self._reset = reset
         self._timer: asyncio.TimerHandle | None = None
-        self._resetting: asyncio.Task[None] | None = None
+        self._reset_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
         """Listen for the machine's connections. Raises ``OSError``."""
@@ -55,7 +55,7 @@ class SimulatedWatchdog:
     def _fire(self) -> None:
         self._timer = None
         self.resets += 1
-        self._resetting = asyncio.create_task(self._reset_machine())
+        self._reset_task = asyncio.create_task(self._reset_machine())
 
     async def _reset_machine(self) -> None:
         try:

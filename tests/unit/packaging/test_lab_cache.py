@@ -78,7 +78,7 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
     got: list[Path] = []
 
     def build() -> None:
-        got.append(rootfs.cached_root("node", ["dbus"], cache=tmp_path, say=lambda line: waits.set()))
+        got.append(rootfs.cached_root("node", ["dbus"], cache=tmp_path, on_progress=lambda line: waits.set()))
 
     first, second = threading.Thread(target=build), threading.Thread(target=build)
     first.start()

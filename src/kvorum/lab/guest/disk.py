@@ -63,8 +63,10 @@ def uefi_script(syslinux_cfg: str) -> str:
 
     The script boots the kernel with the same initrd and arguments as ``syslinux_cfg``.
     """
-    words = dict(line.split(None, 1) for line in syslinux_cfg.splitlines() if len(line.split(None, 1)) == 2)
-    return f"fs0:\r\n{words['LINUX']} initrd={words['INITRD']} {words['APPEND']}\r\n"
+    settings = dict(
+        line.split(None, 1) for line in syslinux_cfg.splitlines() if len(line.split(None, 1)) == 2
+    )
+    return f"fs0:\r\n{settings['LINUX']} initrd={settings['INITRD']} {settings['APPEND']}\r\n"
 
 
 def make(raw: Path, root: Path, tools: Tools, files: dict[str, Path]) -> None:

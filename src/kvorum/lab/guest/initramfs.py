@@ -41,9 +41,9 @@ def archive(entries: Mapping[str, Entry]) -> bytes:
 
     The same entries always give the same bytes.
     """
-    whole = {p: Entry(stat.S_IFDIR | 0o755) for p in _parents(entries)} | dict(entries)
+    all_entries = {p: Entry(stat.S_IFDIR | 0o755) for p in _parents(entries)} | dict(entries)
     out = bytearray()
-    for number, (path, entry) in enumerate(sorted(whole.items()), start=1):
+    for number, (path, entry) in enumerate(sorted(all_entries.items()), start=1):
         out += _record(number, path, entry)
     out += _record(0, "TRAILER!!!", Entry(0))
     return bytes(out)
@@ -65,30 +65,30 @@ def _padded(data: bytes) -> bytes:
     return data + b"\0" * (-len(data) % 4)
 
 
-def modules(tree: Path, wanted: Iterable[str]) -> dict[str, bytes]:
+def modules(tree: Path, names: Iterable[str]) -> dict[str, bytes]:
     """Returns kernel modules and their dependencies, decompressed, in the order in which they must be loaded.
 
     ``tree`` is ``lib/modules/VERSION``. Modules that are built in or missing are left out. The dependencies
     come from ``depends=`` in the modules (modinfo), so depmod is not needed.
     """
     files = {p.name.partition(".ko")[0].replace("-", "_"): p for p in tree.rglob("*.ko*")}
-    order: dict[str, bytes] = {}
+    ordered: dict[str, bytes] = {}
 
     def add(name: str) -> None:
-        if name in order or name not in files:
+        if name in ordered or name not in files:
             return
         data = files[name].read_bytes()
         if files[name].suffix == ".xz":
             data = lzma.decompress(data)
-        for needed in _depends(data):
-            add(needed)
-        order[name] = data
+        for dependency in _dependencies(data):
+            add(dependency)
+        ordered[name] = data
 
-    for name in wanted:
+    for name in names:
         add(name.replace("-", "_"))
-    return {f"{name}.ko": data for name, data in order.items()}
+    return {f"{name}.ko": data for name, data in ordered.items()}
 
 
-def _depends(module: bytes) -> list[str]:
+def _dependencies(module: bytes) -> list[str]:
     match = re.search(rb"\0depends=([^\0]*)\0", module)
     return [name.replace("-", "_") for name in match[1].decode().split(",") if name] if match else []

@@ -51,12 +51,12 @@ class Apt:
     def closure(self, packages: Sequence[str]) -> list[str]:
         """Returns ``NAME=VERSION`` of these packages and all dependencies, sorted. Raises ``FetchFailed``."""
         text = self._run(["apt-get", "-qq", "--simulate", "install", *packages], UNPACK_TIMEOUT_S)
-        found = []
+        versions = []
         for line in text.splitlines():
             words = line.split()
             if words[:1] == ["Inst"]:
-                found.append(f"{words[1]}={words[2].lstrip('(')}")
-        return sorted(found)
+                versions.append(f"{words[1]}={words[2].lstrip('(')}")
+        return sorted(versions)
 
     def unpack(self, packages: Sequence[str], root: Path) -> None:
         """Fetch packages, given as ``NAME=VERSION``, and unpack them into ``root``.
@@ -69,10 +69,10 @@ class Apt:
         archives = self._directory / "cache" / "archives"
         for package in packages:
             name, _, version = package.partition("=")
-            fitting = sorted(archives.glob(f"{name}_{version.replace(':', '%3a')}_*.deb"))
-            if not fitting:
+            debs = sorted(archives.glob(f"{name}_{version.replace(':', '%3a')}_*.deb"))
+            if not debs:
                 raise FetchFailed(f"{package} was not fetched: look at the space left in {archives}")
-            self._run(["dpkg-deb", "--extract", str(fitting[0]), str(root)], UNPACK_TIMEOUT_S)
+            self._run(["dpkg-deb", "--extract", str(debs[0]), str(root)], UNPACK_TIMEOUT_S)
         _merge_usr(root)
 
     def _run(self, command: Sequence[str], timeout_s: float) -> str:
@@ -98,14 +98,14 @@ def run(command: Sequence[str], timeout_s: float, environment: dict[str, str] | 
     If it fails, ``FetchFailed`` is raised with the end of the output.
     """
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, text=True, timeout=timeout_s, env=environment, check=False
         )
     except FileNotFoundError:
         raise FetchFailed(f"{command[0]} is not installed") from None
     except subprocess.TimeoutExpired:
         raise FetchFailed(f"{command[0]} did not end within {timeout_s:g} s") from None
-    if done.returncode:
-        said = " ".join((done.stderr or done.stdout).split())[-600:]
-        raise FetchFailed(f"{' '.join(command[:4])} … failed: {said}")
-    return done.stdout
+    if result.returncode:
+        output_tail = " ".join((result.stderr or result.stdout).split())[-600:]
+        raise FetchFailed(f"{' '.join(command[:4])} … failed: {output_tail}")
+    return result.stdout

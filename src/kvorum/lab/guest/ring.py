@@ -34,7 +34,7 @@ class Sequence:
     """The guest's boot counter at its latest write to this ring."""
     missing: tuple[int, ...]
     """The missing numbers between the first and the last one. These writes are lost."""
-    astray: tuple[int, ...]
+    misplaced: tuple[int, ...]
     """The numbers in wrong sectors."""
 
 
@@ -45,7 +45,7 @@ def read_sequence(ring: bytes) -> Sequence | None:
     """
     sectors = len(ring) // SECTOR_BYTES
     numbers: set[int] = set()
-    astray: list[int] = []
+    misplaced: list[int] = []
     boots = 0
     for index in range(sectors):
         match = _RECORD.match(ring, index * SECTOR_BYTES)
@@ -56,13 +56,13 @@ def read_sequence(ring: bytes) -> Sequence | None:
         if number % sectors == index:
             numbers.add(number)
         else:
-            astray.append(number)
+            misplaced.append(number)
     if not numbers:
         return None
     first, last = min(numbers), max(numbers)
     first = max(first, last - sectors + 1)
     missing = tuple(n for n in range(first, last + 1) if n not in numbers)
-    return Sequence(first, last, boots, missing, tuple(sorted(astray)))
+    return Sequence(first, last, boots, missing, tuple(sorted(misplaced)))
 
 
 def address_of(mac: str) -> str:

@@ -49,9 +49,9 @@ class Tools:
         loader = str(self._root / _LOADER)
         library_path = str(self._root / _LIBRARIES)
         text = run([loader, "--library-path", library_path, "--list", str(self._root / program)], TIMEOUT_S)
-        found = {program: self._root / program, "lib64/ld-linux-x86-64.so.2": self._root / _LOADER}
+        files = {program: self._root / program, "lib64/ld-linux-x86-64.so.2": self._root / _LOADER}
         for line in text.splitlines():
             words = line.split()
             if "=>" in words and words[2].startswith(str(self._root)) and words[2] != loader:
-                found[str(Path(words[2]).relative_to(self._root))] = Path(words[2])
-        return found
+                files[str(Path(words[2]).relative_to(self._root))] = Path(words[2])
+        return files
