@@ -74,7 +74,7 @@ async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
             paths.corosync.mkdir(parents=True, exist_ok=True)
             (paths.corosync / "corosync.conf").write_text(ring.config())
             return running_store(
-                paths, node=f"n{number}", fuse=False, corosync=True, inside=lambda: ring.inside(number)
+                paths, node=f"n{number}", fuse=False, corosync=True, in_namespace=lambda: ring.inside(number)
             )
 
         async with store(1) as one:

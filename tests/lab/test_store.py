@@ -69,7 +69,11 @@ async def cluster(
             paths.corosync.mkdir(parents=True)
             (paths.corosync / "corosync.conf").write_text(ring.config())
             opened = running_store(
-                paths, node=f"n{number}", fuse=False, corosync=True, inside=lambda n=number: ring.inside(n)
+                paths,
+                node=f"n{number}",
+                fuse=False,
+                corosync=True,
+                in_namespace=lambda n=number: ring.inside(n),
             )
             nodes.append((await stack.enter_async_context(opened), paths))
         for host, _ in nodes:

@@ -34,7 +34,7 @@ from kvorum.store.fuse.filesystem import Filesystem
 async def rename(self, parent, name, *_):
     # The kernel holds the directory until this is answered; the notification waits for the directory.
     self._cache._invalidation.put(functools.partial(pyfuse3.invalidate_entry, parent, b"other"))
-    while self._cache._invalidation._began is None:
+    while self._cache._invalidation._started_at is None:
         await asyncio.sleep(0.01)
     await asyncio.sleep(0.2)
     print("held", flush=True)

@@ -120,8 +120,8 @@ class NodeView(Store):
     def published(self, key: str) -> Mapping[str, bytes]:
         return self._told.get(key, {})
 
-    async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
-        return await self._shared.history(path, most)
+    async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
+        return await self._shared.history(path, limit)
 
     async def revision(self, path: str, number: int) -> Revision:
         return await self._shared.revision(path, number)

@@ -54,9 +54,7 @@ class File(msgspec.Struct, frozen=True):
 
     @property
     def digest(self) -> str:
-        """The SHA-1 of the content in hex. The API calls it ``digest`` and uses it for optimistic locking,
-        not for security.
-        """
+        """The SHA-1 of the content in hex. The API uses it for optimistic locking, not for security."""
         return hashlib.sha1(self.data, usedforsecurity=False).hexdigest()
 
 
@@ -68,8 +66,9 @@ class Write(msgspec.Struct, frozen=True, tag="write"):
 
     @classmethod
     def of(cls, path: str, text: str) -> Write:
-        """Returns a ``Write`` that stores ``text``. If the text came from ``File.text``, any invalid UTF-8
-        bytes of the original file are preserved.
+        """Returns a ``Write`` that stores ``text``.
+
+        If the text came from ``File.text``, any invalid UTF-8 bytes of the original file are preserved.
         """
         return cls(path, plain_text.encode(text))
 
@@ -104,8 +103,9 @@ Operation: TypeAlias = Write | Delete | Rename | MakeDirectory | Touch
 
 
 class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A precondition of a transaction: the file must have this version. If ``version`` is ``None``, the path
-    must not exist.
+    """A precondition of a transaction: the file at ``path`` must have the version ``version``.
+
+    If ``version`` is ``None``, the path must not exist.
 
     A precondition from ``Expect.of`` also checks the content, because a version number can be reused. For
     example, a client reads version 7 of a file before all members have acknowledged that write. The cluster
@@ -267,7 +267,7 @@ class Store(ABC):
         """
 
     @abstractmethod
-    async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
+    async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         """Returns the revisions of ``path`` in this node's history, newest first, without their contents.
 
         Raises ``KvorumError`` if they can't be read.

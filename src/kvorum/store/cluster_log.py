@@ -67,9 +67,9 @@ class ClusterLog:
     """
 
     def __init__(
-        self, store: Store, tag: str, clock: Callable[[], float] = time.time, kept: Path | None = None
+        self, store: Store, tag: str, clock: Callable[[], float] = time.time, save_path: Path | None = None
     ) -> None:
-        """Load this node's earlier entries from the store and from the file ``kept``.
+        """Load this node's earlier entries from the store and from the file ``save_path``.
 
         The method ``save`` writes that file when the daemon stops.
         """
@@ -77,17 +77,19 @@ class ClusterLog:
         self._tag = tag
         self._clock = clock
         self._changed = asyncio.Event()
-        self._save_path = kept
-        told = _decoded(store.node, store.published(KEY).get(store.node, b"[]"))
-        known = {entry.uid: entry for entry in [*self._load_saved(), *told]}
-        self._entries = sorted(known.values(), key=lambda entry: entry.uid, reverse=True)[:MAX_LOG_ENTRIES]
+        self._save_path = save_path
+        published = _decode_entries(store.node, store.published(KEY).get(store.node, b"[]"))
+        by_uid = {entry.uid: entry for entry in [*self._load_saved(), *published]}
+        self._entries = sorted(by_uid.values(), key=lambda entry: entry.uid, reverse=True)[:MAX_LOG_ENTRIES]
 
     def note(self, user: str, message: str, severity: Severity = Severity.INFO) -> None:
         """Add an entry. Line breaks become blanks, and a long message is truncated."""
-        newest = max((entry.uid for entry in self._entries), default=0)
+        newest_uid = max((entry.uid for entry in self._entries), default=0)
         text = " ".join(message.split())[:_MESSAGE_CHARACTERS]
         now = int(self._clock())
-        entry = Entry(newest + 1, now, severity, self._tag, os.getpid(), self._store.node, user[:64], text)
+        entry = Entry(
+            newest_uid + 1, now, severity, self._tag, os.getpid(), self._store.node, user[:64], text
+        )
         self._entries = [entry, *self._entries][:MAX_LOG_ENTRIES]
         self._changed.set()
 
@@ -104,10 +106,10 @@ class ClusterLog:
         """Returns this node's entries from the saved file, and ignores those of other nodes."""
         try:
             data = self._save_path.read_bytes() if self._save_path is not None else b""
-            found = msgspec.json.decode(data, type=dict[str, list[Entry]]) if data else {}
+            saved = msgspec.json.decode(data, type=dict[str, list[Entry]]) if data else {}
         except (OSError, msgspec.MsgspecError):
             return []
-        return [entry for entry in found.get("data", []) if entry.node == self._store.node]
+        return [entry for entry in saved.get("data", []) if entry.node == self._store.node]
 
     async def run(self) -> None:
         """Publish this node's log whenever it changes, and every ``REPEAT_S`` seconds, until cancelled.
@@ -117,7 +119,7 @@ class ClusterLog:
         while True:
             self._changed.clear()
             try:
-                await self._store.publish(KEY, self._value(), TTL_S)
+                await self._store.publish(KEY, self._encode_entries(), TTL_S)
             except KvorumError as error:
                 log.info("can't send the cluster log to the other nodes: %s", error)
             try:
@@ -127,27 +129,27 @@ class ClusterLog:
                 continue
             await asyncio.sleep(SETTLE_S)
 
-    def _value(self) -> bytes:
+    def _encode_entries(self) -> bytes:
         while len(value := msgspec.json.encode(self._entries)) > _VALUE_BYTES:
             self._entries.pop()
         return value
 
 
-def log_entries(store: Store, most: int) -> list[Entry]:
+def log_entries(store: Store, limit: int) -> list[Entry]:
     """Returns the newest entries of all nodes, newest first, as far as this node knows them."""
-    return merged(store.published(KEY), most)
+    return merged(store.published(KEY), limit)
 
 
-def merged(published: Mapping[str, bytes], most: int = MAX_LOG_ENTRIES) -> list[Entry]:
+def merged(published: Mapping[str, bytes], limit: int = MAX_LOG_ENTRIES) -> list[Entry]:
     """Returns the newest entries of all logs, newest first.
 
     ``published`` maps each node's name to the log that it has published.
     """
-    entries = [entry for node, value in published.items() for entry in _decoded(node, value)]
-    return sorted(entries, key=lambda entry: (entry.time, entry.uid, entry.node), reverse=True)[:most]
+    entries = [entry for node, value in published.items() for entry in _decode_entries(node, value)]
+    return sorted(entries, key=lambda entry: (entry.time, entry.uid, entry.node), reverse=True)[:limit]
 
 
-def _decoded(node: str, value: bytes) -> list[Entry]:
+def _decode_entries(node: str, value: bytes) -> list[Entry]:
     try:
         return msgspec.json.decode(value, type=list[Entry])
     except msgspec.MsgspecError as error:

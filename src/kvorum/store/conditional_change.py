@@ -27,7 +27,7 @@ async def transact_with_retry(
     ``plan`` returns the operations, their preconditions and a result. It is called again after a conflict. If
     it returns no operations, nothing is written. Errors of ``plan`` and ``Store.transact`` propagate.
     """
-    for left in reversed(range(attempts)):
+    for attempts_left in reversed(range(attempts)):
         operations, expect, result = plan()
         if not operations:
             break
@@ -35,6 +35,6 @@ async def transact_with_retry(
             await store.transact(operations, expect, who=who)
             break
         except Conflict:
-            if not left:
+            if not attempts_left:
                 raise
     return result

@@ -44,14 +44,14 @@ async def running_store(
     node: str,
     fuse: bool,
     corosync: bool,
-    inside: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
+    in_namespace: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> AsyncIterator[ReplicaDriver]:
     """Run the store while the context is open: the replica, the socket and, with ``fuse``, the file system.
 
     If ``corosync`` is true, the store joins the cluster and reads its node id from corosync.conf.
 
-    ``inside`` is for tests, which use it to connect to Corosync from within a network namespace. It returns a
-    context manager, and the store connects inside that context.
+    ``in_namespace`` is for tests, which use it to connect to Corosync from within a network namespace. It
+    returns a context manager, and the store connects inside that context.
 
     Raises ``KvorumError`` if another store uses the database, or if corosync.conf does not list this node.
     """
@@ -64,30 +64,30 @@ async def running_store(
             from kvorum.store.group.corosync import CorosyncGroup
             from kvorum.store.group.qdevice_settling import settle_seconds
 
-            member, ballot = _member(config, node), Ballot(votes=0, expected=1)
+            member, ballot = _find_member(config, node), Ballot(votes=0, expected=1)
             nodeid = member.nodeid
             group = CorosyncGroup(
-                lambda ballot: counted(ballot),
+                lambda ballot: on_ballot(ballot),
                 nodeid=nodeid,
                 address=member.address,
-                settle_seconds=lambda said: settle_seconds(config, said),
-                settled=paths.run / "qdevice-settled",
-                inside=inside,
+                settle_seconds=lambda confirmed: settle_seconds(config, confirmed),
+                settled_file=paths.run / "qdevice-settled",
+                in_namespace=in_namespace,
             )
         driver = ReplicaDriver(paths.database, group, node=node, nodeid=nodeid, ballot=ballot)
         membership = MembershipSource(config, node, paths.database.with_name(REMOVED))
         server = Server(driver, membership, paths.store_socket)
 
-        def counted(ballot: Ballot) -> None:
+        def on_ballot(ballot: Ballot) -> None:
             driver.set_ballot(ballot)
             server.refresh()
 
         await stack.enter_async_context(server.running())
-        task = asyncio.get_running_loop().create_task(driver.run())
-        stack.push_async_callback(_cancel_and_wait, task)
-        stack.enter_context(_interrupted_by_end_of(task))
-        preparing = asyncio.get_running_loop().create_task(_create_node_directories(driver))
-        stack.push_async_callback(_cancel_and_wait, preparing)
+        replica_task = asyncio.get_running_loop().create_task(driver.run())
+        stack.push_async_callback(_cancel_and_wait, replica_task)
+        stack.enter_context(_interrupted_by_end_of(replica_task))
+        mkdir_task = asyncio.get_running_loop().create_task(_create_node_directories(driver))
+        stack.push_async_callback(_cancel_and_wait, mkdir_task)
         if fuse:
             with without_trio():
                 from kvorum.store.fuse.mount import mounted
@@ -105,10 +105,10 @@ async def run_store(paths: Paths, *, node: str, fuse: bool, corosync: bool) -> N
 
 async def _create_node_directories(driver: ReplicaDriver) -> None:
     """Create this node's directories as soon as the store is writable."""
-    needed = ("priv/lock", *(f"nodes/{driver.node}/{part}" for part in ("qemu-server", "lxc", "priv")))
+    directories = ("priv/lock", *(f"nodes/{driver.node}/{part}" for part in ("qemu-server", "lxc", "priv")))
     while True:
         await _wait_writable(driver)
-        missing = [MakeDirectory(path) for path in needed if not driver.tree.is_directory(path)]
+        missing = [MakeDirectory(path) for path in directories if not driver.tree.is_directory(path)]
         if not missing:
             return
         try:
@@ -168,7 +168,7 @@ def _lock(database: Path) -> int:
     return descriptor
 
 
-def _member(config: Path, node: str) -> Member:
+def _find_member(config: Path, node: str) -> Member:
     try:
         _, _, members = read_nodes(config.read_text())
     except (OSError, ValueError) as error:
@@ -192,11 +192,11 @@ async def _main(paths: Paths, node: str, fuse: bool) -> None:
         if not corosync:
             await _wait_status_known(driver)
         notify("READY=1")
-        watched = loop.create_task(feed_systemd_watchdog())
+        watchdog_task = loop.create_task(feed_systemd_watchdog())
         log.info("the store is running: node %s, %s", node, "in a cluster" if corosync else "standalone")
         await stop.wait()
         notify("STOPPING=1")
-        watched.cancel()
+        watchdog_task.cancel()
 
 
 def _corosync_name(paths: Paths, node: str) -> str:
@@ -212,23 +212,23 @@ def _corosync_name(paths: Paths, node: str) -> str:
 
 
 async def _wait_writable(driver: ReplicaDriver) -> None:
-    await _until(driver, lambda: driver.status.writable)
+    await _wait_until(driver, lambda: driver.status.writable)
 
 
 async def _wait_status_known(driver: ReplicaDriver) -> None:
     """Wait until the store is either writable or known to be read-only."""
-    await _until(driver, lambda: driver.status.writable or not driver.status.changing)
+    await _wait_until(driver, lambda: driver.status.writable or not driver.status.changing)
 
 
-async def _until(driver: ReplicaDriver, condition: Callable[[], bool]) -> None:
+async def _wait_until(driver: ReplicaDriver, condition: Callable[[], bool]) -> None:
     changed = asyncio.Event()
-    forget = driver.listen(lambda _: changed.set())
+    unsubscribe = driver.listen(lambda _: changed.set())
     try:
         while not condition():
             await changed.wait()
             changed.clear()
     finally:
-        forget()
+        unsubscribe()
 
 
 def main() -> None:

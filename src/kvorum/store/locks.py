@@ -36,7 +36,7 @@ def is_lock(path: str) -> bool:
 
 
 @dataclass(slots=True)
-class _Held:
+class _Lock:
     until: float
     """When the lock expires, by the event loop's clock."""
     holder: str = ""
@@ -51,7 +51,7 @@ class Locks:
         self._driver = driver
         self._loop = asyncio.get_running_loop()
         self._held = {
-            f"{_PARENT}/{name}": self._new_hold()
+            f"{_PARENT}/{name}": self._new_lock()
             for name in driver.tree.names(_PARENT)
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
@@ -61,14 +61,14 @@ class Locks:
 
     def expired(self, path: str) -> bool:
         """Returns whether the lock at ``path`` has expired."""
-        held = self._held.get(path)
-        return held is None or (not self._may_miss_changes and held.until <= self._loop.time())
+        lock = self._held.get(path)
+        return lock is None or (not self._may_miss_changes and lock.until <= self._loop.time())
 
     def renew(self, path: str) -> None:
         """Renew the lock for 120 s. Raises ``Conflict`` if another node holds it."""
-        held = self._held.get(path)
-        if held is not None and held.holder not in ("", self._driver.node) and not self.expired(path):
-            raise Conflict(f"'{path}' is held by {held.holder}, and only that node can renew it")
+        lock = self._held.get(path)
+        if lock is not None and lock.holder not in ("", self._driver.node) and not self.expired(path):
+            raise Conflict(f"'{path}' is held by {lock.holder}, and only that node can renew it")
         self._driver.publish(_KEY + path, b"", LOCK_SECONDS)
 
     def removal(self, path: str) -> list[Operation]:
@@ -81,24 +81,24 @@ class Locks:
         """Returns the precondition that no node removes an expired lock between now and the transaction."""
         return Expect.as_read(_MARKER, self._driver.tree.read(_MARKER))
 
-    def _new_hold(self, holder: str = "") -> _Held:
-        return _Held(self._loop.time() + LOCK_SECONDS, holder)
+    def _new_lock(self, holder: str = "") -> _Lock:
+        return _Lock(self._loop.time() + LOCK_SECONDS, holder)
 
-    def _on_event(self, heard: ListenerEvent) -> None:
-        match heard:
+    def _on_event(self, event: ListenerEvent) -> None:
+        match event:
             case Changed(_, changes, _, node):
-                self._changed([change for change in changes if is_lock(change.path)], node)
+                self._on_changes([change for change in changes if is_lock(change.path)], node)
             case Published(node, key, _, ttl) if key.startswith(_KEY):
                 path = key.removeprefix(_KEY)
                 until = self._loop.time() + ttl
                 # When a member joins, each node publishes its values again. These may include the old renewal
                 # of a lock that the node has since released, so ignore a renewal that would expire earlier.
                 if path in self._held and until >= self._held[path].until:
-                    self._held[path] = _Held(until, node)
+                    self._held[path] = _Lock(until, node)
             case StatusChanged(status):
-                self._status_changed(status)
+                self._on_status(status)
 
-    def _status_changed(self, status: Status) -> None:
+    def _on_status(self, status: Status) -> None:
         """Reset the age of all locks when this node becomes writable again.
 
         While the node was read-only or out of the group, a lock may have been released and taken again. The
@@ -108,9 +108,9 @@ class Locks:
             self._may_miss_changes = self._may_miss_changes or not status.changing or not status.members
         elif self._may_miss_changes:
             self._may_miss_changes = False
-            self._held = {path: self._new_hold(held.holder) for path, held in self._held.items()}
+            self._held = {path: self._new_lock(lock.holder) for path, lock in self._held.items()}
 
-    def _changed(self, changes: Sequence[Change], node: str) -> None:
+    def _on_changes(self, changes: Sequence[Change], node: str) -> None:
         """Update the table of locks after ``node`` has created, removed or renamed lock directories.
 
         The node that created a lock is its holder. After a rename, the holder is unknown.
@@ -118,6 +118,6 @@ class Locks:
         holder = node if all(change.directory for change in changes) else ""
         for change in changes:
             if change.directory:
-                self._held[change.path] = self._new_hold(holder)
+                self._held[change.path] = self._new_lock(holder)
             else:
                 self._held.pop(change.path, None)

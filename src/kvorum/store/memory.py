@@ -74,7 +74,7 @@ class MemoryStore(Store):
         changes, before = self._tree.apply(operations, expect, self._version + 1, time.time())
         self._version += 1
         for change, old in zip(changes, before, strict=True):
-            self._remember(change, old, who)
+            self._add_revision(change, old, who)
         for change in changes:
             for queue in self._watchers:
                 queue.put_nowait(change)
@@ -97,13 +97,17 @@ class MemoryStore(Store):
             yield self._membership
             await changed.wait()
 
-    async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
-        found = [replace(revision, before=None) for of, revision in self._revisions if of == path]
-        return tuple(reversed(found))[:most]
+    async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
+        revisions = [
+            replace(revision, before=None)
+            for revision_path, revision in self._revisions
+            if revision_path == path
+        ]
+        return tuple(reversed(revisions))[:limit]
 
     async def revision(self, path: str, number: int) -> Revision:
-        for of, revision in self._revisions:
-            if of == path and revision.number == number:
+        for revision_path, revision in self._revisions:
+            if revision_path == path and revision.number == number:
                 return revision
         raise KvorumError(f"the history of '{path}' has no revision {number} on this node")
 
@@ -111,7 +115,7 @@ class MemoryStore(Store):
         if self._membership.adoptable:
             self.set_membership(replace(self._membership, quorate=True, reason="", adoptable=False))
 
-    def _remember(self, change: Change, old: File | None, who: str) -> None:
+    def _add_revision(self, change: Change, old: File | None, who: str) -> None:
         if change.file is not None or old is not None:
             number, data = len(self._revisions) + 1, old.data if old else None
             size = None if data is None else len(data)
@@ -121,9 +125,9 @@ class MemoryStore(Store):
     async def hold(self, name: str, owner: str, seconds: float) -> float:
         check_lease(name, owner, seconds)
         now = time.clock_gettime(time.CLOCK_BOOTTIME)
-        held = self._leases.get(name)
-        if held is not None and held[0] != owner and held[1] > now:
-            raise Conflict(f"'{name}' is held by {held[0]}")
+        lease = self._leases.get(name)
+        if lease is not None and lease[0] != owner and lease[1] > now:
+            raise Conflict(f"'{name}' is held by {lease[0]}")
         self._leases[name] = owner, now + seconds
         return now + seconds
 
@@ -132,8 +136,8 @@ class MemoryStore(Store):
             del self._leases[name]
 
     def holder(self, name: str) -> str | None:
-        held = self._leases.get(name)
-        return held[0] if held else None
+        lease = self._leases.get(name)
+        return lease[0] if lease else None
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
         self._published.setdefault(key, {})[self._node] = (value, time.monotonic() + ttl)

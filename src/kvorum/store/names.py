@@ -1,4 +1,4 @@
-"""Checks paths, and tells which of them are private."""
+"""Validates paths and lease parameters, and decides which paths are private."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ def is_hidden(path: str, node: str) -> bool:
     another node.
     """
     parts = path.split("/")
-    key = len(parts) == 3 and parts[0] == "nodes" and parts[2].endswith(".key")
-    return is_private(path) or (key and parts[1] != node)
+    is_key = len(parts) == 3 and parts[0] == "nodes" and parts[2].endswith(".key")
+    return is_private(path) or (is_key and parts[1] != node)
 
 
 def check_lease(name: str, owner: str, seconds: float) -> None:

@@ -1,5 +1,6 @@
-"""Reads each node's version and features. Saves them in the store, so that they are still known while the
-node is offline.
+"""Reads each node's version and features.
+
+Both are also saved in the store, so that they are still known while the node is offline.
 """
 
 from __future__ import annotations
@@ -54,10 +55,10 @@ async def need_feature(store: Store, feature: Feature) -> None:
     If an online node has not published its version yet, wait up to ``REPORT_S`` seconds for it first.
     """
     loop = asyncio.get_running_loop()
-    until = loop.time() + REPORT_S
-    while older := (versions := node_versions(store)).missing_feature_message(feature):
-        if loop.time() >= until or all(each.told.version for each in versions.nodes if each.online):
-            raise KvorumError(older)
+    deadline = loop.time() + REPORT_S
+    while message := (versions := node_versions(store)).missing_feature_message(feature):
+        if loop.time() >= deadline or all(node.told.version for node in versions.nodes if node.online):
+            raise KvorumError(message)
         await asyncio.sleep(0.1)  # the store has no event for published values
 
 
@@ -76,15 +77,15 @@ async def update_version_files(store: Store) -> None:
     operations: list[Operation] = []
     # If a node is removed from the cluster in the meantime, the write must not create its folder again.
     expect = [Expect.of(configuration)]
-    for node, told in published.items():
+    for node, advertised in published.items():
         path = version_file_path(node)
         file = store.read(path)
         if (
-            told.version
-            and (file is None or parse_version_file(file.text) != told)
+            advertised.version
+            and (file is None or parse_version_file(file.text) != advertised)
             and store.names(f"nodes/{node}")
         ):
-            operations.append(Write(path, render_version_file(told).encode()))
+            operations.append(Write(path, render_version_file(advertised).encode()))
             expect.append(Expect.as_read(path, file))
     if operations:
         try:
@@ -99,12 +100,12 @@ def _published(store: Store) -> dict[str, Advertised]:
     For this node, the values are taken from the running program, whatever the node has published.
     """
     records = store.published(NODE_RECORD_KEY)
-    told = {
-        member.name: one
+    by_node = {
+        member.name: record
         for member in store.membership.members
-        if member.online and (one := _parse_record(records.get(member.name, b""))) is not None
+        if member.online and (record := _parse_record(records.get(member.name, b""))) is not None
     }
-    return told | {store.node: own_advertised(kvorum.__version__)}
+    return by_node | {store.node: own_advertised(kvorum.__version__)}
 
 
 def _parse_record(record: bytes) -> Advertised | None:

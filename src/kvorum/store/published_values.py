@@ -29,18 +29,18 @@ class PublishedValues:
     def current(self) -> Mapping[tuple[str, str], tuple[bytes, float]]:
         """Returns a mapping from (node, key) to (value, seconds until it expires), without expired values."""
         now = self._loop.time()
-        for name in [name for name, kept in self._values.items() if kept.until <= now]:
+        for name in [name for name, entry in self._values.items() if entry.until <= now]:
             del self._values[name]
-        return {name: (kept.value, kept.until - now) for name, kept in self._values.items()}
+        return {name: (entry.value, entry.until - now) for name, entry in self._values.items()}
 
     def version(self, node: str, key: str) -> int:
         """Returns how many times ``node`` has published ``key``, or 0 if there is no such value.
 
         Only the values that reached this node are counted.
         """
-        kept = self._values.get((node, key))
-        return kept.version if kept else 0
+        entry = self._values.get((node, key))
+        return entry.version if entry else 0
 
     def forget_others(self, nodes: Container[str]) -> None:
         """Drop the values of all nodes that are not in ``nodes``."""
-        self._values = {name: kept for name, kept in self._values.items() if name[0] in nodes}
+        self._values = {name: entry for name, entry in self._values.items() if name[0] in nodes}

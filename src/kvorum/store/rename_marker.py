@@ -31,5 +31,5 @@ def listed_name(node: str, listed: Collection[str], marker: Path) -> str:
         names = marker.read_text().split()
     except (OSError, UnicodeDecodeError):
         return node
-    other = [name for name in names if name != node and name in listed]
-    return other[0] if node in names and other else node
+    other_names = [name for name in names if name != node and name in listed]
+    return other_names[0] if node in names and other_names else node

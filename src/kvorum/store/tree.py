@@ -23,8 +23,8 @@ _GUEST = re.compile(r"nodes/([^/]+)/(qemu-server|lxc)/(\d+)\.conf")
 class TreeConflict(Conflict):
     """A change that the tree refuses. ``errno`` is the error that the file system returns for it."""
 
-    def __init__(self, number: int, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, number: int, message: str) -> None:
+        super().__init__(message)
         self.errno = number
 
 
@@ -41,7 +41,7 @@ class Tree:
         self._files: dict[str, File] = {}
         self._directories: dict[str, set[str]] = {"": set()}
         self._guests: dict[str, str] = {}
-        self._bytes = 0
+        self._total_bytes = 0
 
     def read(self, path: str) -> File | None:
         """Returns the file at ``path``, or ``None``."""
@@ -71,7 +71,7 @@ class Tree:
     @property
     def total_bytes(self) -> int:
         """The total size of all files."""
-        return self._bytes
+        return self._total_bytes
 
     @property
     def entries(self) -> int:
@@ -95,11 +95,11 @@ class Tree:
         both cases, the tree is unchanged.
         """
         for precondition in expect:
-            self._check(precondition)
+            self._check_precondition(precondition)
         undo: list[tuple[str, File | None, bool]] = []
         try:
             for operation in operations:
-                self._one(operation, version, mtime, undo)
+                self._apply_operation(operation, version, mtime, undo)
         except Conflict:
             for path, file, was_directory in reversed(undo):
                 self._restore(path, file, was_directory)
@@ -136,7 +136,7 @@ class Tree:
             self._make_parents(file.path, [])
             self._set_file(file.path, file)
 
-    def _check(self, precondition: Expect) -> None:
+    def _check_precondition(self, precondition: Expect) -> None:
         file = self._files.get(precondition.path)
         if precondition.version is None:
             if file is not None or precondition.path in self._directories:
@@ -148,7 +148,7 @@ class Tree:
         ):
             raise Conflict(f"another user changed '{precondition.path}' in the meantime; try again")
 
-    def _one(
+    def _apply_operation(
         self, operation: Operation, version: int, mtime: float, undo: list[tuple[str, File | None, bool]]
     ) -> None:
         match operation:
@@ -174,7 +174,7 @@ class Tree:
         if len(file.data) > MAX_FILE_BYTES:
             size = f"{len(file.data)} bytes; at most {MAX_FILE_BYTES} are allowed"
             raise TreeConflict(errno.EFBIG, f"'{path}' has {size}")
-        if self._bytes - (len(old.data) if old else 0) + len(file.data) > MAX_TOTAL_BYTES:
+        if self._total_bytes - (len(old.data) if old else 0) + len(file.data) > MAX_TOTAL_BYTES:
             raise _no_room(path, f"{MAX_TOTAL_BYTES} bytes")
         if old is None:
             self._require_room(path)
@@ -216,8 +216,8 @@ class Tree:
             self._put(File(target, file.data, version, file.mtime), undo)
         elif source in self._directories:
             if self._directories[source]:
-                said = f"directory '{source}' is not empty and can't be renamed"
-                raise TreeConflict(errno.ENOTEMPTY, said)
+                message = f"directory '{source}' is not empty and can't be renamed"
+                raise TreeConflict(errno.ENOTEMPTY, message)
             if target.startswith(source + "/"):
                 raise TreeConflict(errno.EEXIST, f"can't move directory '{source}' into itself ('{target}')")
             if target in self._directories or target in self._files:
@@ -275,18 +275,18 @@ class Tree:
         old = self._files.pop(path, None)
         if old is not None and file is not None:  # the path is already in the indexes
             self._files[path] = file
-            self._bytes += len(file.data) - len(old.data)
+            self._total_bytes += len(file.data) - len(old.data)
             return
         vmid = guest_id(path)
         siblings = self._directories[_parent(path)]
-        self._bytes -= len(old.data) if old else 0
+        self._total_bytes -= len(old.data) if old else 0
         if file is None:
             siblings.discard(_name(path))
             if vmid is not None:
                 self._guests.pop(vmid, None)
             return
         self._files[path] = file
-        self._bytes += len(file.data)
+        self._total_bytes += len(file.data)
         siblings.add(_name(path))
         if vmid is not None:
             self._guests[vmid] = path

@@ -21,7 +21,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     """Register the task services. On exit, cancel all running tasks and wait for their clean-up."""
     changed = asyncio.Event()
     archive = Archive(paths.log / "tasks")
-    told = ClusterLog(store, "pvedaemon", kept=paths.state / "clusterlog.json")
+    told = ClusterLog(store, "pvedaemon", save_path=paths.state / "clusterlog.json")
 
     def note(user: str, text: str, well: bool) -> None:
         told.note(user, text, Severity.INFO if well else Severity.ERROR)

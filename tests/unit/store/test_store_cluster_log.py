@@ -97,11 +97,11 @@ def test_a_daemon_leaves_its_entries_to_the_next_also_when_the_store_has_forgott
     tmp_path: Path,
 ) -> None:
     kept = tmp_path / "clusterlog.json"
-    first = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
+    first = ClusterLog(MemoryStore("n1"), "pvedaemon", save_path=kept)
     first.note("root@pam", "one")
     first.note("root@pam", "two")
     first.save()
-    second = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
+    second = ClusterLog(MemoryStore("n1"), "pvedaemon", save_path=kept)
     second.note("root@pam", "three")
     second.save()
     left = json.loads(kept.read_text())["data"]
@@ -112,7 +112,7 @@ def test_a_daemon_leaves_its_entries_to_the_next_also_when_the_store_has_forgott
 def test_a_file_that_can_not_be_read_leaves_nothing(tmp_path: Path, text: str) -> None:
     kept = tmp_path / "clusterlog.json"
     kept.write_text(text)
-    log = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
+    log = ClusterLog(MemoryStore("n1"), "pvedaemon", save_path=kept)
     log.save()
     assert json.loads(kept.read_text()) == {"data": []}
 
@@ -125,6 +125,6 @@ def test_of_the_whole_clusters_log_a_node_takes_its_own_entries(tmp_path: Path) 
     kept = tmp_path / "clusterlog.json"
     entry = {"uid": 5, "time": 1, "pri": 6, "tag": "pvedaemon", "pid": 1, "user": "root@pam", "msg": "x"}
     kept.write_text(json.dumps({"data": [{**entry, "node": "n2"}, {**entry, "node": "n1"}]}))
-    log = ClusterLog(MemoryStore("n1"), "pvedaemon", kept=kept)
+    log = ClusterLog(MemoryStore("n1"), "pvedaemon", save_path=kept)
     log.save()
     assert [one["node"] for one in json.loads(kept.read_text())["data"]] == ["n1"]

@@ -45,7 +45,7 @@ class World:
             nodeid=1,
             address="127.0.0.1",
             settle_seconds=lambda said: 60.0 if settled or not said else 0.0,
-            settled=settled,
+            settled_file=settled,
         )
         self.group._handler = self.heard
         self.group._votes = cast(Votequorum, self.votes)
@@ -75,17 +75,17 @@ class World:
             self.told.append(event)
 
     def members(self, members: tuple[Address, ...]) -> None:
-        self.group._changed(members, (), ())
+        self.group._on_group_change(members, (), ())
 
     def ring(self, ring: RingId) -> None:
-        self.group._ring_changed(ring, ())
+        self.group._on_ring_change(ring, ())
 
     def said(self, quorate: bool, ring: RingId) -> None:
         self.group._on_quorum_change(quorate, ring, ())
 
     def waits(self) -> bool:
         """Returns whether the QDevice's vote has to be held for the full settling time before it counts."""
-        timer = self.group._settling
+        timer = self.group._settling_timer
         return timer is not None and not timer.cancelled() and timer.when() > loop_time() + 30
 
     @property
@@ -119,7 +119,7 @@ async def test_a_restarted_store_in_the_same_ring_and_group_does_not_wait_again(
     first.ring(NEW)
     first.said(True, NEW)
     assert first.waits() and not kept.exists()
-    first.group._settled()
+    first.group._on_settled()
     for members, ring, waits in ((ALONE, NEW, False), (BOTH, NEW, True), (ALONE, RingId(1, 16), True)):
         again = World(kept)
         again.members(members)
@@ -133,7 +133,7 @@ async def test_a_restarted_store_in_the_same_ring_and_group_does_not_wait_again(
             assert again.waits(), "only the first time after a restart"
             kept.write_text(f"{(NEW.nodeid, NEW.seq)} [1]")
     again.votes.cast = False
-    again.group._count()
+    again.group._count_votes()
     assert not kept.exists(), "a vote that was lost must be held again"
 
 
@@ -149,7 +149,7 @@ async def test_a_vote_received_before_its_ring_counts_with_the_ring(world: World
 
 async def test_a_vote_for_the_old_ring_does_not_count_for_the_new_one(world: World) -> None:
     world.ring(NEW)
-    world.group._count()
+    world.group._count_votes()
     assert world.waits()
 
 
@@ -177,7 +177,7 @@ async def test_a_change_within_the_ring_waits(world: World) -> None:
     Corosync reports no new vote of the QDevice in this case, so the full settling time applies.
     """
     world.members(ALONE)
-    world.group._count()
+    world.group._count_votes()
     assert world.waits() and world.ballots == []
 
 
@@ -188,13 +188,13 @@ async def test_a_vote_that_changes_no_quorum_is_seen_with_the_next_message(world
     """
     world.votes.cast = False
     world.group._counted_at -= 10
-    world.group._delivered(2, 200, b"")
+    world.group._on_deliver(2, 200, b"")
     assert world.ballots == [(0, False)]
     world.votes.cast = True
-    world.group._delivered(2, 200, b"")
+    world.group._on_deliver(2, 200, b"")
     assert world.ballots == [(0, False)], "once a second at most"
     world.group._counted_at -= 10
-    world.group._delivered(2, 200, b"")
+    world.group._on_deliver(2, 200, b"")
     assert world.ballots[1:] == [(1, False)]
 
 

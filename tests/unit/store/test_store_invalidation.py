@@ -186,7 +186,7 @@ async def test_waiters_skip_notifications_behind_one_that_need_not_be_awaited(pa
 async def until_taken(queue: Invalidation, count: int) -> None:
     """Waits until the kernel has taken ``count`` notifications."""
     async with asyncio.timeout(5):
-        while queue._taken < count:
+        while queue._processed_count < count:
             await asyncio.sleep(0)
 
 
@@ -220,7 +220,7 @@ async def test_a_later_waiter_is_not_called_before_an_earlier_one(patient: Inval
     patient.when_processed(lambda: called.append("first"))
     notify.let.set()
     deadline = time.monotonic() + 5
-    while not patient._taken:  # the loop is blocked meanwhile
+    while not patient._processed_count:  # the loop is blocked meanwhile
         assert time.monotonic() < deadline
         time.sleep(0.001)
     patient.when_processed(lambda: called.append("second"))

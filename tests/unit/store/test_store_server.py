@@ -30,7 +30,7 @@ async def test_other_users_than_root_see_nothing_private_and_change_nothing(
     paths = Paths.under(tmp_path)
     daemon = running_store(paths, node="n1", fuse=False, corosync=False)
     async with daemon, StoreClient(paths.store_socket) as root:
-        monkeypatch.setattr(server, "_trusted", lambda _writer: False)
+        monkeypatch.setattr(server, "_is_trusted", lambda _writer: False)
         async with StoreClient(paths.store_socket) as early:
             told = asyncio.ensure_future(anext(early.watch("user.cfg")))
             await asyncio.sleep(0)

@@ -16,7 +16,7 @@ from kvorum.core.paths import Paths
 from kvorum.store import StoreClient, Write
 from kvorum.store.daemon import running_store
 from kvorum.store.disk.database import Database
-from kvorum.store.disk.flush import Done, ThreadFlusher
+from kvorum.store.disk.flush import OnDone, ThreadFlusher
 from kvorum.store.protocol import (
     Ballot,
     Clock,
@@ -227,7 +227,7 @@ async def test_a_slow_disk_turns_the_node_read_only_until_it_catches_up(
     _, client = store
     monkeypatch.setattr(stall, "SLOW_SECONDS", 0.2)
     monkeypatch.setattr("kvorum.store.replica_driver.CLOCK_SECONDS", 0.05)
-    held: list[tuple[int, Done]] = []
+    held: list[tuple[int, OnDone]] = []
     for kind in (KernelFlusher, ThreadFlusher):
         monkeypatch.setattr(kind, "start", lambda _self, descriptor, done: held.append((descriptor, done)))
     database = Faulty(monkeypatch, None)  # or the database would sync the record after 0.2 s
@@ -269,7 +269,7 @@ async def test_the_status_of_a_failed_disk_never_promises_recovery(
     store: tuple[ReplicaDriver, StoreClient], monkeypatch: pytest.MonkeyPatch, hangs_first: bool
 ) -> None:
     host, client = store
-    syncs: asyncio.Queue[Done] = asyncio.Queue()
+    syncs: asyncio.Queue[OnDone] = asyncio.Queue()
     for kind in (KernelFlusher, ThreadFlusher):
         monkeypatch.setattr(kind, "start", lambda _self, _fd, done: syncs.put_nowait(done))
     database = Faulty(monkeypatch, None)

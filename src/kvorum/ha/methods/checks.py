@@ -113,7 +113,7 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
     if configuration.device is None or survives:
         return []
-    counts = failure_detection_seconds(configuration) + of_configuration(configuration, said=True)
+    counts = failure_detection_seconds(configuration) + of_configuration(configuration, confirmed=True)
     reset = timing.lease + timing.watchdog - timing.interval
     if counts < reset:
         return []

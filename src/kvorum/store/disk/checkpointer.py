@@ -56,29 +56,29 @@ class Checkpointer:
     def __init__(
         self,
         path: Path,
-        taken: Callable[[int, int], None],
-        failed: Callable[[str], None],
-        refused: Callable[[str], None],
+        on_committed: Callable[[int, int], None],
+        on_failed: Callable[[str], None],
+        on_refused: Callable[[str], None],
     ) -> None:
         """Open the database and start the thread.
 
         The thread first commits any records that the store's previous run left in the journal. The thread
         reports through three callbacks:
 
-        - ``taken(sequence, serial)`` is called after each commit, and identifies the last record that the
-          database has on disk. For the commit of the previous run's records, ``serial`` is 0.
-        - ``failed(message)`` reports that the thread has stopped with an error.
-        - ``refused(message)`` reports that the disk temporarily refuses writes.
+        - ``on_committed(sequence, serial)`` is called after each commit, and identifies the last record that
+          the database has on disk. For the commit of the previous run's records, ``serial`` is 0.
+        - ``on_failed(message)`` reports that the thread has stopped with an error.
+        - ``on_refused(message)`` reports that the disk temporarily refuses writes.
         """
         self._path = path
-        self._taken, self._failed, self._refused = taken, failed, refused
+        self._on_committed, self._on_failed, self._on_refused = on_committed, on_failed, on_refused
         self._loop = asyncio.get_running_loop()
         self._database, self.generation, self.sequence = self._open()
-        self._allocated = False
-        self._gathered: Batch = []
-        self._gathered_at = 0.0
+        self._journal_allocated = False
+        self._queued: Batch = []
+        self._last_queued_at = 0.0
         """When the last record arrived, by the event loop's clock."""
-        self._waiting = False
+        self._pause_timer_running = False
         self._idle_timer: asyncio.TimerHandle | None = None
         self._queue: queue.SimpleQueue[Batch | Settled | _Close | _Idle] = queue.SimpleQueue()
         self._closing = threading.Event()
@@ -96,47 +96,47 @@ class Checkpointer:
         except (OSError, sqlite3.OperationalError):
             if probe_write_error(self._path.parent) is None:
                 raise
-            with temporary_copy(self._path) as copy, contextlib.closing(Database(copy)) as seen:
-                return None, seen.generation, seen.sequence
+            with temporary_copy(self._path) as copy, contextlib.closing(Database(copy)) as snapshot:
+                return None, snapshot.generation, snapshot.sequence
         return database, database.generation, database.sequence
 
     def put(self, sequence: int, record: Record, *, at_once: bool) -> None:
         """Queue a record. With ``at_once``, pass it to the thread without waiting for further records."""
-        self._gathered.append((sequence, record))
-        if at_once or len(self._gathered) >= BATCH:
+        self._queued.append((sequence, record))
+        if at_once or len(self._queued) >= BATCH:
             self._submit_batch()
             return
-        self._gathered_at = self._loop.time()
-        if not self._waiting:
-            self._waiting = True
+        self._last_queued_at = self._loop.time()
+        if not self._pause_timer_running:
+            self._pause_timer_running = True
             self._loop.call_later(PAUSE_SECONDS, self._on_pause_timer)
 
     def _on_pause_timer(self) -> None:
-        still = self._gathered_at + PAUSE_SECONDS - self._loop.time()
-        self._waiting = bool(self._gathered) and still > 0
-        if self._waiting:
-            self._loop.call_later(still, self._on_pause_timer)
+        remaining_s = self._last_queued_at + PAUSE_SECONDS - self._loop.time()
+        self._pause_timer_running = bool(self._queued) and remaining_s > 0
+        if self._pause_timer_running:
+            self._loop.call_later(remaining_s, self._on_pause_timer)
         else:
             self._submit_batch()
 
     def _on_idle(self) -> None:
         self._idle_timer = None
-        if not self._gathered:  # otherwise the next batch starts the timer again
+        if not self._queued:  # otherwise the next batch starts the timer again
             self._queue.put(_Idle())
 
     def _submit_batch(self) -> None:
-        if self._gathered:
-            self._queue.put(self._gathered)
-            self._gathered = []
+        if self._queued:
+            self._queue.put(self._queued)
+            self._queued = []
             if self._idle_timer is None:
                 self._idle_timer = self._loop.call_later(IDLE_SECONDS, self._on_idle)
 
     def settle(self) -> Settled:
         """Returns a future that completes when all records queued so far are in the database."""
-        settled = Settled()
+        future = Settled()
         self._submit_batch()
-        self._queue.put(settled)
-        return settled
+        self._queue.put(future)
+        return future
 
     def close(self) -> None:
         """Ask the thread to commit the queued records and then stop.
@@ -156,35 +156,35 @@ class Checkpointer:
     def _run(self) -> None:
         try:
             if self._commit(None):
-                while self._batch():
+                while self._commit_next_batch():
                     pass
         except (OSError, sqlite3.Error) as error:
-            self._call(self._failed, f"can't write the store's database '{self._path}': {error}")
+            self._call_in_loop(self._on_failed, f"can't write the store's database '{self._path}': {error}")
         finally:
             if self._database is not None:
                 self._database.close()
 
-    def _batch(self) -> bool:
+    def _commit_next_batch(self) -> bool:
         """Wait for the next batch of records and commit it. Returns ``False`` when the thread has to stop."""
         entries: Batch = []
-        settled: list[Settled] = []
+        waiters: list[Settled] = []
         closing = False
         while not closing and (not entries or not self._queue.empty()) and len(entries) < BATCH:
             item = self._queue.get()
             if isinstance(item, _Close):
                 closing = True
             elif isinstance(item, concurrent.futures.Future):
-                settled.append(item)
+                waiters.append(item)
                 break
             elif isinstance(item, _Idle):
                 malloc_trim.release_free_memory()
             else:
                 entries += item
-        done = not entries or self._commit(entries)
-        for future in settled:
+        committed = not entries or self._commit(entries)
+        for future in waiters:
             if future.set_running_or_notify_cancel():  # the caller may have stopped waiting
                 future.set_result(None)
-        return done and not closing
+        return committed and not closing
 
     def _commit(self, entries: Batch | None) -> bool:
         """Write the entries to the database in one transaction. Returns whether they were written.
@@ -198,7 +198,7 @@ class Checkpointer:
         # Serials restart at 1 in each run of the store. So report 0 for records left by the previous run,
         # whose serials would be mistaken for new ones.
         serial = entries[-1][1].serial if entries else 0
-        told = False
+        reported = False
         while True:
             try:
                 if self._database is None:
@@ -206,29 +206,29 @@ class Checkpointer:
                 entries = self._database.waiting if entries is None else entries
                 self._database.commit(entries)
             except (OSError, sqlite3.OperationalError) as error:
-                sentence = self._temporary_error_message(error)
-                if not sentence:
+                message = self._temporary_error_message(error)
+                if not message:
                     raise
-                if not told:
-                    self._call(self._refused, sentence)
-                told = True
+                if not reported:
+                    self._call_in_loop(self._on_refused, message)
+                reported = True
                 if self._closing.wait(RETRY_SECONDS):
                     return False
             else:
-                self._allocate()
+                self._allocate_journal()
                 sequence = entries[-1][0] if entries else self.sequence
-                self._call(self._taken, sequence, serial)
+                self._call_in_loop(self._on_committed, sequence, serial)
                 return True
 
-    def _allocate(self) -> None:
+    def _allocate_journal(self) -> None:
         """Allocate the journal file if necessary.
 
         Until this succeeds, records go straight to the database.
         """
-        if not self._allocated:
+        if not self._journal_allocated:
             try:
                 allocate(journal_path(self._path))
-                self._allocated = True
+                self._journal_allocated = True
             except OSError as error:
                 log.warning(
                     "can't create the journal next to '%s', so changes go straight to the database, which is "
@@ -257,7 +257,7 @@ class Checkpointer:
             else ""
         )
 
-    def _call(self, callback: Callable[..., None], *values: object) -> None:
+    def _call_in_loop(self, callback: Callable[..., None], *values: object) -> None:
         try:
             self._loop.call_soon_threadsafe(callback, *values)
         except RuntimeError:

@@ -84,12 +84,18 @@ def load(path: Path) -> Stored:
     except (sqlite3.DatabaseError, msgspec.MsgspecError, journal.DamagedJournal) as error:
         if isinstance(error, sqlite3.OperationalError):
             raise DatabaseError(f"can't open the store's database '{path}': {error}") from error
-        aside = path.with_name(f"{path.name}.damaged-{int(time.time())}")
-        log.error("the store's database '%s' is damaged (%s); it was saved as '%s'", path, error, aside.name)
-        path.rename(aside)
-        for rest in (path.with_name(path.name + suffix) for suffix in ("-wal", "-shm", "-journal", "-log")):
-            if rest.exists():
-                rest.rename(aside.with_name(aside.name + rest.name.removeprefix(path.name)))
+        damaged_path = path.with_name(f"{path.name}.damaged-{int(time.time())}")
+        log.error(
+            "the store's database '%s' is damaged (%s); it was saved as '%s'", path, error, damaged_path.name
+        )
+        path.rename(damaged_path)
+        for companion in (
+            path.with_name(path.name + suffix) for suffix in ("-wal", "-shm", "-journal", "-log")
+        ):
+            if companion.exists():
+                companion.rename(
+                    damaged_path.with_name(damaged_path.name + companion.name.removeprefix(path.name))
+                )
         return _read(path)
 
 
@@ -158,21 +164,21 @@ def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[E
     The journal does not store previous contents. If an earlier record in ``entries`` changed the same file,
     the previous content is taken from that record. Otherwise, it is read from the database.
     """
-    known: dict[str, File | None] = {}
+    latest: dict[str, File | None] = {}
 
     def read(path: str) -> File | None:
-        if path not in known:
-            found = "SELECT path, data, version, mtime FROM file WHERE path = ?"
-            row = connection.execute(found, (path,)).fetchone()
-            known[path] = File(*row) if row else None
-        return known[path]
+        if path not in latest:
+            query = "SELECT path, data, version, mtime FROM file WHERE path = ?"
+            row = connection.execute(query, (path,)).fetchone()
+            latest[path] = File(*row) if row else None
+        return latest[path]
 
-    whole: list[Entry] = []
+    completed: list[Entry] = []
     for sequence, record in entries:
         before = tuple(read(change.path) for change in record.changes)
-        known |= {change.path: change.file for change in record.changes}
-        whole.append((sequence, replace(record, before=before)))
-    return whole
+        latest |= {change.path: change.file for change in record.changes}
+        completed.append((sequence, replace(record, before=before)))
+    return completed
 
 
 def apply_record(stored: Stored, record: Record) -> None:
@@ -224,7 +230,7 @@ class Database:
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
-            self._put([record for _, record in entries])
+            self._write_records([record for _, record in entries])
             self._write_meta(entries)
             self._pruning.prune()
             connection.execute("COMMIT")
@@ -244,30 +250,38 @@ class Database:
                 meta["view"] = msgspec.msgpack.encode(record.view)
         self._connection.executemany("INSERT OR REPLACE INTO meta VALUES (?, ?)", list(meta.items()))
 
-    def _put(self, records: Sequence[Record]) -> None:
+    def _write_records(self, records: Sequence[Record]) -> None:
         """Write the final content of each changed path, and add each change of a file to the history."""
         connection = self._connection
-        last = {change.path: change for record in records for change in record.changes}
-        files = [change.file for change in last.values() if change.file is not None]
-        connection.executemany("DELETE FROM directory WHERE path = ?", [(path,) for path in last])
-        gone = [(path,) for path, change in last.items() if change.file is None]
-        connection.executemany("DELETE FROM file WHERE path = ?", gone)
-        made = [(path,) for path, change in last.items() if change.directory]
-        connection.executemany("INSERT INTO directory VALUES (?)", made)
+        last_changes = {change.path: change for record in records for change in record.changes}
+        files = [change.file for change in last_changes.values() if change.file is not None]
+        connection.executemany("DELETE FROM directory WHERE path = ?", [(path,) for path in last_changes])
+        deleted = [(path,) for path, change in last_changes.items() if change.file is None]
+        connection.executemany("DELETE FROM file WHERE path = ?", deleted)
+        directories = [(path,) for path, change in last_changes.items() if change.directory]
+        connection.executemany("INSERT INTO directory VALUES (?)", directories)
         connection.executemany(
             "INSERT OR REPLACE INTO file (path, version, mtime, data) VALUES (?, ?, ?, ?)",
             [(file.path, file.version, file.mtime, file.data) for file in files],
         )
-        past = [
-            (one.time, one.version, change.path, one.who, one.node, before.data if before else None)
-            for one in records
-            for change, before in zip(one.changes, one.before, strict=True)
+        revisions = [
+            (
+                record.time,
+                record.version,
+                change.path,
+                record.who,
+                record.node,
+                before.data if before else None,
+            )
+            for record in records
+            for change, before in zip(record.changes, record.before, strict=True)
             if change.file is not None or before is not None
         ]
         connection.executemany(
-            "INSERT INTO history (time, version, path, who, node, before) VALUES (?, ?, ?, ?, ?, ?)", past
+            "INSERT INTO history (time, version, path, who, node, before) VALUES (?, ?, ?, ?, ?, ?)",
+            revisions,
         )
-        for _, _, path, _, _, before in past:
+        for _, _, path, _, _, before in revisions:
             self._pruning.added(path, before)
         origins: dict[str, Origin] = {}
         for record in records:

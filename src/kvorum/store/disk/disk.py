@@ -3,7 +3,7 @@
 A record describes one change of the store. It has two numbers. The replica assigns the serial, which starts
 at 1 in each run of the store. This module assigns the sequence number, which continues across restarts.
 
-Invariant: once the callback ``synced(serial)`` is called, all records up to that serial survive a power
+Invariant: once the callback ``on_synced(serial)`` is called, all records up to that serial survive a power
 failure.
 
 - Records that arrive during a sync of the journal share the next sync.
@@ -41,21 +41,24 @@ class Disk:
     def __init__(
         self,
         path: Path,
-        synced: Callable[[int], None],
-        failed: Callable[[str], None],
-        refused: Callable[[str], None],
+        on_synced: Callable[[int], None],
+        on_failed: Callable[[str], None],
+        on_refused: Callable[[str], None],
     ) -> None:
         """Open the database at ``path`` for writing. ``database.load`` must have read it first.
 
-        - ``synced(serial)`` reports that all records up to ``serial`` are on disk.
-        - ``failed(message)`` reports a broken disk. From then on, no record is reported as synced.
-        - ``refused(message)`` reports that the disk is full or read-only, or that another program has locked
-          the database. The write is retried every second, and ``synced`` is called when it succeeds.
+        - ``on_synced(serial)`` reports that all records up to ``serial`` are on disk.
+        - ``on_failed(message)`` reports a broken disk. From then on, no record is reported as synced.
+        - ``on_refused(message)`` reports that the disk is full or read-only, or that another program has
+          locked the database. The write is retried every second, and ``on_synced`` is called when it
+          succeeds.
         """
         self._path = path
-        self._tell_synced, self._tell_failed, self._tell_refused = synced, failed, refused
+        self._on_synced, self._on_failed, self._on_refused = on_synced, on_failed, on_refused
         self._loop = asyncio.get_running_loop()
-        self._checkpointer = Checkpointer(path, self._on_checkpointed, self._failed, self._refused)
+        self._checkpointer = Checkpointer(
+            path, self._on_checkpointed, self._report_failed, self._report_refused
+        )
         self._journal: Journal | None = None
         self._flusher: Flusher = flusher()
         self._flushing = False
@@ -64,7 +67,7 @@ class Disk:
         """Two positions in the journal, each a (sequence, serial) pair. ``_appended`` is the last record
         written to the journal. ``_flushed`` is the last record known to be safely on disk.
         """
-        self._direct = self._sequence
+        self._bypass_until = self._sequence
         """The sequence number that the database must reach before new records may go to the journal again. 0
         means that the journal is in use.
 
@@ -82,22 +85,22 @@ class Disk:
     def write(self, record: Record) -> None:
         """Write a record without syncing it. Call ``flush`` afterwards.
 
-        The ``synced`` callback reports when the record is on disk.
+        The ``on_synced`` callback reports when the record is on disk.
         """
         self._sequence += 1
-        here = (self._sequence, record.serial)
-        if self._journal is not None and not self._direct and self._append(self._journal, record):
-            self._appended = here
+        position = (self._sequence, record.serial)
+        if self._journal is not None and not self._bypass_until and self._append(self._journal, record):
+            self._appended = position
             self._checkpointer.put(self._sequence, record, at_once=self._journal.both_halves_used)
         else:
-            self._direct = self._sequence
+            self._bypass_until = self._sequence
             self._checkpointer.put(self._sequence, record, at_once=True)
 
     def flush(self) -> None:
         """Start syncing the journal to disk. If a sync is already running, the new sync starts after it."""
         if self._journal is not None and not self._flushing and self._flushed[0] < self._appended[0]:
-            self._flushing, upto = True, self._appended
-            self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(upto, error))
+            self._flushing, position = True, self._appended
+            self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(position, error))
 
     async def settle(self) -> None:
         """Wait until the database has every record written so far. Call it before reading the history."""
@@ -127,17 +130,17 @@ class Disk:
         except OSError as error:
             if error.errno in TEMPORARY_ERRORS:
                 return False  # the record goes to the database, which reports a full disk itself
-            self._failed(f"can't write the store's journal next to '{self._path}': {error}")
+            self._report_failed(f"can't write the store's journal next to '{self._path}': {error}")
             return False
 
-    def _on_flushed(self, upto: tuple[int, int], error: OSError | None) -> None:
+    def _on_flushed(self, position: tuple[int, int], error: OSError | None) -> None:
         self._flushing = False
         if error is not None:
-            self._failed(f"can't sync the store's journal next to '{self._path}': {error}")
+            self._report_failed(f"can't sync the store's journal next to '{self._path}': {error}")
             return
-        self._flushed = max(self._flushed, upto)
+        self._flushed = max(self._flushed, position)
         self.flush()
-        self._report_synced(upto[1])
+        self._report_synced(position[1])
 
     # Callbacks of the database's thread
 
@@ -147,25 +150,25 @@ class Disk:
             self._journal = self._open_journal()
         if self._journal is not None:
             self._journal.applied(sequence)
-        if self._direct <= sequence:
-            self._direct = 0
+        if self._bypass_until <= sequence:
+            self._bypass_until = 0
         self._flushed = max(self._flushed, (sequence, serial))
         self._report_synced(serial)
 
-    def _refused(self, sentence: str) -> None:
+    def _report_refused(self, message: str) -> None:
         self._refusing = True
-        self._tell_refused(sentence)
+        self._on_refused(message)
 
-    def _failed(self, sentence: str) -> None:
+    def _report_failed(self, message: str) -> None:
         if not self._broken:
             self._broken = True
-            self._tell_failed(sentence)
+            self._on_failed(message)
 
     def _report_synced(self, serial: int) -> None:
-        """Call ``synced`` with the highest serial that is on disk.
+        """Call ``on_synced`` with the highest serial that is on disk.
 
         The call is skipped while the database refuses writes, and after the disk has failed.
         """
         self._synced_serial = max(self._synced_serial, serial)
         if not self._refusing and not self._broken:
-            self._tell_synced(self._synced_serial)
+            self._on_synced(self._synced_serial)

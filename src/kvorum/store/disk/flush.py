@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 log = logging.getLogger(__name__)
 
-Done = Callable[[OSError | None], None]
+OnDone = Callable[[OSError | None], None]
 """A callback that gets the error of a sync, or ``None`` on success. It runs in the event loop."""
 
 
@@ -20,7 +20,7 @@ class Flusher(ABC):
     """Syncs files to disk in the background, one at a time. Call all methods from the event loop's thread."""
 
     @abstractmethod
-    def start(self, descriptor: int, done: Done) -> None:
+    def start(self, descriptor: int, on_done: OnDone) -> None:
         """Sync everything that was written to ``descriptor`` before this call.
 
         Only one sync may run at a time.
@@ -36,31 +36,31 @@ class ThreadFlusher(Flusher):
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._queue: queue.SimpleQueue[tuple[int, Done] | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[tuple[int, OnDone] | None] = queue.SimpleQueue()
         self._closed = False
         threading.Thread(target=self._run, name="store-sync", daemon=True).start()
 
-    def start(self, descriptor: int, done: Done) -> None:
-        self._queue.put((descriptor, done))
+    def start(self, descriptor: int, on_done: OnDone) -> None:
+        self._queue.put((descriptor, on_done))
 
     def close(self) -> None:
         self._closed = True
         self._queue.put(None)
 
     def _run(self) -> None:
-        while (asked := self._queue.get()) is not None:
-            descriptor, done = asked
-            failed: OSError | None = None
+        while (request := self._queue.get()) is not None:
+            descriptor, on_done = request
+            failure: OSError | None = None
             try:
                 os.fdatasync(descriptor)
             except OSError as error:
-                failed = error
+                failure = error
             try:
-                self._loop.call_soon_threadsafe(self._call_done, done, failed)
+                self._loop.call_soon_threadsafe(self._call_done, on_done, failure)
             except RuntimeError:
                 log.debug("the event loop is closed already")
                 return
 
-    def _call_done(self, done: Done, error: OSError | None) -> None:
+    def _call_done(self, on_done: OnDone, error: OSError | None) -> None:
         if not self._closed:
-            done(error)
+            on_done(error)

@@ -32,9 +32,9 @@ def probe_write_error(folder: Path) -> OSError | None:
     """
     try:
         with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
-            left = _PROBE_BYTES
-            while left:
-                left -= probe.write(bytes(left))
+            remaining = _PROBE_BYTES
+            while remaining:
+                remaining -= probe.write(bytes(remaining))
     except OSError as error:
         return error if error.errno in TEMPORARY_ERRORS else None
     return None
@@ -46,10 +46,10 @@ def copies_on_write(folder: Path) -> bool:
     On such a file system, even overwriting data needs free space. So writing to a mapped file is unsafe: on a
     full disk, the process gets SIGBUS.
     """
-    told = ctypes.create_string_buffer(256)
-    if ctypes.CDLL(None).statfs(os.fsencode(folder), told):
+    statfs_result = ctypes.create_string_buffer(256)
+    if ctypes.CDLL(None).statfs(os.fsencode(folder), statfs_result):
         return False
-    return int.from_bytes(told.raw[:8], "little") & 0xFFFFFFFF in _COPY_ON_WRITE
+    return int.from_bytes(statfs_result.raw[:8], "little") & 0xFFFFFFFF in _COPY_ON_WRITE
 
 
 @contextlib.contextmanager
@@ -58,9 +58,9 @@ def temporary_copy(path: Path) -> Iterator[Path]:
 
     This is for a database that can't be opened in place, because its disk is full or read-only.
     """
-    memory = Path("/dev/shm")  # noqa: S108
-    with tempfile.TemporaryDirectory(dir=memory if os.access(memory, os.W_OK) else None) as folder:
+    tmpfs = Path("/dev/shm")  # noqa: S108
+    with tempfile.TemporaryDirectory(dir=tmpfs if os.access(tmpfs, os.W_OK) else None) as folder:
         for file in path.parent.glob(f"{path.name}*"):
-            if file.name in {path.name + end for end in ("", "-wal", "-journal", "-log")}:
+            if file.name in {path.name + suffix for suffix in ("", "-wal", "-journal", "-log")}:
                 shutil.copyfile(file, Path(folder) / file.name)
         yield Path(folder) / path.name

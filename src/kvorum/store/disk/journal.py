@@ -37,9 +37,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 _MAGIC = b"KvJ1"
-_HEAD = struct.Struct("<4sIQQI")
+_HEADER = struct.Struct("<4sIQQI")
 _CRC = struct.Struct("<I")
-_OVERHEAD = _HEAD.size + _CRC.size
+_OVERHEAD = _HEADER.size + _CRC.size
 BLOCK_BYTES = 4096
 HALF_BYTES = 2 << 20
 
@@ -65,11 +65,11 @@ class Journal:
         if os.fstat(self.descriptor).st_size != 2 * HALF_BYTES:
             self.close()
             raise FileNotFoundError(errno.ENOENT, "not allocated yet", str(path))
-        self._ends = [0, 0]
+        self._used_bytes = [0, 0]
         """The bytes used in each half."""
-        self._last = [0, 0]
+        self._last_sequences = [0, 0]
         """The sequence number of the last record in each half of the journal file."""
-        self._active = 0
+        self._active_half = 0
 
     def append(self, sequence: int, synced: int, data: bytes) -> bool:
         """Append a record without syncing it. Returns ``False`` if there is no room for it now.
@@ -77,25 +77,25 @@ class Journal:
         ``synced`` is the sequence number of the last record that is already synced. Raises ``OSError`` if the
         write fails; the journal remains usable afterwards.
         """
-        head = _HEAD.pack(_MAGIC, self.generation, sequence, synced, len(data))
-        record = b"".join((head, _CRC.pack(zlib.crc32(data, zlib.crc32(head))), data))
-        taken = -(-len(record) // BLOCK_BYTES) * BLOCK_BYTES
-        if self._ends[self._active] + taken > HALF_BYTES:
-            if self._ends[1 - self._active] or taken > HALF_BYTES:
+        header = _HEADER.pack(_MAGIC, self.generation, sequence, synced, len(data))
+        record = b"".join((header, _CRC.pack(zlib.crc32(data, zlib.crc32(header))), data))
+        padded_size = -(-len(record) // BLOCK_BYTES) * BLOCK_BYTES
+        if self._used_bytes[self._active_half] + padded_size > HALF_BYTES:
+            if self._used_bytes[1 - self._active_half] or padded_size > HALF_BYTES:
                 return False
-            self._active = 1 - self._active
-        half = self._active
-        place = half * HALF_BYTES + self._ends[half]
-        if os.pwrite(self.descriptor, record, place) != len(record):
+            self._active_half = 1 - self._active_half
+        half = self._active_half
+        offset = half * HALF_BYTES + self._used_bytes[half]
+        if os.pwrite(self.descriptor, record, offset) != len(record):
             raise OSError(errno.ENOSPC, "a write to the journal was cut short")
-        self._ends[half] += taken
-        self._last[half] = sequence
+        self._used_bytes[half] += padded_size
+        self._last_sequences[half] = sequence
         return True
 
     @property
     def both_halves_used(self) -> bool:
         """Whether both halves contain records that the database may lack."""
-        return all(self._ends)
+        return all(self._used_bytes)
 
     def applied(self, sequence: int) -> None:
         """Record that the database has all records up to ``sequence`` on disk.
@@ -103,8 +103,8 @@ class Journal:
         A half of the journal becomes free for reuse once the database has all of its records.
         """
         for half in (0, 1):
-            if self._last[half] <= sequence:
-                self._ends[half] = 0
+            if self._last_sequences[half] <= sequence:
+                self._used_bytes[half] = 0
 
     def close(self) -> None:
         """Close the file."""
@@ -151,16 +151,18 @@ class Scan:
         ``applied`` is the sequence number of the last record in the database. Only records of the generation
         ``generation`` count. Raises ``DamagedJournal`` if a synced record is missing.
         """
-        found = {
-            sequence: (synced, data) for lived, sequence, synced, data in self._records if lived == generation
+        by_sequence = {
+            sequence: (synced, data)
+            for record_generation, sequence, synced, data in self._records
+            if record_generation == generation
         }
-        promised = max((synced for synced, _ in found.values()), default=0)
+        highest_synced = max((synced for synced, _ in by_sequence.values()), default=0)
         records: list[tuple[int, bytes]] = []
         sequence = applied + 1
-        while sequence in found:
-            records.append((sequence, found[sequence][1]))
+        while sequence in by_sequence:
+            records.append((sequence, by_sequence[sequence][1]))
             sequence += 1
-        if sequence <= promised:
+        if sequence <= highest_synced:
             raise DamagedJournal(f"record {sequence} of '{self._path}' is missing or damaged")
         return records
 
@@ -176,15 +178,15 @@ def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
     except FileNotFoundError:
         return
     for start in range(0, len(content), HALF_BYTES):
-        place, end = start, min(start + HALF_BYTES, len(content))
-        while place + _OVERHEAD <= end:
-            head = content[place : place + _HEAD.size]
-            magic, lived, sequence, synced, length = _HEAD.unpack(head)
-            (crc,) = _CRC.unpack_from(content, place + _HEAD.size)
-            data = content[place + _OVERHEAD : place + _OVERHEAD + length]
-            whole = magic == _MAGIC and place + _OVERHEAD + length <= end
-            if whole and zlib.crc32(data, zlib.crc32(head)) == crc:
-                yield lived, sequence, synced, data
-                place += -(-(_OVERHEAD + length) // BLOCK_BYTES) * BLOCK_BYTES
+        offset, end = start, min(start + HALF_BYTES, len(content))
+        while offset + _OVERHEAD <= end:
+            header = content[offset : offset + _HEADER.size]
+            magic, generation, sequence, synced, length = _HEADER.unpack(header)
+            (crc,) = _CRC.unpack_from(content, offset + _HEADER.size)
+            data = content[offset + _OVERHEAD : offset + _OVERHEAD + length]
+            complete = magic == _MAGIC and offset + _OVERHEAD + length <= end
+            if complete and zlib.crc32(data, zlib.crc32(header)) == crc:
+                yield generation, sequence, synced, data
+                offset += -(-(_OVERHEAD + length) // BLOCK_BYTES) * BLOCK_BYTES
             else:
-                place += BLOCK_BYTES
+                offset += BLOCK_BYTES

@@ -16,8 +16,8 @@ WHERE path = ? ORDER BY id DESC LIMIT ?"""
 MAX_REVISIONS = 1000
 
 
-def read_history(database: Path, path: str, number: int = 0, most: int = 100) -> tuple[Revision, ...]:
-    """Returns up to ``most`` revisions of ``path``, newest first and without their contents.
+def read_history(database: Path, path: str, number: int = 0, limit: int = 100) -> tuple[Revision, ...]:
+    """Returns up to ``limit`` revisions of ``path``, newest first and without their contents.
 
     If ``number`` is given, returns only that revision, including its content.
 
@@ -27,8 +27,8 @@ def read_history(database: Path, path: str, number: int = 0, most: int = 100) ->
     try:
         uri = f"{database.resolve().as_uri()}?mode=ro"
         with contextlib.closing(sqlite3.connect(uri, uri=True, timeout=5)) as connection:
-            wanted = (_ONE, number) if number else (_LIST, max(1, min(most, MAX_REVISIONS)))
-            rows = connection.execute(wanted[0], (path, wanted[1]))
+            query, argument = (_ONE, number) if number else (_LIST, max(1, min(limit, MAX_REVISIONS)))
+            rows = connection.execute(query, (path, argument))
             return tuple(Revision(*row) for row in rows)
     except sqlite3.Error as error:
         raise KvorumError(f"can't read the history of '{path}' from '{database}': {error}") from error

@@ -26,24 +26,24 @@ _MNT_FORCE = 1
 """The flag of umount2(2) that aborts the pending requests, even if the unmount itself then fails."""
 
 
-def end_requests(place: str) -> None:
-    """Abort all requests to the file system mounted at ``place``. The waiting programs get ECONNABORTED."""
-    ctypes.CDLL(None).umount2(os.fsencode(place), _MNT_FORCE)
+def end_requests(mount_point: str) -> None:
+    """Abort all requests to the file system at ``mount_point``. The waiting programs get ECONNABORTED."""
+    ctypes.CDLL(None).umount2(os.fsencode(mount_point), _MNT_FORCE)
 
 
-def main(place: str) -> None:
+def main(mount_point: str) -> None:
     """Wait for the daemon to die, and then abort the pending FUSE requests.
 
     After a normal unmount, the daemon writes a line to this helper's stdin, and the helper simply exits.
     """
 
-    def carry_out(_signal: int, _frame: FrameType | None) -> None:
-        end_requests(place)
+    def on_sigterm(_signal: int, _frame: FrameType | None) -> None:
+        end_requests(mount_point)
         os._exit(0)
 
     for ignored in (signal.SIGINT, signal.SIGHUP):
         signal.signal(ignored, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, carry_out)
+    signal.signal(signal.SIGTERM, on_sigterm)
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
     sys.stdin.readline()
 

@@ -31,9 +31,9 @@ def eio_on_exception(handlers: Handlers) -> Handlers:
 
 def _wrap_handler(handler: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     @functools.wraps(handler)
-    async def answer(*arguments: Any, **named: Any) -> Any:
+    async def answer(*arguments: Any, **keywords: Any) -> Any:
         try:
-            return await handler(*arguments, **named)
+            return await handler(*arguments, **keywords)
         except pyfuse3.FUSEError:
             raise
         except Exception:

@@ -71,12 +71,12 @@ class Attributes:
     def of(self, path: str) -> EntryAttributes:
         """Returns the attributes of ``path``. Raises ``FUSEError`` (ENOENT) if the path does not exist."""
         file, inode = self._tree.read(path), self._inodes.known(path)
-        keepable = file is not None or self._tree.is_directory(path)
-        if not keepable or inode is None or inode in self._changing:
+        cacheable = file is not None or self._tree.is_directory(path)
+        if not cacheable or inode is None or inode in self._changing:
             return self._build(path)
-        kept = self._cache.get(path)
-        if kept is not None and kept[0] is file and kept[1] == inode:
-            return kept[2]
+        cached = self._cache.get(path)
+        if cached is not None and cached[0] is file and cached[1] == inode:
+            return cached[2]
         entry = self._build(path)
         if len(self._cache) >= _CACHE_MAX:
             self._cache.clear()
@@ -95,15 +95,15 @@ class Attributes:
         thousands of names the calls would take a third of the listing's time.
         """
         files, numbers = self._tree.files_by_path, self._inodes.by_path
-        all_kept, changing = self._cache, self._changing
+        cache, changing = self._cache, self._changing
         for name in names:
             path = prefix + name
             file, number = files.get(path), numbers.get(path)
-            kept = all_kept.get(path)
-            if file is None or kept is None:
+            cached = cache.get(path)
+            if file is None or cached is None:
                 pass  # not cached, or a directory, which may have been removed: ask ``of`` below
-            elif kept[0] is file and kept[1] == number and number not in changing:
-                yield kept[3], file, kept[2]
+            elif cached[0] is file and cached[1] == number and number not in changing:
+                yield cached[3], file, cached[2]
                 continue
             try:
                 yield FileNameT(name.encode()), file, self.of(path)
@@ -111,30 +111,30 @@ class Attributes:
                 yield FileNameT(name.encode()), None, None
 
     def _build(self, path: str) -> EntryAttributes:
-        write = 0o222 if self._quorate else 0
+        write_bits = 0o222 if self._quorate else 0
         private = is_hidden(path, self._driver.node)
         entry = EntryAttributes()
         entry.st_uid, entry.st_gid, entry.st_blksize, entry.st_nlink = 0, self.gid, BLOCK, 1
         entry.entry_timeout = entry.attr_timeout = _CACHE_SECONDS
-        when = self._driver.started
+        mtime = self._driver.started
         file: File | None = None
         inode = self._inodes.known(path)
         handle = self._changing.get(inode) if inode is not None else None
         if handle is not None:
-            handle.shown = True
+            handle.attributes_cached = True
         if self._tree.is_directory(path):
-            entry.st_mode = ModeT(stat.S_IFDIR | ((0o700 if private else 0o755) & (0o555 | write)))
+            entry.st_mode = ModeT(stat.S_IFDIR | ((0o700 if private else 0o755) & (0o555 | write_bits)))
             entry.st_nlink = 2
         elif (file := self._tree.read(path)) is not None or (
             handle is not None and handle.uncommitted_content is not None
         ):
-            entry.st_mode = ModeT(stat.S_IFREG | ((0o600 if private else 0o640) & (0o440 | write)))
+            entry.st_mode = ModeT(stat.S_IFREG | ((0o600 if private else 0o640) & (0o440 | write_bits)))
             entry.st_size = len(file.data) if file else 0
-            when = file.mtime if file else when
+            mtime = file.mtime if file else mtime
             if handle is not None and handle.uncommitted_content is not None:
                 entry.st_size = len(handle.uncommitted_content)
         elif path in LINKS:
-            entry.st_mode = ModeT(stat.S_IFLNK | (0o777 & (0o555 | write)))
+            entry.st_mode = ModeT(stat.S_IFLNK | (0o777 & (0o555 | write_bits)))
             entry.st_size = len(link_target(path, self._driver.node))
         elif path in self._virtual.names:
             entry.st_mode = ModeT(stat.S_IFREG | (0o640 if self._virtual.writable(path) else 0o440))
@@ -142,7 +142,7 @@ class Attributes:
             entry.attr_timeout = 0
         else:
             raise FUSEError(errno.ENOENT)
-        return self._finished(entry, self._inodes.number(path), when)
+        return self._complete(entry, self._inodes.number(path), mtime)
 
     def of_removed(self, inode: int, file: File) -> EntryAttributes:
         """Returns the attributes of a deleted file that is still open; ``file`` is its last content."""
@@ -151,13 +151,13 @@ class Attributes:
         entry.entry_timeout = entry.attr_timeout = 0
         entry.st_mode = ModeT(stat.S_IFREG | (0o600 if is_hidden(file.path, self._driver.node) else 0o640))
         handle = self._changing.get(inode)
-        own = handle.uncommitted_content if handle is not None else None
-        entry.st_size = len(file.data if own is None else own)
-        return self._finished(entry, inode, file.mtime)
+        uncommitted = handle.uncommitted_content if handle is not None else None
+        entry.st_size = len(file.data if uncommitted is None else uncommitted)
+        return self._complete(entry, inode, file.mtime)
 
     @staticmethod
-    def _finished(entry: EntryAttributes, inode: int, when: float) -> EntryAttributes:
+    def _complete(entry: EntryAttributes, inode: int, mtime: float) -> EntryAttributes:
         entry.st_ino = InodeT(inode)
         entry.st_blocks = (entry.st_size + 511) // 512
-        entry.st_atime_ns = entry.st_mtime_ns = entry.st_ctime_ns = int(when * 1e9)
+        entry.st_atime_ns = entry.st_mtime_ns = entry.st_ctime_ns = int(mtime * 1e9)
         return entry

@@ -46,7 +46,7 @@ class CorosyncConfValidator:
     def __init__(self, driver: ReplicaDriver, membership: MembershipSource) -> None:
         self._driver = driver
         self._membership = membership
-        self._refused_at = 0
+        self._refused_at_version = 0
         """The ``config_version`` that was current when this node last refused an edit. The refusal is cleared
         when Corosync runs a higher version.
         """
@@ -60,12 +60,13 @@ class CorosyncConfValidator:
         if published.node != self._driver.node:
             return
         if published.key == REFUSED and published.value:
-            newest = self._newest()
-            self._refused_at = newest.config_version if newest else 0
+            newest = self._current_configuration()
+            self._refused_at_version = newest.config_version if newest else 0
         elif (
-            published.key == RUNNING_VERSION_KEY and parse_config_version(published.value) > self._refused_at
+            published.key == RUNNING_VERSION_KEY
+            and parse_config_version(published.value) > self._refused_at_version
         ):
-            self._refused_at = parse_config_version(published.value)
+            self._refused_at_version = parse_config_version(published.value)
             self._forget_refusal()
 
     def _forget_refusal(self) -> None:
@@ -79,11 +80,11 @@ class CorosyncConfValidator:
             return
         errors = self._errors(text) or await _check_with_corosync(text)
         if errors:
-            sentence = "; ".join(errors)
-            log.warning("refused a new corosync.conf: %s; the cluster keeps its present version", sentence)
-            cut = sentence.encode()[:4000].decode(errors="ignore")  # drops half a character at the end
-            self._driver.publish(REFUSED, cut.encode(), REFUSED_SECONDS)
-            raise Refused(sentence)
+            reason = "; ".join(errors)
+            log.warning("refused a new corosync.conf: %s; the cluster keeps its present version", reason)
+            truncated = reason.encode()[:4000].decode(errors="ignore")  # drops half a character at the end
+            self._driver.publish(REFUSED, truncated.encode(), REFUSED_SECONDS)
+            raise Refused(reason)
         self._forget_refusal()
 
     def _new_text(self, operations: Sequence[Operation]) -> str | None:
@@ -99,13 +100,13 @@ class CorosyncConfValidator:
     def _errors(self, text: str) -> tuple[str, ...]:
         """Returns the reasons why ``text`` must not replace the current corosync.conf.
 
-        The method ``_newest`` decides which file counts as the current one.
+        The method ``_current_configuration`` decides which file counts as the current one.
         """
-        old = self._newest()
+        old = self._current_configuration()
         if old is None or text == old.text:
             return ()
         members = self._membership.current.members
-        told = {
+        running_versions = {
             node: value
             for (node, key), (value, _) in self._driver.values.current().items()
             if key == RUNNING_VERSION_KEY
@@ -113,12 +114,12 @@ class CorosyncConfValidator:
         behind = [
             m.name
             for m in members
-            if m.online and parse_config_version(told.get(m.name)) < old.config_version
+            if m.online and parse_config_version(running_versions.get(m.name)) < old.config_version
         ]
-        present = {member.nodeid for member in members if member.online}
-        return judge(old, text, present, behind=behind, kept=True).errors
+        online_ids = {member.nodeid for member in members if member.online}
+        return judge(old, text, online_ids, behind=behind, kept=True).errors
 
-    def _newest(self) -> Configuration | None:
+    def _current_configuration(self) -> Configuration | None:
         """Returns the current corosync.conf, or ``None`` if no usable copy exists.
 
         There are two copies: one in the store, and a local one in /etc/corosync. The local copy matters
@@ -138,21 +139,21 @@ class CorosyncConfValidator:
             log.warning(
                 "can't read '%s' to compare it with the new corosync.conf: %s", self._membership.config, error
             )
-        runs = parse_config_version(
+        running_version = parse_config_version(
             self._driver.values.current().get((self._driver.node, RUNNING_VERSION_KEY), (b"", 0.0))[0]
         )
-        found = []
-        for known in texts:
+        candidates = []
+        for text in texts:
             try:
-                one = Configuration.read(known)
+                configuration = Configuration.read(text)
             except DocumentError as error:
                 log.info(
                     "the new corosync.conf is not compared with an existing copy that is invalid: %s", error
                 )
                 continue
-            if file is None or known == file.text or runs in (-1, one.config_version):
-                found.append(one)
-        return max(found, key=lambda one: one.config_version, default=None)
+            if file is None or text == file.text or running_version in (-1, configuration.config_version):
+                candidates.append(configuration)
+        return max(candidates, key=lambda configuration: configuration.config_version, default=None)
 
 
 def parse_config_version(value: bytes | None) -> int:
@@ -166,5 +167,5 @@ async def _check_with_corosync(text: str) -> tuple[str, ...]:
     The check gets its own asyncio task, because it uses ``asyncio.timeout``. That timeout works only inside a
     task, and FUSE handlers do not run in one.
     """
-    said = await asyncio.ensure_future(check_with_corosync(text))
-    return (said,) if said else ()
+    error = await asyncio.ensure_future(check_with_corosync(text))
+    return (error,) if error else ()

@@ -70,11 +70,11 @@ class Filesystem(pyfuse3.Operations):
         self,
         driver: ReplicaDriver,
         membership: MembershipSource,
-        stalled: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGTERM),
+        on_stalled: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGTERM),
     ) -> None:
         """Set up the file system.
 
-        ``stalled`` is called if the kernel stops accepting cache invalidations. The daemon must then exit.
+        ``on_stalled`` is called if the kernel stops accepting cache invalidations. The daemon must then exit.
         """
         super().__init__()
         self._driver = driver
@@ -87,7 +87,7 @@ class Filesystem(pyfuse3.Operations):
         self._attributes = Attributes(driver, self._virtual, self._inodes, self._handles.changing, quorate)
         self._locks = Locks(driver)
         self._corosync_conf = CorosyncConfValidator(driver, membership)
-        self._cache = KernelCache(driver, self._inodes, self._handles, stalled)
+        self._cache = KernelCache(driver, self._inodes, self._handles, on_stalled)
         self._transactions = Transactions(driver, membership, self._corosync_conf, self._cache)
         shared = driver.tree, self._virtual, self._inodes, self._handles, self._cache
         self._files = OpenFiles(*shared, self._transactions)
@@ -104,13 +104,13 @@ class Filesystem(pyfuse3.Operations):
         self._locks.close()
         self._cache.close()
 
-    def _on_event(self, heard: ListenerEvent) -> None:
-        match heard:
+    def _on_event(self, event: ListenerEvent) -> None:
+        match event:
             case Changed(_, changes, _):
                 for change in changes:
                     self._cache.changed(change)
             case Published():
-                self._corosync_conf.on_published(heard)
+                self._corosync_conf.on_published(event)
             case StatusChanged():
                 quorate = self._membership.current.quorate
                 if quorate != self._attributes.quorate:
@@ -125,7 +125,7 @@ class Filesystem(pyfuse3.Operations):
     async def create(
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, flags: FlagT, ctx: RequestContext
     ) -> tuple[FileInfo, EntryAttributes]:
-        path = self._child(parent_inode, name)
+        path = self._child_path(parent_inode, name)
         self._transactions.need_quorum()
         check_new(self._tree, self._virtual.reserved, path)
         return self._files.create(path, flags, ctx), self._attributes.of(path)
@@ -148,7 +148,7 @@ class Filesystem(pyfuse3.Operations):
     # Attributes
 
     async def lookup(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> EntryAttributes:
-        path = self._child(parent_inode, name)
+        path = self._child_path(parent_inode, name)
         attributes = self._attributes.of(path)
         self._cache.looked_up(attributes.st_ino, path)
         return attributes
@@ -176,9 +176,9 @@ class Filesystem(pyfuse3.Operations):
             if not self._virtual.writable(path):
                 raise FUSEError(errno.EACCES)
             return self._attributes.of(path)  # a shell truncates the file before it writes to it
-        self._transactions.need_quorum(begun=fh is not None)
-        now = self._attributes.of(path)
-        if fields.update_mode and stat.S_IMODE(attr.st_mode) != stat.S_IMODE(now.st_mode):
+        self._transactions.need_quorum(already_open=fh is not None)
+        current = self._attributes.of(path)
+        if fields.update_mode and stat.S_IMODE(attr.st_mode) != stat.S_IMODE(current.st_mode):
             raise FUSEError(errno.EPERM)
         wrong_owner = fields.update_uid and attr.st_uid != 0
         if wrong_owner or (fields.update_gid and attr.st_gid != self._attributes.gid):
@@ -187,7 +187,7 @@ class Filesystem(pyfuse3.Operations):
             await self._files.truncate(path, inode, attr.st_size, fh, ctx)
         if fields.update_mtime and is_lock(path) and self._tree.is_directory(path):
             await self._touch_lock(ctx, path, attr.st_mtime_ns)
-            return now
+            return current
         if fields.update_mtime:
             await self._files.touch(path, inode, attr.st_mtime_ns / 1e9, ctx)
         return self._attributes.of(path)
@@ -254,7 +254,7 @@ class Filesystem(pyfuse3.Operations):
     async def mkdir(
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, ctx: RequestContext
     ) -> EntryAttributes:
-        path = self._child(parent_inode, name)
+        path = self._child_path(parent_inode, name)
         self._transactions.need_quorum()
         check_new(self._tree, self._virtual.reserved, path)
         await self._transactions.commit(requester(ctx), MakeDirectory(path))
@@ -264,7 +264,7 @@ class Filesystem(pyfuse3.Operations):
         return attributes
 
     async def rmdir(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> None:
-        path = self._child(parent_inode, name)
+        path = self._child_path(parent_inode, name)
         self._transactions.need_quorum()
         if not self._tree.is_directory(path):
             raise FUSEError(errno.ENOTDIR if self._tree.read(path) else errno.ENOENT)
@@ -275,7 +275,7 @@ class Filesystem(pyfuse3.Operations):
         self._inodes.removed(path)
 
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> None:
-        path = self._child(parent_inode, name)
+        path = self._child_path(parent_inode, name)
         self._transactions.need_quorum()
         if path in self._virtual.reserved:
             raise FUSEError(errno.EACCES)
@@ -299,23 +299,25 @@ class Filesystem(pyfuse3.Operations):
         flags: FlagT,
         ctx: RequestContext,
     ) -> None:
-        source = self._child(parent_inode_old, name_old)
-        target = self._child(parent_inode_new, name_new)
+        source = self._child_path(parent_inode_old, name_old)
+        target = self._child_path(parent_inode_new, name_new)
         self._transactions.need_quorum()
         if flags & ~pyfuse3.RENAME_NOREPLACE:
             raise FUSEError(errno.EINVAL)
         await self._files.commit_changes_to(source)
-        keep = bool(flags & pyfuse3.RENAME_NOREPLACE)
-        check_rename(self._tree, self._virtual.reserved, source, target, keep)
+        no_replace = bool(flags & pyfuse3.RENAME_NOREPLACE)
+        check_rename(self._tree, self._virtual.reserved, source, target, no_replace)
         if source == target:
             return
-        replaced, overtaken = self._tree.read(target), self._inodes.known(source) is None
+        replaced, source_stale = self._tree.read(target), self._inodes.known(source) is None
         with self._cache.removing(source):
             await self._transactions.commit(requester(ctx), Rename(source, target))
         self._cache.mark_unlinked(target, replaced)
         self._inodes.renamed(source, target)
-        other_mode = is_hidden(source, self._driver.node) != is_hidden(target, self._driver.node)
-        if overtaken or other_mode:  # the kernel's cached entry is out of date, and would move to the target
+        mode_changes = is_hidden(source, self._driver.node) != is_hidden(target, self._driver.node)
+        if (
+            source_stale or mode_changes
+        ):  # the kernel's cached entry is out of date, and would move to the target
             self._cache.notify_entry(target)
 
     async def _refuse(self, *_: Any, **__: Any) -> Any:
@@ -325,7 +327,7 @@ class Filesystem(pyfuse3.Operations):
 
     link = symlink = mknod = _refuse
 
-    def _child(self, parent: int, name: bytes) -> str:
+    def _child_path(self, parent: int, name: bytes) -> str:
         directory = self._inodes.existing(parent)
         try:
             text = name.decode()

@@ -27,7 +27,7 @@ class Handle:
     inode: int
     content: bytes = b""
     """For a virtual file, the content that was generated when the file was opened."""
-    fixed: bool = False
+    virtual: bool = False
     """Whether this is a virtual file, which is read from ``content``."""
     who: str = ""
     """The process that opened the file for writing, to be recorded as the author in the history. Empty for a
@@ -51,13 +51,13 @@ class Handle:
     """
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
-    alone: bool = False
+    sole_writer: bool = False
     """Whether all of the file's content comes from writes through this handle.
 
     If so, the kernel has seen all of the data. This is the case if a write-only open(2) created or truncated
     the file, and no other handle has the file open.
     """
-    shown: bool = True
+    attributes_cached: bool = True
     """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""
     commits: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False, compare=False)
     """A lock that is held during a commit. A concurrent close or sync waits on it until the commit ends."""
@@ -81,7 +81,7 @@ class Handle:
         The cache is valid if ``data`` is exactly what this handle wrote, no other handle had the file open,
         and the kernel has not cached the file's attributes since the last write.
         """
-        return self.alone and not self.shown and (self.buffer or b"") == data
+        return self.sole_writer and not self.attributes_cached and (self.buffer or b"") == data
 
     def write(self, offset: int, data: bytes, base: bytes) -> None:
         """Write ``data`` into the buffer at ``offset``, and fill any gap before it with zeros.
@@ -93,7 +93,7 @@ class Handle:
         if offset > len(buffer):
             buffer.extend(bytes(offset - len(buffer)))
         buffer[offset : offset + len(data)] = data
-        self.written, self.failed, self.shown = True, False, False
+        self.written, self.failed, self.attributes_cached = True, False, False
 
     def truncate(self, size: int, base: bytes) -> None:
         """Truncate or extend the buffer to ``size`` bytes."""
@@ -109,7 +109,7 @@ class Handle:
         self.written = False
         self.pending = False
         self.mtime = None
-        self.alone = False
+        self.sole_writer = False
 
     def _writable_buffer(self, base: bytes) -> bytearray:
         buffer = self.uncommitted_content
@@ -125,13 +125,13 @@ class Handles:
         self.by_number: dict[int, Handle] = {}
         self.changing: dict[int, Handle] = {}
         """Maps each inode with uncommitted changes to the handle that last wrote to it."""
-        self._last = 1
+        self._last_number = 1
 
     def add(self, handle: Handle) -> int:
         """Register the handle; returns the number by which the kernel refers to it."""
-        self._last += 1
-        self.by_number[self._last] = handle
-        return self._last
+        self._last_number += 1
+        self.by_number[self._last_number] = handle
+        return self._last_number
 
     def is_open(self, inode: int) -> bool:
         """Returns whether a program has the file open."""

@@ -17,14 +17,14 @@ class Inodes:
         self._paths: dict[int, str] = {ROOT: ""}
         self._numbers: dict[str, int] = {"": ROOT}
         self._lookups: dict[int, int] = {}
-        self._next = ROOT + 1
+        self._next_number = ROOT + 1
 
     def number(self, path: str) -> int:
         """Returns the inode number of a path. A path without a number gets a new one."""
         number = self._numbers.get(path)
         if number is None:
-            number = self._next
-            self._next += 1
+            number = self._next_number
+            self._next_number += 1
             self._numbers[path] = number
             self._paths[number] = path
         return number
@@ -64,9 +64,9 @@ class Inodes:
 
     def forget(self, number: int, count: int) -> bool:
         """Decrease an inode's lookup count by ``count``; returns whether the kernel has now forgotten it."""
-        left = self._lookups.get(number, 0) - count
-        if left > 0:
-            self._lookups[number] = left
+        remaining = self._lookups.get(number, 0) - count
+        if remaining > 0:
+            self._lookups[number] = remaining
             return False
         self._lookups.pop(number, None)
         path = self._paths.get(number)

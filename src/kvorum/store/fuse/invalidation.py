@@ -36,40 +36,40 @@ to run the notification thread.
 
 
 class Invalidation:
-    """A bounded queue of notifications. ``stalled`` is called once if the kernel stops accepting them."""
+    """A bounded queue of notifications. ``on_stalled`` is called once if the kernel stops accepting them."""
 
-    def __init__(self, stalled: Callable[[], None]) -> None:
+    def __init__(self, on_stalled: Callable[[], None]) -> None:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._stalled = stalled
+        self._on_stalled = on_stalled
         self._loop = asyncio.get_running_loop()
         self._stall_timer: asyncio.TimerHandle | None = None
-        self._unfinished: tuple[float | None, int] = (None, 0)
+        self._last_check: tuple[float | None, int] = (None, 0)
         """The result of the last check for a stuck notification, as a pair.
 
-        The first item is the start time (``_began``) of the notification that was in progress. The second
-        item counts how many checks in a row have found that same notification.
+        The first item is the start time (``_started_at``) of the notification that was in progress. The
+        second item counts how many checks in a row have found that same notification.
         """
-        self._began: float | None = None
+        self._started_at: float | None = None
         """The start time of the notification that is in progress."""
         self._given_up = False
-        self._put = self._taken = 0
-        """Two counters. ``_put`` counts the notifications that were queued, and ``_taken`` counts those that
-        the kernel has processed.
+        self._queued_count = self._processed_count = 0
+        """Two counters. ``_queued_count`` counts the notifications that were queued, and ``_processed_count``
+        counts those that the kernel has processed.
         """
-        self._awaited = 0
-        """The number of notifications that the kernel must have processed (``_taken``) before
+        self._last_awaited = 0
+        """The number of notifications that the kernel must have processed (``_processed_count``) before
         ``when_processed`` runs a new callback.
         """
-        self._unawaited = 0
+        self._last_unawaited = 0
         """The number of the last notification that may get stuck in the kernel because of a pending request.
-        Notifications are numbered by ``_put``.
+        Notifications are numbered by ``_queued_count``.
 
         ``when_processed`` waits neither for that notification nor for those that are stuck behind it in the
         queue.
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
-        """The number of processed notifications (``_taken``) at which the next callback is due.
+        """The number of processed notifications (``_processed_count``) at which the next callback is due.
 
         The thread wakes the event loop when it reaches this number.
         """
@@ -85,29 +85,29 @@ class Invalidation:
         the queue.
         """
         if self._queue.qsize() < QUEUE_MAX:
-            self._put += 1
+            self._queued_count += 1
             if not awaited:
-                self._unawaited = self._put
-            elif self._taken >= self._unawaited:
-                self._awaited = self._put
+                self._last_unawaited = self._queued_count
+            elif self._processed_count >= self._last_unawaited:
+                self._last_awaited = self._queued_count
             self._queue.put(notify)
         else:
             self._give_up()
         if self._stall_timer is None and not self._given_up:
             self._schedule_stall_check()
 
-    def when_processed(self, then: Callable[[], None]) -> None:
-        """Call ``then`` once the kernel has processed the notifications queued so far.
+    def when_processed(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` once the kernel has processed the notifications queued so far.
 
         The wait lasts at most ``WAIT_SECONDS``. Notifications that may be blocked are not waited for (see
         ``put``). The callbacks run in the order in which they were registered.
         """
-        if not self._waiting and self._taken >= self._awaited:
-            then()
+        if not self._waiting and self._processed_count >= self._last_awaited:
+            callback()
             return
-        self._waiting.append((self._awaited, then))
+        self._waiting.append((self._last_awaited, callback))
         if self._wait_timer is None:
-            self._wait_timer = self._loop.call_later(WAIT_SECONDS, self._release)
+            self._wait_timer = self._loop.call_later(WAIT_SECONDS, self._run_all_callbacks)
         self._run_due_callbacks()
 
     def close(self) -> None:
@@ -123,9 +123,9 @@ class Invalidation:
         This avoids a circular wait: a callback waits for a notification, the notification waits in the kernel
         for a new request to finish, and the request waits for the callback.
         """
-        self._awaited, self._unawaited = 0, self._put
+        self._last_awaited, self._last_unawaited = 0, self._queued_count
         if self._waiting:
-            self._release()
+            self._run_all_callbacks()
 
     def _run_due_callbacks(self) -> None:
         """Call each callback whose notifications the kernel has processed.
@@ -133,32 +133,32 @@ class Invalidation:
         If a callback has to wait longer, set ``_wake_at``, so that the thread wakes the event loop for it.
         """
         while self._waiting:
-            self._wake_at, then = self._waiting[0]
-            if self._taken < self._wake_at:
+            self._wake_at, callback = self._waiting[0]
+            if self._processed_count < self._wake_at:
                 return
             del self._waiting[0]
-            then()
-        self._release()
+            callback()
+        self._run_all_callbacks()
 
-    def _release(self) -> None:
+    def _run_all_callbacks(self) -> None:
         waiting, self._waiting, self._wake_at = self._waiting, [], None
         if self._wait_timer is not None:
             self._wait_timer.cancel()
             self._wait_timer = None
-        for _, then in waiting:
-            then()
+        for _, callback in waiting:
+            callback()
 
     def _schedule_stall_check(self) -> None:
         self._stall_timer = self._loop.call_later(STALL_SECONDS / _STALL_CHECKS, self._check_stall)
 
     def _check_stall(self) -> None:
         self._stall_timer = None
-        began = self._began
-        last, found = self._unfinished
-        self._unfinished = began, found + 1 if began is not None and began == last else 1
-        if began is not None and self._unfinished[1] > _STALL_CHECKS:
+        started_at = self._started_at
+        previous, checks = self._last_check
+        self._last_check = started_at, checks + 1 if started_at is not None and started_at == previous else 1
+        if started_at is not None and self._last_check[1] > _STALL_CHECKS:
             self._give_up()
-        elif began is not None or not self._queue.empty():
+        elif started_at is not None or not self._queue.empty():
             self._schedule_stall_check()
 
     def _give_up(self) -> None:
@@ -167,11 +167,11 @@ class Invalidation:
             log.critical(
                 "the kernel does not accept notifications; unmounting /etc/pve and restarting the store"
             )
-            self._stalled()
+            self._on_stalled()
 
     def _run(self) -> None:
         while (notify := self._queue.get()) is not None:
-            self._began = time.monotonic()
+            self._started_at = time.monotonic()
             try:
                 notify()
             except FileNotFoundError:
@@ -179,9 +179,9 @@ class Invalidation:
             except OSError as error:
                 log.warning("the kernel refused a notification: %s", error)
             finally:
-                self._began = None
-                self._taken += 1
-                if self._wake_at is not None and self._taken >= self._wake_at:
+                self._started_at = None
+                self._processed_count += 1
+                if self._wake_at is not None and self._processed_count >= self._wake_at:
                     self._wake()
 
     def _wake(self) -> None:

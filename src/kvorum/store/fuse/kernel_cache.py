@@ -26,11 +26,11 @@ class KernelCache:
     """Tracks the inodes that the kernel knows, and invalidates its cache when their files change."""
 
     def __init__(
-        self, driver: ReplicaDriver, inodes: Inodes, handles: Handles, stalled: Callable[[], None]
+        self, driver: ReplicaDriver, inodes: Inodes, handles: Handles, on_stalled: Callable[[], None]
     ) -> None:
         """Start the thread that sends notifications to the kernel.
 
-        ``stalled`` is called if the kernel stops accepting them. The daemon must then exit.
+        ``on_stalled`` is called if the kernel stops accepting them. The daemon must then exit.
         """
         self._driver = driver
         self._tree = driver.tree
@@ -56,7 +56,7 @@ class KernelCache:
 
         Each path maps to ``True`` if a notification about it was skipped, else to ``False``.
         """
-        self._invalidation = Invalidation(stalled)
+        self._invalidation = Invalidation(on_stalled)
         driver.set_sync_barrier(self._invalidation.when_processed)
 
     def close(self) -> None:
@@ -133,7 +133,7 @@ class KernelCache:
         inode = self._inodes.known(change.path)
         if inode is None:
             return
-        if not self._replaced(inode, change) and (change.file is not None or change.directory):
+        if not self._replace_inode_if_needed(inode, change) and (change.file is not None or change.directory):
             handle = self._handles.changing.get(inode)
             if handle is None or change.file is None or not handle.known_to_kernel(change.file.data):
                 self._notify_inode(inode, attributes_only=False)
@@ -142,8 +142,8 @@ class KernelCache:
         else:
             self.notify_entry(change.path)
 
-    def _replaced(self, inode: int, change: Change) -> bool:
-        """Give the changed path a new inode if necessary. Returns whether it did.
+    def _replace_inode_if_needed(self, inode: int, change: Change) -> bool:
+        """Give the changed path a new inode if necessary. Returns whether the path got a new inode.
 
         If the old inode were changed in place, a reader could get a mix of the old and the new content. This
         would affect programs that already have the file open, and programs that open it before the kernel has
@@ -172,10 +172,12 @@ class KernelCache:
     def notify_entry(self, path: str) -> None:
         """Tell the kernel to drop its cached directory entry for ``path``."""
         parent, _, name = path.rpartition("/")
-        above = self._inodes.known(parent)
-        if above is not None:
-            entry = functools.partial(pyfuse3.invalidate_entry, InodeT(above), FileNameT(name.encode()))
-            self._invalidation.put(entry, awaited=parent not in self._locked)
+        parent_inode = self._inodes.known(parent)
+        if parent_inode is not None:
+            notify = functools.partial(
+                pyfuse3.invalidate_entry, InodeT(parent_inode), FileNameT(name.encode())
+            )
+            self._invalidation.put(notify, awaited=parent not in self._locked)
 
     def notify_content(self, inode: int) -> None:
         """Tell the kernel to drop the cached content and attributes of a file."""

@@ -29,9 +29,9 @@ _END_DEADLINE_S = 10.0
 
 @contextlib.asynccontextmanager
 async def mounted(
-    driver: ReplicaDriver, membership: MembershipSource, place: Path, *, guarded: bool = False
+    driver: ReplicaDriver, membership: MembershipSource, path: Path, *, guarded: bool = False
 ) -> AsyncIterator[None]:
-    """Mount the store at ``place`` while the context is open. A process can have only one mount.
+    """Mount the store at ``path`` while the context is open. A process can have only one mount.
 
     With ``guarded``, the mount point is protected against writes whenever the store is not mounted. Raises
     ``KvorumError`` if the store can't be mounted.
@@ -39,39 +39,39 @@ async def mounted(
     If someone else unmounts the file system, this process sends itself SIGTERM. Leaving the context then
     raises ``KvorumError``, so that systemd restarts the daemon.
     """
-    await _unmount(place)
+    await _remove_stale_mounts(path)
     if guarded:
-        await asyncio.to_thread(mount_point.guard, place, driver.database.parent)
+        await asyncio.to_thread(mount_point.guard, path, driver.database.parent)
     else:
-        await asyncio.to_thread(place.mkdir, parents=True, exist_ok=True)
+        await asyncio.to_thread(path.mkdir, parents=True, exist_ok=True)
     pyfuse3.asyncio.enable()
     FuseWorkers().install()
     closing = lost = False
 
-    def lose() -> None:
+    def on_mount_lost() -> None:
         nonlocal lost
         if not closing and not lost:
             lost = True
             os.kill(os.getpid(), signal.SIGTERM)
 
     def abort_requests() -> None:
-        abort.end_requests(str(place))
-        lose()  # don't wait for the task below: it never ends if a request's handler hangs
+        abort.end_requests(str(path))
+        on_mount_lost()  # don't wait for the task below: it never ends if a request's handler hangs
 
     filesystem = Filesystem(driver, membership, abort_requests)
     options = {*pyfuse3.default_options, "fsname=kvorum", "default_permissions", "allow_other"}
     if os.getuid() != 0:
         options.discard("allow_other")
     try:
-        pyfuse3.init(filesystem, str(place), options)
+        pyfuse3.init(filesystem, str(path), options)
     except RuntimeError as error:
         filesystem.close()
         raise KvorumError(
-            f"can't mount '{place}': {error}; check that /dev/fuse exists and that pve-cluster runs as root"
+            f"can't mount '{path}': {error}; check that /dev/fuse exists and that pve-cluster runs as root"
         ) from error
     task = asyncio.get_running_loop().create_task(pyfuse3.main())
-    task.add_done_callback(lambda _: lose())
-    with _abort_on_death(place):
+    task.add_done_callback(lambda _: on_mount_lost())
+    with _abort_on_death(path):
         try:
             yield
         finally:
@@ -83,21 +83,21 @@ async def mounted(
             if done:
                 pyfuse3.close(unmount=True)
             else:
-                log.error("requests on '%s' did not end within %g s; aborting them", place, _END_DEADLINE_S)
-                await asyncio.to_thread(abort.end_requests, str(place))
-                await _detach(place)
+                log.error("requests on '%s' did not end within %g s; aborting them", path, _END_DEADLINE_S)
+                await asyncio.to_thread(abort.end_requests, str(path))
+                await _detach(path)
     if lost:
-        await _unmount(place)  # libfuse does not remove a mount whose connection has ended
-        raise KvorumError(f"'{place}' was unmounted while the store was running; restart pve-cluster")
+        await _remove_stale_mounts(path)  # libfuse does not remove a mount whose connection has ended
+        raise KvorumError(f"'{path}' was unmounted while the store was running; restart pve-cluster")
 
 
 @contextlib.contextmanager
-def _abort_on_death(place: Path) -> Iterator[None]:
+def _abort_on_death(path: Path) -> Iterator[None]:
     """Run ``abort.py`` as a helper process while the context is open.
 
     If the store's daemon dies, the helper aborts all pending FUSE requests.
     """
-    argv = [sys.executable, "-I", "-S", abort.__file__, str(place)]
+    argv = [sys.executable, "-I", "-S", abort.__file__, str(path)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
         assert process.stdin is not None
         try:
@@ -108,23 +108,23 @@ def _abort_on_death(place: Path) -> Iterator[None]:
                 process.stdin.flush()
 
 
-async def _unmount(place: Path) -> None:
-    """Remove the stale mounts that killed daemons have left at ``place``. Accessing them gives ENOTCONN.
+async def _remove_stale_mounts(path: Path) -> None:
+    """Remove the stale mounts that killed daemons have left at ``path``. Accessing them gives ENOTCONN.
 
     The mounts are looked up in mountinfo, because the kernel may answer ``stat`` from its cache.
     """
-    for _ in range(await asyncio.to_thread(_count_mounts, place)):
-        await _detach(place)
+    for _ in range(await asyncio.to_thread(_count_mounts, path)):
+        await _detach(path)
 
 
-def _count_mounts(place: Path) -> int:
-    """Returns how many FUSE mounts are at ``place`` (proc_pid_mountinfo(5)). This call blocks."""
-    found = 0
+def _count_mounts(path: Path) -> int:
+    """Returns how many FUSE mounts are at ``path`` (proc_pid_mountinfo(5)). This call blocks."""
+    count = 0
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         mount, _, kind = line.partition(" - ")
-        found += mount.split()[4] == str(place) and kind.startswith("fuse")
-    return found
+        count += mount.split()[4] == str(path) and kind.startswith("fuse")
+    return count
 
 
-async def _detach(place: Path) -> None:
-    await asyncio.to_thread(subprocess.run, ["umount", "-l", str(place)], check=False, timeout=10)
+async def _detach(path: Path) -> None:
+    await asyncio.to_thread(subprocess.run, ["umount", "-l", str(path)], check=False, timeout=10)

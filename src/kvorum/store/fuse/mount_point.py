@@ -36,92 +36,94 @@ A stray file is one that was written to the mount point while the store was not 
 """
 
 
-def guard(place: Path, aside: Path) -> None:
-    """Protect the mount point ``place`` against writes while the store is not mounted.
+def guard(mount_point: Path, rescue_dir: Path) -> None:
+    """Protect ``mount_point`` against writes while the store is not mounted.
 
-    Any files in ``place`` are moved to a new folder under ``aside``, and their names are logged.
+    Any files in ``mount_point`` are moved to a new folder under ``rescue_dir``, and their names are logged.
     """
-    if os.path.ismount(place):
+    if os.path.ismount(mount_point):
         return  # an earlier start has already mounted the empty file system
     try:
-        place.mkdir(parents=True, exist_ok=True)
-        if any(place.iterdir()):
+        mount_point.mkdir(parents=True, exist_ok=True)
+        if any(mount_point.iterdir()):
             with contextlib.suppress(OSError):
-                _set_immutable(place, False)
-            _move_aside(place, aside / time.strftime("written-without-store-%Y%m%d-%H%M%S"))
-        _protect(place)
+                _set_immutable(mount_point, False)
+            _move_aside(mount_point, rescue_dir / time.strftime("written-without-store-%Y%m%d-%H%M%S"))
+        _protect(mount_point)
     except OSError as error:
         if error.errno != errno.EROFS:  # a read-only file system needs no protection
             log.warning(
-                "'%s' is not protected against writes while the store is not running: %s", place, error
+                "'%s' is not protected against writes while the store is not running: %s", mount_point, error
             )
 
 
-def _move_aside(place: Path, kept: Path) -> None:
-    names = list(_files(place))
-    kept.mkdir(mode=0o700, parents=True)
-    for entry in list(place.iterdir()):
-        shutil.move(entry, kept / entry.name)
-    listed = ", ".join(names[:_MAX_NAMED]) + (
+def _move_aside(mount_point: Path, target: Path) -> None:
+    names = list(_files(mount_point))
+    target.mkdir(mode=0o700, parents=True)
+    for entry in list(mount_point.iterdir()):
+        shutil.move(entry, target / entry.name)
+    name_list = ", ".join(names[:_MAX_NAMED]) + (
         f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
     )
     log.warning(
         "%d files were written to '%s' while the store was not running, so the cluster does not have "
         "them: %s; they are saved in '%s'. Copy back the ones that you need",
         len(names),
-        place,
-        listed,
-        kept,
+        mount_point,
+        name_list,
+        target,
     )
 
 
-def _files(place: Path) -> Iterator[str]:
-    for folder, _, names in os.walk(place):
+def _files(mount_point: Path) -> Iterator[str]:
+    for folder, _, names in os.walk(mount_point):
         for name in sorted(names):
-            yield str((Path(folder) / name).relative_to(place))
+            yield str((Path(folder) / name).relative_to(mount_point))
 
 
-def _protect(place: Path) -> None:
+def _protect(mount_point: Path) -> None:
     try:
-        _set_immutable(place, True)
+        _set_immutable(mount_point, True)
     except OSError as error:
         if error.errno == errno.EROFS:
             raise
-        log.info("can't make '%s' immutable (%s); mounting an empty file system there instead", place, error)
-        _mount_empty(place)
+        log.info(
+            "can't make '%s' immutable (%s); mounting an empty file system there instead", mount_point, error
+        )
+        _mount_empty(mount_point)
 
 
-def _set_immutable(place: Path, immutable: bool) -> None:
-    descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _set_immutable(mount_point: Path, immutable: bool) -> None:
+    descriptor = os.open(mount_point, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         flags = array.array("L", [0])
         fcntl.ioctl(descriptor, _GET_FLAGS, flags)
-        wanted = flags[0] | _IMMUTABLE if immutable else flags[0] & ~_IMMUTABLE
-        if wanted != flags[0]:
-            fcntl.ioctl(descriptor, _SET_FLAGS, array.array("L", [wanted]))
+        new_flags = flags[0] | _IMMUTABLE if immutable else flags[0] & ~_IMMUTABLE
+        if new_flags != flags[0]:
+            fcntl.ioctl(descriptor, _SET_FLAGS, array.array("L", [new_flags]))
     finally:
         os.close(descriptor)
 
 
-def _mount_empty(place: Path) -> None:
+def _mount_empty(mount_point: Path) -> None:
     flags = _MS_RDONLY | _MS_NOSUID | _MS_NODEV | _MS_NOEXEC
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.mount(b"kvorum-is-down", os.fsencode(place), b"tmpfs", flags, b"size=4k,mode=755"):
+    if libc.mount(b"kvorum-is-down", os.fsencode(mount_point), b"tmpfs", flags, b"size=4k,mode=755"):
         number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(place))
+        raise OSError(number, os.strerror(number), str(mount_point))
 
 
-def free(place: Path) -> None:
-    """Unmount ``place`` and make it an ordinary, writable folder.
+def free(mount_point: Path) -> None:
+    """Unmount ``mount_point`` and make it an ordinary, writable folder.
 
     This runs when Kvorum's package is uninstalled.
     """
     libc = ctypes.CDLL(None)
-    while libc.umount2(os.fsencode(place), _MNT_DETACH) == 0:
+    while libc.umount2(os.fsencode(mount_point), _MNT_DETACH) == 0:
         pass
-    if place.is_dir():
+    if mount_point.is_dir():
         with contextlib.suppress(OSError):  # a file system without such flags
-            _set_immutable(place, False)
+            _set_immutable(mount_point, False)
 
 
 if __name__ == "__main__":

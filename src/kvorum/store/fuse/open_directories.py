@@ -16,7 +16,10 @@ from kvorum.store.tree import Tree
 
 
 class OpenDirectories:
-    """The directories that programs are listing."""
+    """Holds the directories that programs are listing.
+
+    In all methods, ``fh`` is the number by which the kernel refers to an open directory.
+    """
 
     def __init__(
         self,
@@ -44,31 +47,31 @@ class OpenDirectories:
         names = list(self._tree.names(path))
         if not path:
             names += [name for name in self._virtual.reserved if name not in names]
-        number = self._handles.add(Handle(inode))
-        self._names[number] = names
-        return FileHandleT(number)
+        fh = self._handles.add(Handle(inode))
+        self._names[fh] = names
+        return FileHandleT(fh)
 
-    def read(self, number: int, start: int, token: ReaddirToken) -> None:
+    def read(self, fh: int, start: int, token: ReaddirToken) -> None:
         """Send the kernel the directory's names with their attributes, beginning at the index ``start``.
 
         The reply ends when the kernel's buffer is full.
         """
-        directory = self._inodes.path(self._handles.by_number[number].inode)
+        directory = self._inodes.path(self._handles.by_number[fh].inode)
         prefix = f"{directory}/" if directory else ""
-        reply, shown, inodes = pyfuse3.readdir_reply, self._cache.cached_files, []
+        reply, cached_files, inodes = pyfuse3.readdir_reply, self._cache.cached_files, []
         index = start
-        for name, file, entry in self._attributes.listed(prefix, self._names[number][start:]):
+        for name, file, entry in self._attributes.listed(prefix, self._names[fh][start:]):
             index += 1
             if entry is None:
                 continue  # removed since the directory was opened
             if not reply(token, name, entry, index):
                 break
-            found = entry.st_ino
-            inodes.append(found)
+            inode = entry.st_ino
+            inodes.append(inode)
             if file is not None:
-                shown[found] = file
+                cached_files[inode] = file
         self._inodes.looked_up(*inodes)
 
-    def release(self, number: int) -> None:
+    def release(self, fh: int) -> None:
         """Forget a listing."""
-        del self._names[number], self._handles.by_number[number]
+        del self._names[fh], self._handles.by_number[fh]

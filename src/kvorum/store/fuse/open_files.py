@@ -27,7 +27,10 @@ _WRITING = os.O_WRONLY | os.O_RDWR
 
 
 class OpenFiles:
-    """The files that programs have open, and what they have written to them."""
+    """Holds the files that programs have open, with their uncommitted changes.
+
+    In all methods, ``fh`` is the number by which the kernel refers to an open file's ``Handle``.
+    """
 
     def __init__(
         self,
@@ -67,86 +70,86 @@ class OpenFiles:
     def open(self, inode: int, flags: int, ctx: RequestContext) -> FileInfo:
         """Open a file. For a virtual file, the handle keeps a snapshot of the current content."""
         if inode in self._cache.removed and not flags & _WRITING:
-            return self._opened(Handle(inode))
+            return self._register(Handle(inode))
         path = self._inodes.existing(inode)
         if path in self._virtual.names:
             if flags & _WRITING and not self._virtual.writable(path):
                 raise FUSEError(errno.EACCES)
-            number = self._handles.add(Handle(inode, self._virtual.content(path), fixed=True))
-            return FileInfo(fh=FileHandleT(number), direct_io=True)
-        if (changing := self._handles.changing.get(inode)) is not None:
-            changing.alone = False
+            fh = self._handles.add(Handle(inode, self._virtual.content(path), virtual=True))
+            return FileInfo(fh=FileHandleT(fh), direct_io=True)
+        if (writer := self._handles.changing.get(inode)) is not None:
+            writer.sole_writer = False
         if not flags & _WRITING:
-            return self._opened(Handle(inode))
+            return self._register(Handle(inode))
         self._transactions.need_quorum()
         handle = Handle(inode, who=requester(ctx))
         if flags & os.O_TRUNC:
             handle.buffer, handle.pending = bytearray(), True
-            handle.alone = _only_writes(flags) and not self._handles.is_open(inode)
+            handle.sole_writer = _only_writes(flags) and not self._handles.is_open(inode)
             self._handles.changing[inode] = handle
-        return self._opened(handle)
+        return self._register(handle)
 
     def create(self, path: str, flags: int, ctx: RequestContext) -> FileInfo:
         """Create and open a new file. The other nodes see the file only after it is closed."""
         self._inodes.removed(path)
         inode = self._inodes.number(path)
         handle = Handle(
-            inode, who=requester(ctx), buffer=bytearray(), pending=True, alone=_only_writes(flags)
+            inode, who=requester(ctx), buffer=bytearray(), pending=True, sole_writer=_only_writes(flags)
         )
         self._handles.changing[inode] = handle
-        info = self._opened(handle)
+        info = self._register(handle)
         self._inodes.looked_up(inode)
         return info
 
-    def _opened(self, handle: Handle) -> FileInfo:
+    def _register(self, handle: Handle) -> FileInfo:
         return FileInfo(fh=FileHandleT(self._handles.add(handle)), keep_cache=True)
 
-    def read(self, number: int, offset: int, size: int) -> bytes:
+    def read(self, fh: int, offset: int, size: int) -> bytes:
         """Read from the handle's uncommitted buffer if it has one, else from the file's current content."""
-        handle = self._handles.by_number[number]
+        handle = self._handles.by_number[fh]
         content: bytes | bytearray
-        if handle.fixed:
+        if handle.virtual:
             content = handle.content
         else:
-            own = handle.uncommitted_content
-            content = self._cache.content(handle.inode) if own is None else own
+            uncommitted = handle.uncommitted_content
+            content = self._cache.content(handle.inode) if uncommitted is None else uncommitted
         return bytes(content[offset : offset + size])
 
-    def write(self, number: int, offset: int, data: bytes) -> int:
+    def write(self, fh: int, offset: int, data: bytes) -> int:
         """Buffer the written data in the handle, where it stays until the next commit."""
-        handle = self._handles.by_number[number]
-        if handle.fixed:
+        handle = self._handles.by_number[fh]
+        if handle.virtual:
             if not self._virtual.write(self._inodes.existing(handle.inode), data):
                 raise FUSEError(errno.EINVAL)
             return len(data)
         if handle.refusal:
             raise FUSEError(handle.refusal)
-        present, own = self._cache.content(handle.inode), handle.uncommitted_content
-        size = max(len(present if own is None else own), offset + len(data))
+        stored, uncommitted = self._cache.content(handle.inode), handle.uncommitted_content
+        size = max(len(stored if uncommitted is None else uncommitted), offset + len(data))
         try:
-            self._transactions.need_quorum(begun=True)
+            self._transactions.need_quorum(already_open=True)
             check_guest(self._tree, self._inodes.path(handle.inode) or "", "")
-            check_size(self._tree, len(present), size)
+            check_size(self._tree, len(stored), size)
         except FUSEError as error:
             if handle.dirty and not handle.committing:
                 handle.refusal = error.errno
             raise
-        handle.write(offset, data, present)
+        handle.write(offset, data, stored)
         self._handles.changing[handle.inode] = handle
         return len(data)
 
-    async def flush(self, number: int) -> None:
+    async def flush(self, fh: int) -> None:
         """Commit what was written, when a program closes one of its descriptors."""
-        handle = self._handles.by_number[number]
+        handle = self._handles.by_number[fh]
         async with handle.commits:
             if handle.written or handle.refusal:
                 handle.failed = True
                 await self._commit(handle)
                 handle.failed = False
 
-    async def fsync(self, number: int) -> None:
-        """Commit all changes."""
-        handle = self._handles.by_number[number]
+    async def fsync(self, fh: int) -> None:
+        """Commit all uncommitted changes of the handle."""
+        handle = self._handles.by_number[fh]
         async with handle.commits:
             if handle.dirty:
                 await self._commit(handle)
@@ -160,9 +163,9 @@ class OpenFiles:
                 if handle.dirty:
                     await self._commit(handle)
 
-    async def release(self, number: int) -> None:
+    async def release(self, fh: int) -> None:
         """Commit any remaining changes and forget the handle. Called when the last descriptor is closed."""
-        handle = self._handles.by_number[number]
+        handle = self._handles.by_number[fh]
         try:
             async with handle.commits:
                 if handle.dirty and not handle.failed:
@@ -173,7 +176,7 @@ class OpenFiles:
                 "'%s' was closed, but its changes could not be saved: %s", path, os.strerror(error.errno)
             )
         finally:
-            del self._handles.by_number[number]
+            del self._handles.by_number[fh]
             if self._handles.changing.get(handle.inode) is handle:
                 del self._handles.changing[handle.inode]
             if handle.dirty:  # the kernel's cache may hold data that never reached the store
@@ -194,12 +197,10 @@ class OpenFiles:
             self._inodes.removed(path)
             self._cache.notify_entry(path)
 
-    async def truncate(
-        self, path: str, inode: int, size: int, number: int | None, ctx: RequestContext
-    ) -> None:
-        """Change the file's size. ``number`` is the program's handle, or ``None`` for a truncate by path."""
+    async def truncate(self, path: str, inode: int, size: int, fh: int | None, ctx: RequestContext) -> None:
+        """Change the file's size. ``fh`` is the program's handle, or ``None`` for a truncate by path."""
         check_size(self._tree, len(self._cache.content(inode)), size)
-        handle = self._handles.by_number.get(number) if number is not None else None
+        handle = self._handles.by_number.get(fh) if fh is not None else None
         if handle is None:
             handle = self._handles.changing.get(inode)
         if handle is not None:
@@ -256,7 +257,7 @@ class OpenFiles:
 def _only_writes(flags: int) -> bool:
     """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    ``Handle.alone`` needs this guarantee. It assumes that the kernel drops a file's cached attributes at each
-    write, but the kernel does not always do so after a write through mmap.
+    ``Handle.sole_writer`` needs this guarantee. It assumes that the kernel drops a file's cached attributes
+    at each write, but the kernel does not always do so after a write through mmap.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

@@ -44,15 +44,18 @@ def check_guest(tree: Tree, path: str, source: str) -> None:
         raise FUSEError(errno.EEXIST)
 
 
-def check_rename(tree: Tree, reserved: Collection[str], source: str, target: str, keep: bool) -> None:
-    """Raise EACCES, ENOENT, EEXIST, EISDIR or ENOTEMPTY unless ``source`` can be moved to ``target``."""
+def check_rename(tree: Tree, reserved: Collection[str], source: str, target: str, no_replace: bool) -> None:
+    """Raise EACCES, ENOENT, EEXIST, EISDIR or ENOTEMPTY unless ``source`` can be moved to ``target``.
+
+    With ``no_replace``, ``target`` must not exist (RENAME_NOREPLACE).
+    """
     if source in reserved or target in reserved:
         raise FUSEError(errno.EACCES)
     if tree.is_directory(source) and (is_lock(source) or is_lock(target)):
         raise FUSEError(errno.EACCES)
     if not tree.is_directory(target.rpartition("/")[0]):
         raise FUSEError(errno.ENOENT)
-    if keep and (tree.read(target) is not None or tree.is_directory(target)):
+    if no_replace and (tree.read(target) is not None or tree.is_directory(target)):
         raise FUSEError(errno.EEXIST)
     if tree.is_directory(source):
         if tree.names(source):

@@ -41,13 +41,13 @@ class Transactions:
         self.stopping = False
         """Whether the store is stopping. Only changes to files that are already open are then accepted."""
 
-    def need_quorum(self, *, begun: bool = False) -> None:
+    def need_quorum(self, *, already_open: bool = False) -> None:
         """Raise EROFS if there is no quorum, or if the store is stopping.
 
-        Pass ``begun=True`` for a change to a file that is already open. Such a change is still accepted while
-        the store is stopping.
+        Pass ``already_open=True`` for a change to a file that is already open. Such a change is still
+        accepted while the store is stopping.
         """
-        if not self._membership.current.quorate or (self.stopping and not begun):
+        if not self._membership.current.quorate or (self.stopping and not already_open):
             raise FUSEError(errno.EROFS)
 
     async def commit(self, who: str, *operations: Operation, expect: Sequence[Expect] = ()) -> None:

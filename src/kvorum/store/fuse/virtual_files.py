@@ -48,7 +48,7 @@ class VirtualFiles:
         """A cache for ``.vmlist``. Maps each VM id to (configuration path, configuration version, line)."""
         self._vmlist_cache = (b"", b"")
         """The last generated ``.vmlist``, as a pair: the tree's checksum at that time, and the content."""
-        self._makers: Mapping[str, Callable[[], bytes]] = {
+        self._generators: Mapping[str, Callable[[], bytes]] = {
             ".members": self._members,
             ".vmlist": self._vmlist,
             ".version": self._version,
@@ -56,17 +56,17 @@ class VirtualFiles:
             ".rrd": self._rrd,
             DEBUG: self._debug,
         }
-        self.reserved = (*LINKS, *self._makers)
+        self.reserved = (*LINKS, *self._generators)
         """The top-level names that programs can't create, move or remove."""
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names of the virtual files."""
-        return tuple(self._makers)
+        return tuple(self._generators)
 
     def content(self, name: str) -> bytes:
         """Returns the current content of a file."""
-        return self._makers[name]()
+        return self._generators[name]()
 
     @staticmethod
     def writable(name: str) -> bool:
@@ -78,10 +78,10 @@ class VirtualFiles:
 
         This affects only this node. Returns ``False`` for any other data or file.
         """
-        wanted = data.strip()
-        if name != DEBUG or wanted not in (b"0", b"1"):
+        value = data.strip()
+        if name != DEBUG or value not in (b"0", b"1"):
             return False
-        _STORE_LOG.setLevel(logging.DEBUG if wanted == b"1" else logging.NOTSET)
+        _STORE_LOG.setLevel(logging.DEBUG if value == b"1" else logging.NOTSET)
         return True
 
     def _debug(self) -> bytes:
@@ -89,7 +89,7 @@ class VirtualFiles:
 
     def _members(self) -> bytes:
         membership = self._membership.current
-        shown: dict[str, object] = {"nodename": self._driver.node, "version": membership.version}
+        content: dict[str, object] = {"nodename": self._driver.node, "version": membership.version}
         if membership.cluster is not None:
             cluster: dict[str, object] = {
                 "name": membership.cluster,
@@ -103,12 +103,12 @@ class VirtualFiles:
                 cluster["refused"] = refused
             if warnings := self._warnings():
                 cluster["warnings"] = warnings
-            shown["cluster"] = cluster
-            shown["nodelist"] = {
+            content["cluster"] = cluster
+            content["nodelist"] = {
                 member.name: {"id": member.nodeid, "online": int(member.online), "ip": member.address}
                 for member in membership.members
             }
-        return _json(shown)
+        return _json(content)
 
     def _refused(self) -> dict[str, str]:
         """Returns a mapping from node name to the reason why that node refused an edit of corosync.conf."""
@@ -136,41 +136,44 @@ class VirtualFiles:
             return self._vmlist_cache[1]
         tree = self._driver.tree
         guests = tree.guests()
-        newest = 0
+        newest_version = 0
         for vmid, path in guests.items():
             file = tree.read(path)
             version = file.version if file else 0
-            newest = max(newest, version)
-            kept = self._guest_lines.get(vmid)
-            if kept is None or kept[:2] != (path, version):
+            newest_version = max(newest_version, version)
+            cached = self._guest_lines.get(vmid)
+            if cached is None or cached[:2] != (path, version):
                 self._guest_lines[vmid] = (path, version, _guest_line(vmid, path, version))
         for vmid in self._guest_lines.keys() - guests.keys():
             del self._guest_lines[vmid]
         lines = ",\n".join(self._guest_lines[vmid][2] for vmid in sorted(guests, key=int))
         ids = f"{{\n{lines}\n }}" if lines else "{}"
-        self._vmlist_cache = self._driver.root, f'{{\n "version": {newest},\n "ids": {ids}\n}}\n'.encode()
+        self._vmlist_cache = (
+            self._driver.root,
+            f'{{\n "version": {newest_version},\n "ids": {ids}\n}}\n'.encode(),
+        )
         return self._vmlist_cache[1]
 
     def _version(self) -> bytes:
         tree = self._driver.tree
         guests = (tree.read(path) for path in tree.guests().values())
-        shown: dict[str, object] = {
+        content: dict[str, object] = {
             "starttime": int(self._driver.started),
             "clinfo": self._membership.current.version,
             "vmlist": max((file.version for file in guests if file), default=0),
         }
         for path in OBSERVED:
             file = tree.read(path)
-            shown[path] = file.version if file else 0
+            content[path] = file.version if file else 0
         kvstore: dict[str, dict[str, int]] = {}
         for node, key in self._driver.values.current():
             kvstore.setdefault(node, {})[key] = self._driver.values.version(node, key)
-        return _json({**shown, "kvstore": kvstore})
+        return _json({**content, "kvstore": kvstore})
 
     def _clusterlog(self) -> bytes:
         values = self._driver.values.current().items()
-        told = {node: value for (node, key), (value, _) in values if key == cluster_log.KEY}
-        return _json({"data": [msgspec.structs.asdict(entry) for entry in cluster_log.merged(told)]})
+        logs = {node: value for (node, key), (value, _) in values if key == cluster_log.KEY}
+        return _json({"data": [msgspec.structs.asdict(entry) for entry in cluster_log.merged(logs)]})
 
     def _rrd(self) -> bytes:
         """Returns the content of ``.rrd``: the lines that the nodes have published under the key ``rrd``."""
@@ -182,8 +185,8 @@ class VirtualFiles:
 
 def _guest_line(vmid: str, path: str, version: int) -> str:
     _, node, kind, _ = path.split("/")
-    shown = {"node": node, "type": "qemu" if kind == "qemu-server" else kind, "version": version}
-    return f'  "{vmid}": {json.dumps(shown)}'
+    content = {"node": node, "type": "qemu" if kind == "qemu-server" else kind, "version": version}
+    return f'  "{vmid}": {json.dumps(content)}'
 
 
 def _json(value: object) -> bytes:

@@ -63,8 +63,8 @@ class CorosyncGroup:
         nodeid: int,
         address: str,
         settle_seconds: Callable[[bool], float],
-        settled: Path | None = None,
-        inside: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
+        settled_file: Path | None = None,
+        in_namespace: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
         """Prepare the connection to Corosync. ``run`` opens it.
 
@@ -72,18 +72,18 @@ class CorosyncGroup:
           ``listen_at`` can change it.
         - ``settle_seconds`` returns how long the partition must hold the QDevice's vote before the vote
           counts. Its argument says whether Corosync has confirmed the vote for the current ring.
-        - ``settled`` is a file in /run. It records that the settling time has passed, so that a restarted
-          store need not wait again.
-        - ``inside`` returns a context manager in which all connections are opened. Tests use it to enter a
-          network namespace.
+        - ``settled_file`` is a file in /run. It records that the settling time has passed, so that a
+          restarted store need not wait again.
+        - ``in_namespace`` returns a context manager in which all connections are opened. Tests use it to
+          enter a network namespace.
         """
         self._on_ballot = on_ballot
         self._settle_seconds = settle_seconds
-        self._in_namespace = inside
+        self._in_namespace = in_namespace
         self._address = address
         self._datagrams = DatagramTransport(nodeid, self._on_datagram)
         self._queue: deque[bytes] = deque()
-        self._woken = asyncio.Event()
+        self._queue_filled = asyncio.Event()
         self._cpg: Cpg | None = None
         self._votes: Votequorum | None = None
         self._handler: Callable[[Event], None] | None = None
@@ -93,15 +93,15 @@ class CorosyncGroup:
         only after it knows the ring's members and votes."""
         self._members: tuple[Address, ...] = ()
         self._session_ended: asyncio.Future[None] | None = None
-        self._settling: asyncio.TimerHandle | None = None
-        self._settled_file = settled
+        self._settling_timer: asyncio.TimerHandle | None = None
+        self._settled_file = settled_file
         self._settled_before = ""
         """The membership for which the QDevice's vote already counted before the store restarted.
 
         The value is a string from ``_membership_key``, which names the ring and the members.
         """
-        if settled is not None and settled.exists():
-            self._settled_before = settled.read_text()
+        if settled_file is not None and settled_file.exists():
+            self._settled_before = settled_file.read_text()
         self._ballot = Ballot(votes=0, expected=1)
         self._counted_at = 0.0
         self._leave_reason = ""
@@ -137,14 +137,14 @@ class CorosyncGroup:
         if len(self._queue) == len(frames):
             self._send_now()
         if self._queue:
-            self._woken.set()
+            self._queue_filled.set()
 
-    def send_datagram(self, to: tuple[int, ...], frame: bytes) -> None:
+    def send_datagram(self, receivers: tuple[int, ...], frame: bytes) -> None:
         if not self._withdrawn:
-            self._datagrams.send(to, frame)
+            self._datagrams.send(receivers, frame)
 
-    def set_peers(self, reach: Mapping[int, bytes]) -> None:
-        self._datagrams.set_peers(reach)
+    def set_peers(self, peers: Mapping[int, bytes]) -> None:
+        self._datagrams.set_peers(peers)
 
     def listen_at(self, address: str) -> bool:
         if not address or address == self._address:
@@ -191,13 +191,13 @@ class CorosyncGroup:
         self._withdrawn = False
         loop = asyncio.get_running_loop()
         self._session_ended = loop.create_future()
-        gone = self._session_ended
+        ended = self._session_ended
         self._ring, self._quorate_ring, self._members = None, None, ()
         self._queue.clear()
 
-        def lost(error: CorosyncError) -> None:
-            if not gone.done():
-                gone.set_exception(error)
+        def on_lost(error: CorosyncError) -> None:
+            if not ended.done():
+                ended.set_exception(error)
 
         with ExitStack() as stack:
             votes = stack.enter_context(await open_with_retry(self._open_votes, timeout=_OPEN_SECONDS))
@@ -205,17 +205,17 @@ class CorosyncGroup:
             cpg = stack.enter_context(await open_with_retry(self._open_cpg, timeout=_OPEN_SECONDS))
             stack.callback(self._clear_session)
             self._votes, self._cpg = votes, cpg
-            votes.attach(lost)
-            quorum.attach(lost)
-            cpg.attach(lost)
+            votes.attach(on_lost)
+            quorum.attach(on_lost)
+            cpg.attach(on_lost)
             votes.track()
             quorum.track()
-            self._count()
-            sender = loop.create_task(self._sender(cpg, lost))
+            self._count_votes()
+            sender = loop.create_task(self._sender(cpg, on_lost))
             stack.callback(sender.cancel)
             await cpg.join(GROUP)
             try:
-                await gone
+                await ended
             finally:
                 if not cpg.closed:
                     with contextlib.suppress(CorosyncError):
@@ -224,9 +224,9 @@ class CorosyncGroup:
     def _open_votes(self) -> Votequorum:
         with self._in_namespace():
             return Votequorum(
-                quorum_change=lambda _quorate, _states: self._count(),
-                nodelist_change=lambda _ring, _nodes: self._count(),
-                expected_change=lambda _votes: self._count(),
+                quorum_change=lambda _quorate, _states: self._count_votes(),
+                nodelist_change=lambda _ring, _nodes: self._count_votes(),
+                expected_change=lambda _votes: self._count_votes(),
             )
 
     def _open_quorum(self) -> Quorum:
@@ -235,13 +235,17 @@ class CorosyncGroup:
 
     def _open_cpg(self) -> Cpg:
         with self._in_namespace():
-            return Cpg(deliver=self._delivered, group_change=self._changed, totem_change=self._ring_changed)
+            return Cpg(
+                deliver=self._on_deliver,
+                group_change=self._on_group_change,
+                totem_change=self._on_ring_change,
+            )
 
     def _clear_session(self) -> None:
         self._votes, self._cpg = None, None
         self._queue.clear()
-        if self._settling is not None:
-            self._settling.cancel()
+        if self._settling_timer is not None:
+            self._settling_timer.cancel()
 
     # Sending
 
@@ -255,20 +259,20 @@ class CorosyncGroup:
             if not isinstance(error, CorosyncBusy):
                 log.debug("can't send a message through Corosync now; it stays in the queue: %s", error)
 
-    async def _sender(self, cpg: Cpg, lost: Callable[[CorosyncError], None]) -> None:
+    async def _sender(self, cpg: Cpg, on_lost: Callable[[CorosyncError], None]) -> None:
         try:
             while True:
-                await self._woken.wait()
-                self._woken.clear()
+                await self._queue_filled.wait()
+                self._queue_filled.clear()
                 while self._queue:
                     await cpg.send(self._queue[0], timeout=_SEND_SECONDS)
                     self._queue.popleft()
         except CorosyncError as error:
-            lost(error)
+            on_lost(error)
 
     # Callbacks from the event loop
 
-    def _delivered(self, nodeid: int, _pid: int, data: bytes) -> None:
+    def _on_deliver(self, nodeid: int, _pid: int, data: bytes) -> None:
         self._recount_if_stale()
         if self._handler is not None and not self._withdrawn:
             self._handler(Deliver(nodeid, data))
@@ -278,7 +282,7 @@ class CorosyncGroup:
         if self._handler is not None and not self._withdrawn:
             self._handler(DatagramReceived(nodeid, frame))
 
-    def _changed(
+    def _on_group_change(
         self, members: tuple[Address, ...], _left: tuple[Departure, ...], _joined: tuple[Departure, ...]
     ) -> None:
         self._members = members
@@ -286,7 +290,7 @@ class CorosyncGroup:
             self._quorate_ring = None
         self._report_members()
 
-    def _ring_changed(self, ring: RingId, _nodes: tuple[int, ...]) -> None:
+    def _on_ring_change(self, ring: RingId, _nodes: tuple[int, ...]) -> None:
         self._ring = (ring.nodeid, ring.seq)
         self._report_members()
 
@@ -308,7 +312,7 @@ class CorosyncGroup:
         self._quorate_ring = (ring.nodeid, ring.seq) if quorate else None
         if not quorate and self._ballot.qdevice:
             self._report_ballot(Ballot(self._ballot.votes, self._ballot.expected))
-        self._count()
+        self._count_votes()
         if quorate and not self._ballot.settled:
             self._restart_settling()
 
@@ -318,9 +322,9 @@ class CorosyncGroup:
         This is needed because Corosync does not report every change of the QDevice's vote.
         """
         if asyncio.get_running_loop().time() - self._counted_at > _COUNT_SECONDS:
-            self._count()
+            self._count_votes()
 
-    def _count(self) -> None:
+    def _count_votes(self) -> None:
         if self._votes is None or self._votes.closed:
             return
         self._counted_at = asyncio.get_running_loop().time()
@@ -343,22 +347,22 @@ class CorosyncGroup:
         self._ballot = ballot
         if not ballot.qdevice:
             self._forget_settled()
-            if self._settling is not None:
-                self._settling.cancel()
+            if self._settling_timer is not None:
+                self._settling_timer.cancel()
         self._on_ballot(ballot)
 
     def _restart_settling(self) -> None:
         """Restart the settling time, after which the QDevice's vote counts."""
-        if self._settling is not None:
-            self._settling.cancel()
+        if self._settling_timer is not None:
+            self._settling_timer.cancel()
         if not self._ballot.qdevice:
             return
         ballot = self._ballot
         self._ballot = Ballot(ballot.votes, ballot.expected, ballot.qdevice, False)
-        said = self._quorate_ring is not None and self._quorate_ring == self._ring
-        held = said and self._settled_before == self._membership_key()
-        seconds = 0.0 if held else self._settle_seconds(said)
-        self._settling = asyncio.get_running_loop().call_later(seconds, self._settled)
+        confirmed = self._quorate_ring is not None and self._quorate_ring == self._ring
+        already_settled = confirmed and self._settled_before == self._membership_key()
+        seconds = 0.0 if already_settled else self._settle_seconds(confirmed)
+        self._settling_timer = asyncio.get_running_loop().call_later(seconds, self._on_settled)
 
     def _membership_key(self) -> str:
         """Returns the ring and the group's members as text."""
@@ -369,7 +373,7 @@ class CorosyncGroup:
         if self._settled_file is not None:
             self._settled_file.unlink(missing_ok=True)
 
-    def _settled(self) -> None:
+    def _on_settled(self) -> None:
         self._settled_before = ""  # if the vote is lost and returns, it must settle again
         if self._settled_file is not None:
             with contextlib.suppress(OSError):  # without the file, a restarted store just waits again

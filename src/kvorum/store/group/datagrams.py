@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 PORT = 5413
 """The UDP port. Corosync's own links use 5405 to 5412."""
 _DATAGRAM_BYTES = 65536
-_HEAD = struct.Struct("!IQ")
+_HEADER = struct.Struct("!IQ")
 _BATCH = 64
 _BUFFER_BYTES = 1 << 20
 
@@ -48,14 +48,14 @@ class PeerAddress(msgspec.Struct, frozen=True, array_like=True):
 class DatagramTransport:
     """The socket of one node. Call all methods from the event loop's thread."""
 
-    def __init__(self, nodeid: int, heard: Callable[[int, bytes], None]) -> None:
+    def __init__(self, nodeid: int, on_datagram: Callable[[int, bytes], None]) -> None:
         """Create the transport. It has no socket until ``open`` is called.
 
-        ``heard(node id, message)`` is called for each datagram that arrives. The call comes from the event
-        loop, never from within a public method of this class.
+        ``on_datagram(node id, message)`` is called for each datagram that arrives. The call comes from the
+        event loop, never from within a public method of this class.
         """
         self._nodeid = nodeid
-        self._on_datagram = heard
+        self._on_datagram = on_datagram
         self._loop = asyncio.get_running_loop()
         self._socket: socket.socket | None = None
         self._cipher = AESGCM(_new_key())
@@ -65,17 +65,17 @@ class DatagramTransport:
 
     def open(self, host: str, port: int = PORT) -> None:
         """Listen at an address or name of this node. Raises ``OSError`` if that fails."""
-        family, _, _, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
-        opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+        family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
+        udp_socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
         try:
             for buffer in (socket.SO_RCVBUF, socket.SO_SNDBUF):
-                opened.setsockopt(socket.SOL_SOCKET, buffer, _BUFFER_BYTES)
-            opened.bind(place)
+                udp_socket.setsockopt(socket.SOL_SOCKET, buffer, _BUFFER_BYTES)
+            udp_socket.bind(address)
         except OSError:
-            opened.close()
+            udp_socket.close()
             raise
-        self._socket = opened
-        self._loop.add_reader(opened.fileno(), self._readable)
+        self._socket = udp_socket
+        self._loop.add_reader(udp_socket.fileno(), self._on_readable)
 
     def close(self) -> None:
         """Stop listening."""
@@ -98,32 +98,32 @@ class DatagramTransport:
         address, port = self._socket.getsockname()[:2]
         return msgspec.msgpack.encode(PeerAddress(address, port, key))
 
-    def set_peers(self, reach: Mapping[int, bytes]) -> None:
-        """Set the peers. ``reach`` maps each member's node id to its encoded address and key."""
+    def set_peers(self, peers: Mapping[int, bytes]) -> None:
+        """Set the peers. ``peers`` maps each member's node id to its encoded address and key."""
         self._members = {}
-        for nodeid, told in reach.items():
+        for nodeid, encoded in peers.items():
             try:
-                one = msgspec.msgpack.decode(told, type=PeerAddress)
-                ipaddress.ip_address(one.address.partition("%")[0])
-                self._members[nodeid] = (one.address, one.port), AESGCM(one.key)
+                peer = msgspec.msgpack.decode(encoded, type=PeerAddress)
+                ipaddress.ip_address(peer.address.partition("%")[0])
+                self._members[nodeid] = (peer.address, peer.port), AESGCM(peer.key)
             except (msgspec.MsgspecError, ValueError) as error:
                 log.warning("can't send datagrams to node id %d: %s", nodeid, error)
 
-    def send(self, to: Iterable[int], what: bytes) -> None:
+    def send(self, receivers: Iterable[int], message: bytes) -> None:
         """Send a datagram to each of these members. If a send would block or fails, that copy is dropped."""
         if self._socket is None:
             return
         self._send_counter += 1
-        head = _HEAD.pack(self._nodeid, self._send_counter)
-        datagram = head + self._cipher.encrypt(head, what, None)
-        for member in to:
+        header = _HEADER.pack(self._nodeid, self._send_counter)
+        datagram = header + self._cipher.encrypt(header, message, None)
+        for member in receivers:
             if member in self._members:
                 try:
                     self._socket.sendto(datagram, self._members[member][0])
                 except (OSError, OverflowError) as error:
                     log.debug("lost a datagram to node id %d: %s", member, error)
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         for _ in range(_BATCH):
             if self._socket is None:
                 return
@@ -134,20 +134,20 @@ class DatagramTransport:
             except OSError as error:
                 log.debug("can't receive a datagram: %s", error)
                 return
-            self._decipher(datagram)
+            self._decrypt(datagram)
 
-    def _decipher(self, datagram: bytes) -> None:
-        head = datagram[: _HEAD.size]
-        if len(head) < _HEAD.size:
+    def _decrypt(self, datagram: bytes) -> None:
+        header = datagram[: _HEADER.size]
+        if len(header) < _HEADER.size:
             return
-        sender, _ = _HEAD.unpack(head)
+        sender, _ = _HEADER.unpack(header)
         if sender not in self._members:
             return
         try:
-            what = self._members[sender][1].decrypt(head, datagram[_HEAD.size :], None)
+            message = self._members[sender][1].decrypt(header, datagram[_HEADER.size :], None)
         except InvalidTag:
             return
-        self._on_datagram(sender, what)
+        self._on_datagram(sender, message)
 
 
 def _new_key() -> bytes:

@@ -25,12 +25,12 @@ class Group(Protocol):
         """Send frames in order to all members, this one included. Never blocks."""
         ...
 
-    def send_datagram(self, to: tuple[int, ...], frame: bytes) -> None:
+    def send_datagram(self, receivers: tuple[int, ...], frame: bytes) -> None:
         """Send a datagram to these members. Each copy may be lost. Never blocks."""
         ...
 
-    def set_peers(self, reach: Mapping[int, bytes]) -> None:
-        """Set the members' datagram addresses and encryption keys. ``reach`` has them by node id."""
+    def set_peers(self, peers: Mapping[int, bytes]) -> None:
+        """Set the members' datagram addresses and encryption keys. ``peers`` has them by node id."""
         ...
 
     def listen_at(self, address: str) -> bool:
@@ -72,10 +72,10 @@ class LocalGroup:
         for frame in frames:
             self._loop.call_soon(self._deliver, frame, self._joins)
 
-    def send_datagram(self, to: tuple[int, ...], frame: bytes) -> None:
+    def send_datagram(self, receivers: tuple[int, ...], frame: bytes) -> None:
         """Do nothing: there are no other members."""
 
-    def set_peers(self, reach: Mapping[int, bytes]) -> None:
+    def set_peers(self, peers: Mapping[int, bytes]) -> None:
         """Do nothing: there are no other members."""
 
     def listen_at(self, address: str) -> bool:

@@ -33,16 +33,16 @@ def standalone(node: str, address: str = "127.0.0.1") -> Membership:
 class MembershipSource:
     """Derives a ``Membership`` from the replica's status. Each new membership gets a higher version."""
 
-    def __init__(self, config: Path | None, node: str, removed: Path | None = None) -> None:
+    def __init__(self, config: Path | None, node: str, removal_marker: Path | None = None) -> None:
         """Set the initial membership. A standalone node starts with quorum, and a cluster node without it.
 
-        ``config`` is the path of corosync.conf, or ``None`` on a standalone node. ``removed`` is the path of
-        the marker file ``REMOVED``, which exists if the cluster has removed this node.
+        ``config`` is the path of corosync.conf, or ``None`` on a standalone node. ``removal_marker`` is the
+        path of the marker file ``REMOVED``, which exists if the cluster has removed this node.
         """
         self.config = config
-        self._removed = removed
-        self._stamp = (0, 0)
-        self._listed: tuple[str, int, tuple[Member, ...]] = ("", 0, ())
+        self._removal_marker = removal_marker
+        self._config_stamp = (0, 0)
+        self._parsed_config: tuple[str, int, tuple[Member, ...]] = ("", 0, ())
         self.current = standalone(node)
         if config is not None:
             self.current = Membership("", (), False, 1, "the store is starting")
@@ -59,13 +59,13 @@ class MembershipSource:
             if status.changing
             else (status.writable, status.reason, status.adoptable)
         )
-        if self.config is not None and (told := self._removal_reason()):
-            quorate, reason, adoptable = False, told, False
+        if self.config is not None and (removal_reason := self._removal_reason()):
+            quorate, reason, adoptable = False, removal_reason, False
         settled = quorate and (self.config is None or not status.changing)
         if self.config is None:
             new = Membership(None, old.members, quorate, old.version, reason, 0, adoptable, settled)
         else:
-            cluster, config_version, listed = self._read(self.config)
+            cluster, config_version, listed = self._read_config(self.config)
             members = tuple(
                 Member(m.name, m.nodeid, m.address, m.nodeid in status.members, m.votes) for m in listed
             )
@@ -79,19 +79,19 @@ class MembershipSource:
 
     def _removal_reason(self) -> str:
         try:
-            return self._removed.read_text().strip() if self._removed is not None else ""
+            return self._removal_marker.read_text().strip() if self._removal_marker is not None else ""
         except (OSError, UnicodeDecodeError):
             return ""
 
-    def _read(self, config: Path) -> tuple[str, int, tuple[Member, ...]]:
+    def _read_config(self, config: Path) -> tuple[str, int, tuple[Member, ...]]:
         try:
             stat = config.stat()
             stamp = (stat.st_mtime_ns, stat.st_size)
-            if stamp != self._stamp:
-                self._listed, self._stamp = read_nodes(config.read_text()), stamp
+            if stamp != self._config_stamp:
+                self._parsed_config, self._config_stamp = read_nodes(config.read_text()), stamp
         except (OSError, ValueError):
-            return self._listed
-        return self._listed
+            return self._parsed_config
+        return self._parsed_config
 
 
 def read_nodes(text: str) -> tuple[str, int, tuple[Member, ...]]:

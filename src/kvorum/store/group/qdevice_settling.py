@@ -45,43 +45,43 @@ _QNETD_TIMEOUT_FACTOR = 1.5 * 0.8
 """
 
 
-def settle_seconds(config: Path, said: bool = False) -> float:
+def settle_seconds(config: Path, confirmed: bool = False) -> float:
     """Returns the settling time in seconds for a corosync.conf, or a default if the file is unreadable.
 
-    ``said`` means that Corosync confirmed the vote for the current ring.
+    ``confirmed`` means that Corosync confirmed the vote for the current ring.
     """
     try:
-        return of_configuration(Configuration.read(config.read_text()), said)
+        return of_configuration(Configuration.read(config.read_text()), confirmed)
     except (OSError, DocumentError):
-        notice = 2.2 * (_TOKEN_MS + 30 * _COEFFICIENT_MS)
-        return (_DEVICE_MS + _DEVICE_SYNC_MS + notice) / 1000 + PAUSE_SECONDS
+        detection_ms = 2.2 * (_TOKEN_MS + 30 * _COEFFICIENT_MS)
+        return (_DEVICE_MS + _DEVICE_SYNC_MS + detection_ms) / 1000 + PAUSE_SECONDS
 
 
-def of_configuration(configuration: Configuration, said: bool = False) -> float:
+def of_configuration(configuration: Configuration, confirmed: bool = False) -> float:
     """Returns the settling time for a configuration, in seconds."""
     quorum = configuration.document.section("quorum")
     device = quorum.section("device") if quorum is not None else None
-    if device is not None and said and _by_ffsplit(device):
+    if device is not None and confirmed and _uses_ffsplit(device):
         return _QNETD_TIMEOUT_FACTOR * _milliseconds(device, "timeout", _DEVICE_MS) / 1000
-    held = _DEVICE_MS + _DEVICE_SYNC_MS
+    device_ms = _DEVICE_MS + _DEVICE_SYNC_MS
     if device is not None:
-        held = _milliseconds(device, "timeout", _DEVICE_MS) + _milliseconds(
+        device_ms = _milliseconds(device, "timeout", _DEVICE_MS) + _milliseconds(
             device, "sync_timeout", _DEVICE_SYNC_MS
         )
-    return held / 1000 + failure_detection_seconds(configuration) + PAUSE_SECONDS
+    return device_ms / 1000 + failure_detection_seconds(configuration) + PAUSE_SECONDS
 
 
 def failure_detection_seconds(configuration: Configuration) -> float:
     """Returns the longest time in seconds that Corosync takes to notice missing members."""
     totem = configuration.totem
     coefficient = _milliseconds(totem, "token_coefficient", _COEFFICIENT_MS)
-    beyond_two = max(0, len(configuration.nodes) - 2)
-    token = _milliseconds(totem, "token", _TOKEN_MS) + beyond_two * coefficient
+    extra_nodes = max(0, len(configuration.nodes) - 2)
+    token = _milliseconds(totem, "token", _TOKEN_MS) + extra_nodes * coefficient
     # Corosync's default for consensus is 1.2 times the token timeout.
     return (token + (_milliseconds(totem, "consensus", 0) or 1.2 * token)) / 1000
 
 
-def _by_ffsplit(device: Section) -> bool:
+def _uses_ffsplit(device: Section) -> bool:
     net = device.section("net")
     return device.get("model") == "net" and net is not None and net.get("algorithm") == "ffsplit"
 

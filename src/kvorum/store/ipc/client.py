@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 _RETRY_MIN, _RETRY_MAX = 0.05, 1.0
 _HISTORY_SECONDS = 10.0
-_GRACE = 2.0
+_GRACE_SECONDS = 2.0
 """How long the client keeps waiting after a request's deadline, in seconds. The server reports the timeout
 itself, and its reply needs time to arrive.
 """
@@ -40,6 +40,7 @@ class StoreClient(Store):
         self._node = ""
         self._version = 0
         self._mark = b""
+        """The checksum of the tree in the mirror, or empty bytes if the mirror needs a snapshot."""
         self._tree = Tree()
         self._membership = Membership(None, (), False, 0, "the store (pve-cluster) has not answered yet")
         self._membership_changed = asyncio.Event()
@@ -48,12 +49,12 @@ class StoreClient(Store):
         self._writer: asyncio.StreamWriter | None = None
         self._connected = asyncio.Event()
         self._snapshot: list[messages.Snapshot] = []
-        self._waiting: dict[int, asyncio.Future[int]] = {}
+        self._pending_replies: dict[int, asyncio.Future[int]] = {}
         self._histories: dict[int, tuple[Revision, ...]] = {}
-        self._leased: dict[int, float] = {}
+        self._lease_ends: dict[int, float] = {}
         self._holders: dict[str, str] = {}
-        self._requests = 0
-        self._pause = _RETRY_MIN
+        self._last_request_id = 0
+        self._retry_delay_s = _RETRY_MIN
         """Seconds to wait before the next attempt to connect."""
         self._task: asyncio.Task[None] | None = None
 
@@ -124,13 +125,13 @@ class StoreClient(Store):
         timeout: float = 20.0,
     ) -> int:
         loop = asyncio.get_running_loop()
-        until = loop.time() + timeout
+        deadline = loop.time() + timeout
         writer = await self._wait_connected(timeout)
-        self._requests += 1
-        left = max(0.1, until - loop.time())
-        wanted = tuple(self._with_digest(one) for one in expect)
-        message = messages.Transact(self._requests, tuple(operations), wanted, who, left)
-        return await self._ask(writer, message, left + _GRACE)
+        self._last_request_id += 1
+        remaining_s = max(0.1, deadline - loop.time())
+        preconditions = tuple(self._with_digest(precondition) for precondition in expect)
+        message = messages.Transact(self._last_request_id, tuple(operations), preconditions, who, remaining_s)
+        return await self._request(writer, message, remaining_s + _GRACE_SECONDS)
 
     def _with_digest(self, expect: Expect) -> Expect:
         """Returns the precondition with the file's digest added, so that the content is checked too.
@@ -143,9 +144,11 @@ class StoreClient(Store):
         return Expect.of(file) if file is not None and file.version == expect.version else expect
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
-        writer = await self._wait_connected(_GRACE)
-        self._requests += 1
-        await self._ask(writer, messages.PublishValue(self._requests, key, value, ttl), _GRACE)
+        writer = await self._wait_connected(_GRACE_SECONDS)
+        self._last_request_id += 1
+        await self._request(
+            writer, messages.PublishValue(self._last_request_id, key, value, ttl), _GRACE_SECONDS
+        )
 
     async def hold(self, name: str, owner: str, seconds: float) -> float:
         check_lease(name, owner, seconds)
@@ -159,24 +162,24 @@ class StoreClient(Store):
         return self._holders.get(name)
 
     async def _claim(self, name: str, owner: str, seconds: float) -> float:
-        writer = await self._wait_connected(_GRACE)
-        self._requests += 1
-        number = self._requests
-        await self._ask(writer, messages.Hold(number, name, owner, seconds), max(seconds, _GRACE))
-        return self._leased.pop(number)
+        writer = await self._wait_connected(_GRACE_SECONDS)
+        self._last_request_id += 1
+        number = self._last_request_id
+        await self._request(writer, messages.Hold(number, name, owner, seconds), max(seconds, _GRACE_SECONDS))
+        return self._lease_ends.pop(number)
 
     async def adopt(self) -> None:
         """Declare the missing nodes lost (``pvecm adopt``)."""
-        writer = await self._wait_connected(_GRACE)
-        self._requests += 1
-        await self._ask(writer, messages.Adopt(self._requests), _GRACE)
+        writer = await self._wait_connected(_GRACE_SECONDS)
+        self._last_request_id += 1
+        await self._request(writer, messages.Adopt(self._last_request_id), _GRACE_SECONDS)
 
-    async def history(self, path: str, most: int = 100) -> tuple[Revision, ...]:
+    async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         """Returns the revisions of ``path`` in this node's history, newest first, without their contents.
 
         Raises ``KvorumError`` if they can't be read, and ``NoQuorum`` if pve-cluster is not running.
         """
-        return await self._ask_history(path, 0, most)
+        return await self._request_history(path, 0, limit)
 
     async def revision(self, path: str, number: int) -> Revision:
         """Returns revision ``number`` of ``path``, including the file's content before that change.
@@ -184,10 +187,10 @@ class StoreClient(Store):
         Raises ``KvorumError`` if this node has no such revision.
         """
         # No revision has the number 0. The server would take it as a request for the list, without contents.
-        found = await self._ask_history(path, number, 1) if number else ()
-        if not found:
+        revisions = await self._request_history(path, number, 1) if number else ()
+        if not revisions:
             raise KvorumError(f"the history of '{path}' has no revision {number} on this node")
-        return found[0]
+        return revisions[0]
 
     async def restore(self, path: str, number: int, *, who: str = "") -> int:
         """Restore ``path`` to its state before revision ``number``.
@@ -197,9 +200,9 @@ class StoreClient(Store):
         and ``transact``.
         """
         before = (await self.revision(path, number)).before
-        now = self._tree.read(path)
-        expect = Expect(path, None) if now is None else Expect.of(now)
-        if before is None and now is None:
+        current = self._tree.read(path)
+        expect = Expect(path, None) if current is None else Expect.of(current)
+        if before is None and current is None:
             return self._version
         return await self.transact(
             [Delete(path) if before is None else Write(path, before)], [expect], who=who
@@ -239,14 +242,14 @@ class StoreClient(Store):
         except TimeoutError:
             raise NoQuorum("the store (pve-cluster) does not answer; nothing was changed") from None
 
-    async def _ask_history(self, path: str, number: int, most: int) -> tuple[Revision, ...]:
-        writer = await self._wait_connected(_GRACE)
-        self._requests += 1
-        message = messages.ReadHistory(self._requests, path, number, most)
-        await self._ask(writer, message, _HISTORY_SECONDS + _GRACE)
+    async def _request_history(self, path: str, number: int, limit: int) -> tuple[Revision, ...]:
+        writer = await self._wait_connected(_GRACE_SECONDS)
+        self._last_request_id += 1
+        message = messages.ReadHistory(self._last_request_id, path, number, limit)
+        await self._request(writer, message, _HISTORY_SECONDS + _GRACE_SECONDS)
         return self._histories.pop(message.id)
 
-    async def _ask(
+    async def _request(
         self,
         writer: asyncio.StreamWriter,
         message: messages.Transact
@@ -263,7 +266,7 @@ class StoreClient(Store):
                 "once; nothing was changed, split it into smaller changes"
             )
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._waiting[message.id] = future
+        self._pending_replies[message.id] = future
         try:
             writer.write(data)
             async with asyncio.timeout(timeout):
@@ -273,7 +276,7 @@ class StoreClient(Store):
                 "the store did not answer in time; check whether the change took effect before you try again"
             ) from None
         finally:
-            self._waiting.pop(message.id, None)
+            self._pending_replies.pop(message.id, None)
 
     # The mirror
 
@@ -287,10 +290,10 @@ class StoreClient(Store):
                 except (ValueError, msgspec.MsgspecError) as error:
                     log.error("the store sent invalid data; reconnecting: %s", error)
                     self._mark = b""
-                await asyncio.sleep(self._pause)
-                self._pause = min(self._pause * 2, _RETRY_MAX)
+                await asyncio.sleep(self._retry_delay_s)
+                self._retry_delay_s = min(self._retry_delay_s * 2, _RETRY_MAX)
         finally:
-            self._disconnected()
+            self._on_disconnected()
 
     async def _session(self) -> None:
         reader, writer = await asyncio.open_unix_connection(self._socket, limit=1 << 20)
@@ -302,12 +305,12 @@ class StoreClient(Store):
                 self._on_message(messages.read_server_message(await messages.read_frame(reader)))
         finally:
             writer.close()
-            self._disconnected()
+            self._on_disconnected()
 
-    def _disconnected(self) -> None:
+    def _on_disconnected(self) -> None:
         self._writer = None
         self._connected.clear()
-        for future in self._waiting.values():
+        for future in self._pending_replies.values():
             if not future.done():
                 future.set_exception(
                     OutcomeUnknown(
@@ -332,24 +335,24 @@ class StoreClient(Store):
             case messages.Members(membership):
                 # The server sends this message after the tree, so the mirror is complete now.
                 self._connected.set()
-                self._pause = _RETRY_MIN
+                self._retry_delay_s = _RETRY_MIN
                 if membership != self._membership:
                     self._membership = membership
-                    listed = membership.nodes
-                    self._values = {key: kept for key, kept in self._values.items() if key[0] in listed}
+                    nodes = membership.nodes
+                    self._values = {key: entry for key, entry in self._values.items() if key[0] in nodes}
                     self._membership_changed.set()
                     self._membership_changed = asyncio.Event()
             case messages.Snapshot():
                 self._snapshot.append(message)
                 if message.last:
-                    self._replace()
+                    self._apply_snapshot()
             case messages.Welcome(node, version, mark):
                 self._node = node
                 if mark == self._mark:
                     self._version = version
 
     def _on_reply(self, message: messages.Reply | messages.History | messages.Leased) -> None:
-        future = self._waiting.get(message.id)
+        future = self._pending_replies.get(message.id)
         if future is None or future.done():
             return
         match message:
@@ -361,7 +364,7 @@ class StoreClient(Store):
                 self._histories[number] = revisions
                 future.set_result(0)
             case messages.Leased(number, until):
-                self._leased[number] = until
+                self._lease_ends[number] = until
                 future.set_result(0)
 
     def _apply(self, changes: Iterable[Change]) -> None:
@@ -375,19 +378,19 @@ class StoreClient(Store):
             for queue in self._watchers:
                 queue.put_nowait(change)
 
-    def _replace(self) -> None:
+    def _apply_snapshot(self) -> None:
         """Replace the mirror with the received snapshot, and send the differences to the watchers."""
         last = self._snapshot[-1]
         files = {file.path: file for part in self._snapshot for file in part.files}
         directories = {path for part in self._snapshot for path in part.directories}
         self._snapshot = []
         old = {file.path: file for file in self._tree.files()}
-        gone = [
+        removed = [
             path
             for path in (*old, *self._tree.directories())
             if path not in files and path not in directories
         ]
-        changes = [Change(last.version, path, None) for path in sorted(gone, key=len, reverse=True)]
+        changes = [Change(last.version, path, None) for path in sorted(removed, key=len, reverse=True)]
         changes += [
             Change(last.version, path, None, True)
             for path in sorted(directories, key=len)

@@ -24,7 +24,7 @@ SNAPSHOT_BYTES = 1 << 20
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The client's first message. ``mark`` is the checksum of the tree in its mirror."""
+    """The client's first message. ``mark`` is the checksum of the tree in the client's mirror."""
 
     mark: bytes = b""
 
@@ -77,7 +77,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The server's first message."""
+    """The server's first message. ``mark`` is the checksum of the server's tree."""
 
     node: str
     version: int
@@ -87,7 +87,8 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """One chunk of the whole tree, for a client whose mirror is too old to catch up with ``Changes``.
 
-    The client applies all chunks together when the last one arrives.
+    The client applies all chunks together when the last one arrives. Only the last chunk has the tree's
+    checksum (``mark``) and the directories.
     """
 
     last: bool
@@ -211,10 +212,12 @@ def read_server_message(data: bytes) -> ServerMessage | Unknown:
         return unknown
 
 
-def _unknown(data: bytes, known: object) -> Unknown | None:
-    """Returns ``Unknown`` if ``data`` is a message with a tag that is not in ``known``, else ``None``."""
+def _unknown(data: bytes, message_types: object) -> Unknown | None:
+    """Returns ``Unknown`` if ``data`` has a tag that none of ``message_types`` has, else ``None``."""
     match msgspec.msgpack.decode(data):
-        case [int(kind), *rest] if kind not in {one.__struct_config__.tag for one in get_args(known)}:
+        case [int(tag), *rest] if tag not in {
+            struct.__struct_config__.tag for struct in get_args(message_types)
+        }:
             return Unknown(rest[0] if rest and isinstance(rest[0], int) else 0)
     return None
 

@@ -45,7 +45,7 @@ _GATHER_SECONDS = 0.005
 sent together.
 """
 
-_HELD_SECONDS = 0.05
+_DISK_WAIT_SECONDS = 0.05
 """How long to wait for a change to reach this node's disk. After that, the clients get the change anyway."""
 
 _UNSUPPORTED_TEXT = (
@@ -57,9 +57,9 @@ _Request: TypeAlias = stream.Transact | stream.PublishValue | stream.Adopt | str
 
 
 class _Client:
-    def __init__(self, writer: asyncio.StreamWriter, private: bool) -> None:
+    def __init__(self, writer: asyncio.StreamWriter, trusted: bool) -> None:
         self.writer = writer
-        self.private = private
+        self.trusted = trusted
         """Whether the client may read ``priv`` and change things."""
         self.ready = False
         self.queued: list[bytes] = []
@@ -85,14 +85,15 @@ class Server:
         self._path = path
         self._clients: set[_Client] = set()
         self._backlog: deque[tuple[bytes, stream.Changes]] = deque()
+        """The latest changes, for clients that reconnect. Each comes with the tree's checksum before it."""
         self._backlog_bytes = 0
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
         self._send_timer: asyncio.TimerHandle | None = None
         """The timer that delays sending the queued changes. It is used for two waits in turn: first for more
-        changes (``_GATHER_SECONDS``), then for the disk (at most ``_HELD_SECONDS``).
+        changes (``_GATHER_SECONDS``), then for the disk (at most ``_DISK_WAIT_SECONDS``).
         """
-        self._gathered = False
+        self._gather_over = False
         self._sent_at = float("-inf")
         """When changes were last sent to the clients, by the event loop's clock."""
         self._on_disk = False
@@ -108,11 +109,11 @@ class Server:
         self._path.chmod(0o660)
         with contextlib.suppress(KeyError, PermissionError):
             os.chown(self._path, -1, grp.getgrnam("www-data").gr_gid)
-        forget = self._driver.listen(self._on_event)
+        unsubscribe = self._driver.listen(self._on_event)
         try:
             yield
         finally:
-            forget()
+            unsubscribe()
             server.close()
             self._send_queued()
             for client in list(self._clients):
@@ -133,15 +134,15 @@ class Server:
 
     # Sending
 
-    def _on_event(self, heard: ListenerEvent) -> None:
-        match heard:
+    def _on_event(self, event: ListenerEvent) -> None:
+        match event:
             case Changed(version, changes, root):
                 message = stream.Changes(version, root, changes)
-                self._remember(message)
+                self._add_to_backlog(message)
                 self._queue_change(message)
             case DiskSynced():
                 self._on_disk = True
-                if self._gathered:
+                if self._gather_over:
                     self._send_queued()
             case StatusChanged():
                 self.refresh()
@@ -160,7 +161,7 @@ class Server:
             self._holders = owners
             self._broadcast(stream.Holders(owners))
 
-    def _remember(self, message: stream.Changes) -> None:
+    def _add_to_backlog(self, message: stream.Changes) -> None:
         self._backlog.append((self._mark, message))
         self._mark = message.mark
         self._backlog_bytes += _size(message)
@@ -174,48 +175,48 @@ class Server:
         which takes CPU time away from the next writes. A client always receives its own change no later than
         the reply to its request.
         """
-        for client, data in self._framed(message):
+        for client, data in self._frames_for_clients(message):
             client.queued.append(data)
         self._on_disk = False
         if self._send_timer is None:
-            since = self._loop.time() - self._sent_at
-            if since < _GATHER_SECONDS:
-                self._send_timer = self._loop.call_later(_GATHER_SECONDS - since, self._gather_ended)
+            elapsed_s = self._loop.time() - self._sent_at
+            if elapsed_s < _GATHER_SECONDS:
+                self._send_timer = self._loop.call_later(_GATHER_SECONDS - elapsed_s, self._gather_ended)
             else:
                 self._gather_ended()
 
     def _gather_ended(self) -> None:
-        self._gathered = True
+        self._gather_over = True
         if self._on_disk:
             self._send_queued()
         else:
-            self._send_timer = self._loop.call_later(_HELD_SECONDS, self._send_queued)
+            self._send_timer = self._loop.call_later(_DISK_WAIT_SECONDS, self._send_queued)
 
     def _send_queued(self) -> None:
         if self._send_timer is not None:
             self._send_timer.cancel()
-            self._send_timer, self._gathered = None, False
+            self._send_timer, self._gather_over = None, False
             self._sent_at = self._loop.time()
             for client in list(self._clients):
                 if client.queued:
                     client.send()
 
     def _broadcast(self, message: stream.ServerMessage) -> None:
-        for client, data in self._framed(message):
+        for client, data in self._frames_for_clients(message):
             client.send(data)
 
-    def _framed(self, message: stream.ServerMessage) -> Iterator[tuple[_Client, bytes]]:
-        whole: bytes | None = None
-        public: bytes | None = None
+    def _frames_for_clients(self, message: stream.ServerMessage) -> Iterator[tuple[_Client, bytes]]:
+        full_frame: bytes | None = None
+        public_frame: bytes | None = None
         for client in self._clients:
             if not client.ready:
                 continue
-            if client.private:
-                whole = whole or stream.frame(message)
-                yield client, whole
+            if client.trusted:
+                full_frame = full_frame or stream.frame(message)
+                yield client, full_frame
             else:
-                public = public or stream.frame(_public(message, self._driver.node))
-                yield client, public
+                public_frame = public_frame or stream.frame(_without_hidden(message, self._driver.node))
+                yield client, public_frame
 
     def _greet(self, client: _Client, mark: bytes) -> None:
         driver = self._driver
@@ -235,7 +236,9 @@ class Server:
         ]
         messages.append(stream.Members(self._membership.current))  # last, as it marks the client connected
         for message in messages:
-            client.send(stream.frame(message if client.private else _public(message, self._driver.node)))
+            client.send(
+                stream.frame(message if client.trusted else _without_hidden(message, self._driver.node))
+            )
         client.ready = True
 
     def _snapshot(self) -> list[stream.ServerMessage]:
@@ -256,7 +259,7 @@ class Server:
     # Requests
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        client = _Client(writer, _trusted(writer))
+        client = _Client(writer, _is_trusted(writer))
         self._clients.add(client)
         try:
             while True:
@@ -281,7 +284,7 @@ class Server:
         if isinstance(message, stream.Unknown):
             client.send(stream.frame(stream.Reply(message.id, 0, "error", _UNSUPPORTED_TEXT)))
             return
-        if not client.private:
+        if not client.trusted:
             action = (
                 "read a file's history" if isinstance(message, stream.ReadHistory) else "change the store"
             )
@@ -294,18 +297,20 @@ class Server:
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", text)))
             return
-        task = asyncio.get_running_loop().create_task(self._carry_out(client, message))
+        task = asyncio.get_running_loop().create_task(self._handle_request(client, message))
         client.requests.add(task)
         task.add_done_callback(client.requests.discard)
 
-    async def _carry_out(self, client: _Client, message: _Request) -> None:
+    async def _handle_request(self, client: _Client, message: _Request) -> None:
         try:
             version = 0
             match message:
-                case stream.ReadHistory(number, path, revision, most):
+                case stream.ReadHistory(number, path, revision, limit):
                     await self._settle(path)
-                    found = await asyncio.to_thread(read_history, self._driver.database, path, revision, most)
-                    client.send(stream.frame(stream.History(number, found)))
+                    revisions = await asyncio.to_thread(
+                        read_history, self._driver.database, path, revision, limit
+                    )
+                    client.send(stream.frame(stream.History(number, revisions)))
                     return
                 case stream.Hold(number, name, owner, seconds):
                     until = await self._driver.claim(name, owner, seconds)
@@ -340,7 +345,7 @@ def _size(message: stream.Changes) -> int:
     return 64 + sum(len(change.file.data) if change.file else 0 for change in message.changes)
 
 
-def _public(message: stream.ServerMessage, node: str) -> stream.ServerMessage:
+def _without_hidden(message: stream.ServerMessage, node: str) -> stream.ServerMessage:
     """Returns the message without the files and directories that pveproxy on ``node`` must not read."""
     match message:
         case stream.Changes(version, mark, changes):
@@ -356,7 +361,7 @@ def _public(message: stream.ServerMessage, node: str) -> stream.ServerMessage:
     return message
 
 
-def _trusted(writer: asyncio.StreamWriter) -> bool:
+def _is_trusted(writer: asyncio.StreamWriter) -> bool:
     peer: socket.socket = writer.get_extra_info("socket")
     _pid, uid, _gid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return uid in (0, os.getuid())

@@ -33,7 +33,7 @@ _Worker = Coroutine[Any, None, None]
 
 
 @dataclass(frozen=True, slots=True)
-class _Name:
+class _FakeTask:
     """A stand-in for the current task. It has only a name, which pyfuse3 needs for its log messages."""
 
     name: str = "store-fuse"
@@ -59,23 +59,23 @@ class FuseWorkers:
         self._loop = asyncio.get_running_loop()
         self._idle: list[_Worker] = []
         """The workers that wait for a request. The next request goes to the worker at the end of the list."""
-        self._count = 0
+        self._worker_count = 0
         self._ended = self._loop.create_future()
         self._failure: BaseException | None = None
-        self._watched: int | None = None
+        self._watched_fd: int | None = None
         self._fd = -1
         self._closing = False
 
     def install(self) -> None:
         """Patch pyfuse3, so that this object runs its workers from now on."""
-        ours: dict[str, object] = {
+        replacements: dict[str, object] = {
             "wait_readable": self.wait_readable,
             "notify_closing": self.notify_closing,
             "Lock": _NoLock,
             "open_nursery": lambda: self,
-            "current_task": _Name,
+            "current_task": _FakeTask,
         }
-        for name, replacement in ours.items():
+        for name, replacement in replacements.items():
             assert hasattr(pyfuse3.asyncio, name), f"pyfuse3 has no '{name}' any more"
             setattr(pyfuse3.asyncio, name, replacement)
 
@@ -86,14 +86,14 @@ class FuseWorkers:
 
     async def __aexit__(self, *_: object) -> None:
         """Wait until all workers have ended; raises the first error of a worker."""
-        if self._count:
+        if self._worker_count:
             await self._ended
         if self._failure is not None:
             raise self._failure
 
     def start_soon(self, work: Callable[..., Awaitable[None]], *arguments: object, name: str = "") -> None:
         """Start a worker in the loop's next turn."""
-        self._count += 1
+        self._worker_count += 1
         worker = work(*arguments)
         assert isinstance(worker, Coroutine)
         self._loop.call_soon(self._resume, worker)
@@ -101,26 +101,26 @@ class FuseWorkers:
     def _resume(self, worker: _Worker) -> None:
         """Run a worker until it waits again."""
         try:
-            waits_for = worker.send(None)
+            awaited = worker.send(None)
         except StopIteration:
             self._on_worker_exit(None)
         except BaseException as error:
             self._on_worker_exit(error)
         else:
-            if waits_for is _REQUEST:
+            if awaited is _REQUEST:
                 self._wait(worker)
-            elif waits_for is None:
+            elif awaited is None:
                 self._loop.call_soon(self._resume, worker)
             else:
-                waits_for._asyncio_future_blocking = False  # as a task does when it starts to wait
-                waits_for.add_done_callback(lambda _: self._resume(worker))
+                awaited._asyncio_future_blocking = False  # as a task does when it starts to wait
+                awaited.add_done_callback(lambda _: self._resume(worker))
 
     def _on_worker_exit(self, error: BaseException | None) -> None:
-        self._count -= 1
+        self._worker_count -= 1
         if error is not None:
             log.error("a worker of the file system failed: %r", error)
             self._failure = self._failure or error
-        if not self._count and not self._ended.done():
+        if not self._worker_count and not self._ended.done():
             self._ended.set_result(None)
 
     # Requests
@@ -147,17 +147,17 @@ class FuseWorkers:
 
     def _wait(self, worker: _Worker) -> None:
         self._idle.append(worker)
-        if self._watched is None:
-            self._watched = self._fd
-            self._loop.add_reader(self._fd, self._readable)
+        if self._watched_fd is None:
+            self._watched_fd = self._fd
+            self._loop.add_reader(self._fd, self._on_readable)
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         if self._idle:
             self._resume(self._idle.pop())
         else:
             self._stop_watching()
 
     def _stop_watching(self) -> None:
-        if self._watched is not None:
-            self._loop.remove_reader(self._watched)
-            self._watched = None
+        if self._watched_fd is not None:
+            self._loop.remove_reader(self._watched_fd)
+            self._watched_fd = None

@@ -14,7 +14,7 @@ import logging
 import os
 import platform
 
-from kvorum.store.disk.flush import Done, Flusher, ThreadFlusher
+from kvorum.store.disk.flush import Flusher, OnDone, ThreadFlusher
 
 log = logging.getLogger(__name__)
 
@@ -77,44 +77,44 @@ class KernelFlusher(Flusher):
         self._library = ctypes.PyDLL(None, use_errno=True)
         self._library.syscall.restype = ctypes.c_long
         self._context = ctypes.c_ulong(0)
-        self._call(setup, ctypes.c_uint(1), ctypes.byref(self._context))
+        self._syscall(setup, ctypes.c_uint(1), ctypes.byref(self._context))
         self._eventfd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._control = _Iocb(opcode=_FDSYNC, flags=_RESFD, resfd=self._eventfd)
         self._controls = (ctypes.POINTER(_Iocb) * 1)(ctypes.pointer(self._control))
         self._event = _Event()
-        self._done: Done | None = None
+        self._on_done: OnDone | None = None
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(self._eventfd, self._ended)
+        self._loop.add_reader(self._eventfd, self._on_sync_ended)
 
-    def start(self, descriptor: int, done: Done) -> None:
-        assert self._done is None, "one sync at a time"
+    def start(self, descriptor: int, on_done: OnDone) -> None:
+        assert self._on_done is None, "one sync at a time"
         self._control.descriptor = descriptor
-        self._done = done
+        self._on_done = on_done
         try:
-            self._call(self._submit, self._context, ctypes.c_long(1), self._controls)
+            self._syscall(self._submit, self._context, ctypes.c_long(1), self._controls)
         except OSError as error:
             self._loop.call_soon(self._call_done, error)
 
     def close(self) -> None:
         self._loop.remove_reader(self._eventfd)
         os.close(self._eventfd)
-        self._done = None
+        self._on_done = None
 
-    def _call(self, number: int, *arguments: object) -> int:
+    def _syscall(self, number: int, *arguments: object) -> int:
         result = int(self._library.syscall(ctypes.c_long(number), *arguments))
         if result < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         return result
 
-    def _ended(self) -> None:
+    def _on_sync_ended(self) -> None:
         os.eventfd_read(self._eventfd)
         one = ctypes.c_long(1)
-        if self._call(self._getevents, self._context, one, one, ctypes.byref(self._event), None) != 1:
+        if self._syscall(self._getevents, self._context, one, one, ctypes.byref(self._event), None) != 1:
             return
         result = int(self._event.result)
         self._call_done(OSError(-result, os.strerror(-result)) if result < 0 else None)
 
     def _call_done(self, error: OSError | None) -> None:
-        done, self._done = self._done, None
-        if done is not None:
-            done(error)
+        on_done, self._on_done = self._on_done, None
+        if on_done is not None:
+            on_done(error)
