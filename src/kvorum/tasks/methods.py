@@ -9,7 +9,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from pydantic import AfterValidator, Field
 
 from kvorum.core import ids
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import Upid
 from kvorum.interface import (
     Boolean,
@@ -30,6 +30,7 @@ from kvorum.interface import (
 from kvorum.store import log_entries
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.cluster_tasks import cluster_rows
+from kvorum.tasks.permissions import may_access_task
 from kvorum.tasks.record import Filter, TaskRecord, TaskRow, newest_first, record_of, row
 from kvorum.tasks.runner import TaskRunner
 
@@ -261,6 +262,5 @@ def _remembered_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
 
 def _require(ctx: Context, p: TaskPath, privilege: str) -> None:
     """Raise ``PermissionDenied`` unless the caller owns the task or has the privilege on the node."""
-    if ctx.identity.owns(Upid.parse(p.upid).user) or ctx.allowed(f"/nodes/{p.node}", privilege):
-        return
-    raise PermissionDenied(f"Permission check failed (/nodes/{p.node}, {privilege})")
+    if not may_access_task(ctx, p.node, Upid.parse(p.upid), privilege):
+        ctx.require(f"/nodes/{p.node}", privilege)  # raises the usual error, which names the privilege

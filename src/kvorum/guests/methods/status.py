@@ -35,7 +35,7 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.tasks import TaskRunner
+from kvorum.tasks import TaskRunner, may_access_task
 
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 _POWER = Privilege("/vms/{vmid}", "VM.PowerMgmt")
@@ -231,7 +231,7 @@ async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> No
     for upid in [record.upid for record in tasks.running()]:
         if upid.type not in ("qmshutdown", "qmreboot") or upid.id != str(p.vmid):
             continue
-        if ctx.identity.owns(upid.user) or ctx.allowed(f"/nodes/{p.node}", "Sys.Modify"):
+        if may_access_task(ctx, p.node, upid, "Sys.Modify"):
             log.line(f"cancelling task {upid}")
             await tasks.stop(str(upid), ctx.identity.name)
 
