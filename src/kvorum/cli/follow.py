@@ -18,6 +18,7 @@ from typing import Protocol, TextIO
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 from kvorum.cli.stream import NoStream, task_events
+from kvorum.core.ids import Upid
 
 FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
@@ -82,12 +83,13 @@ class _TaskFollower:
     """Follows one task, and remembers how many of its log lines were printed."""
 
     def __init__(self, client: Client, upid: str, sleep: Callable[[float], None], log_stream: TextIO) -> None:
-        parts = upid.split(":")
-        if len(parts) != 9:
-            raise CommandFailure(f"the daemon answered '{upid}', which is not a task id")
+        try:
+            node = Upid.parse(upid).node
+        except ValueError:
+            raise CommandFailure(f"the daemon answered '{upid}', which is not a task id") from None
         self._client = client
         self._upid = upid
-        self._path = f"/nodes/{quote(parts[1])}/tasks/{quote(upid)}"
+        self._path = f"/nodes/{quote(node)}/tasks/{quote(upid)}"
         self._sleep = sleep
         self._log_stream = log_stream
         self._printed = 0

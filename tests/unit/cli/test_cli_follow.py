@@ -3,7 +3,7 @@ import json
 import pytest
 
 from kvorum.cli.client import Client
-from kvorum.cli.failures import CallRefused
+from kvorum.cli.failures import CallRefused, CommandFailure
 from kvorum.cli.follow import follow
 from kvorum.cli.main import main
 
@@ -112,3 +112,10 @@ def test_pvesh_answers_a_program_with_the_task_s_id_alone(api, capsys, monkeypat
     out, err = capsys.readouterr()
     assert json.loads(out) == UPID
     assert err == "one\ntwo\n"
+
+
+@pytest.mark.parametrize("answer", ["UPID:", "UPID:n2:x:y:z:qmstart:100:root@pam:"])
+def test_an_invalid_task_id_is_not_followed(api, answer: str) -> None:
+    with pytest.raises(CommandFailure, match="which is not a task id"):
+        follow(Client(api.socket), answer)
+    assert not api.asked

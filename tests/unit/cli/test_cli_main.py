@@ -34,7 +34,7 @@ def test_json_on_request(api, capsys) -> None:
 
 
 def test_a_task_is_followed(api, capsys) -> None:
-    upid = "UPID:n1:0:0:0:qmstart:100:root@pam:"
+    upid = "UPID:n1:00000001:00000002:00000003:qmstart:100:root@pam:"
     path = "/nodes/n1/tasks/" + upid.replace(":", "%3A").replace("@", "%40")
     api.answer(f"POST /nodes/{local_node()}/qemu/100/status/start", upid)
     api.answer(f"GET {path}/status", {"status": "stopped", "exitstatus": "OK"})
