@@ -52,6 +52,8 @@ class DirectPeers(Peers):
         if what == "newest":
             replica = self.receiver.replicas.read(job)
             return replica.newest.id if replica and replica.newest else ""
+        if what == "complete":
+            values["keep_point"] = values.pop("beside")
         method = self.receiver.serve_point if what == "show" else getattr(self.receiver, what)
         return as_answered(await method(job, **values))
 

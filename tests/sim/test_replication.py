@@ -39,9 +39,9 @@ class FakeVolumes(Volumes):
         self.kept: dict[tuple[str, str], list[int]] = {}
 
     async def make(
-        self, vmid: int, storage: str, rest: str, size_bytes: int, reserve: Callable[[str], None]
+        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
     ) -> str:
-        volume = f"{storage}:{vmid}/{rest}"
+        volume = f"{storage}:{vmid}/{suffix}"
         self.step()
         reserve(volume)
         self.step()
@@ -54,7 +54,7 @@ class FakeVolumes(Volumes):
         blocks = self.blocks[volume]
         self.blocks[volume] = blocks + [0] * (size_bytes - len(blocks))
 
-    async def rename(self, volume: str, vmid: int, rest: str, reserve: Callable[[str], None]) -> str:
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
         raise NotImplementedError
 
     async def free(self, volume: str) -> None:

@@ -15,7 +15,7 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
-from kvorum.backup.vzdump.news import BackupReporter
+from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -50,8 +50,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     backups = GuestBackups(manager, storages, services.get(PointsInTime), holds)
     notifier, conditions = services.find(Notifier), services.find(Conditions)
     defaults = DefaultsFile()
-    news = BackupReporter(store, notifier, defaults) if notifier is not None else None
-    services.add(BackupJobs, BackupJobs(manager, backups, news))
+    reporter = BackupReporter(store, notifier, defaults) if notifier is not None else None
+    services.add(BackupJobs, BackupJobs(manager, backups, reporter))
     if conditions is not None:
         watch.register(conditions, store)
     services.add(GuestBackupJobs, JobsOfGuests(store))
@@ -64,14 +64,14 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         try:
             await start_job(services, store, job)
         except (KvorumError, ValueError) as error:
-            if news is not None and watch.covers_local_guests(store, job):
-                await news.notify_not_started(job, str(error))
+            if reporter is not None and watch.covers_local_guests(store, job):
+                await reporter.notify_not_started(job, str(error))
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(paths.state / "backup-jobs.json"), start)
-    work = [
+    loops = [
         keep_running("recovery of backups", recovery.run),
         keep_running("backup jobs", scheduler.run),
     ]
-    async with cancelled_on_exit(*work):
+    async with cancelled_on_exit(*loops):
         yield

@@ -58,35 +58,38 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """A text that says how the successful boot was detected, or why the test failed."""
 
 
-def due(found: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
-    """Returns the job whose test has been due for the longest time, or ``None`` if no test is due. Does no
-    I/O.
+def due(candidates: Iterable[Job], results: Mapping[str, Result], now: float) -> Job | None:
+    """Returns the job whose test has been due for the longest time, or ``None`` if no test is due.
+
+    Does no I/O.
     """
-    waiting = []
-    for job in found:
+    due_jobs = []
+    for job in candidates:
         if job.boot_test is None or job.disabled or job.removing or job.id not in results:
             continue
-        moment = next_run(job.boot_test, results[job.id].since)
-        if moment is not None and moment <= now:
-            waiting.append((moment, job.id, job))
-    return min(waiting)[2] if waiting else None
+        due_at = next_run(job.boot_test, results[job.id].since)
+        if due_at is not None and due_at <= now:
+            due_jobs.append((due_at, job.id, job))
+    return min(due_jobs)[2] if due_jobs else None
 
 
 def read_results(store: Store) -> dict[str, Result]:
     """Returns a mapping from job id to the last boot test's result, as published by the jobs' targets."""
-    found: dict[str, Result] = {}
+    results: dict[str, Result] = {}
     for data in store.published(KEY).values():
         try:
-            found |= {each.job: each for each in msgspec.json.decode(data, type=list[Result]) if each.at}
+            results |= {
+                result.job: result for result in msgspec.json.decode(data, type=list[Result]) if result.at
+            }
         except msgspec.MsgspecError:
             continue  # a later version may use another format
-    return found
+    return results
 
 
 class BootTests:
     """Runs the boot tests of the replicas on this node."""
 
-    tell: Callable[[notifications.Event], Awaitable[None]] | None = None
+    notify: Callable[[notifications.Event], Awaitable[None]] | None = None
     """The callback that reports a failed boot test. It is not called if the previous test failed too."""
 
     def __init__(
@@ -104,7 +107,7 @@ class BootTests:
         self._vms = boot.TestVms(manager, Removal(manager, storages, unfinished), folder / "vms")
         self._free_memory = free_memory
         self._test_lock = asyncio.Lock()
-        self._under_way: asyncio.Task[None] | None = None
+        self._current_test: asyncio.Task[None] | None = None
         """The scheduled test in progress."""
 
     async def run(self) -> None:
@@ -119,29 +122,29 @@ class BootTests:
                     log.warning("boot test of a replica: %s", error)
                 await asyncio.sleep(POLL_S)
         finally:
-            if self._under_way is not None:
-                self._under_way.cancel()
-                await asyncio.gather(self._under_way, return_exceptions=True)
+            if self._current_test is not None:
+                self._current_test.cancel()
+                await asyncio.gather(self._current_test, return_exceptions=True)
 
     async def _poll(self) -> None:
         store, now = self._manager.store, time.time()
-        here = [job for job in jobs(store).values() if job.target == store.node]
+        local_jobs = [job for job in jobs(store).values() if job.target == store.node]
         results = await asyncio.to_thread(self._read)
-        for job in here:
+        for job in local_jobs:
             if job.boot_test is not None and job.id not in results:
                 await durable.in_thread(self._write, Result(job=job.id, since=now))
         if results:
-            kept = [each for id, each in results.items() if id in {job.id for job in here}]
-            await store.publish(KEY, msgspec.json.encode(kept), TTL_S)
-        if self._under_way is not None and not self._under_way.done():
+            current = [result for id, result in results.items() if id in {job.id for job in local_jobs}]
+            await store.publish(KEY, msgspec.json.encode(current), TTL_S)
+        if self._current_test is not None and not self._current_test.done():
             return
-        while (wanted := due(here, results, now)) is not None:
-            if await self._can_test(wanted.id):
-                self._under_way = asyncio.create_task(
-                    self._test_quietly(wanted.id), name=f"boot test {wanted.id}"
+        while (due_job := due(local_jobs, results, now)) is not None:
+            if await self._can_test(due_job.id):
+                self._current_test = asyncio.create_task(
+                    self._test_quietly(due_job.id), name=f"boot test {due_job.id}"
                 )
                 return
-            here.remove(wanted)  # a test that can't run now must not hold up the other jobs' tests
+            local_jobs.remove(due_job)  # a test that can't run now must not hold up the other jobs' tests
 
     async def _can_test(self, job: str) -> bool:
         try:
@@ -164,47 +167,49 @@ class BootTests:
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
         return memory_shortage(GuestConfig.parse(replica.vmid, point.config), self._free_memory())
 
-    async def test(self, job: str, said: TaskLog) -> Result:
+    async def test(self, job: str, task_log: TaskLog) -> Result:
         """Test the newest restore point of a job, and store the result.
 
         Raises ``KvorumError`` if there is no restore point or not enough free memory.
         """
         async with self._test_lock:
-            if why := await self.memory_error(job):
-                raise ReplicationError(f"not enough resources for a boot test: {why}")
+            if reason := await self.memory_error(job):
+                raise ReplicationError(f"not enough resources for a boot test: {reason}")
             try:
-                ok, text = True, await self._boot(job, said)
+                ok, text = True, await self._boot(job, task_log)
             except KvorumError as error:
                 ok, text = False, str(error)
             now = time.time()
             result = Result(job=job, since=now, at=now, ok=ok, text=text)
-            before = (await asyncio.to_thread(self._read)).get(job)
+            previous = (await asyncio.to_thread(self._read)).get(job)
             await durable.in_thread(self._write, result)
-        (said.line if ok else said.warn)(f"replication job {job}: {text}")
-        if not ok and (before is None or before.ok or not before.at):
+        (task_log.line if ok else task_log.warn)(f"replication job {job}: {text}")
+        if not ok and (previous is None or previous.ok or not previous.at):
             await self._notify_failure(job, text)
         return result
 
     async def _notify_failure(self, id: str, text: str) -> None:
         store = self._manager.store
-        if self.tell is not None and (job := jobs(store).get(id)) is not None:
-            await self.tell(notice.boot_failed(job, store.node, text))
+        if self.notify is not None and (job := jobs(store).get(id)) is not None:
+            await self.notify(notice.boot_failed(job, store.node, text))
 
-    async def _boot(self, job: str, said: TaskLog) -> str:
+    async def _boot(self, job: str, task_log: TaskLog) -> str:
         """Boot a test VM, and return a text that says how the boot was detected. Always removes the VM."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
         name = f"replica-test-{vmid}"
 
-        async def make() -> None:
+        async def create() -> None:
             await clone(
                 self._manager, self._storages, self._unfinished, self._replicas, job, "", vmid,
-                name=name, who="root@pam", log=said,
+                name=name, who="root@pam", log=task_log,
             )  # fmt: skip
 
-        return await self._vms.boot(vmid, name, make, said)
+        return await self._vms.boot(vmid, name, create, task_log)
 
     def _read(self) -> dict[str, Result]:
-        return {each.job: each for _, each in read_all(self._folder, Result) if isinstance(each, Result)}
+        return {
+            result.job: result for _, result in read_all(self._folder, Result) if isinstance(result, Result)
+        }
 
     def _write(self, result: Result) -> None:
         Intent(self._folder / f"{result.job}{SUFFIX}", Result).write(result)

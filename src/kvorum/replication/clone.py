@@ -21,7 +21,7 @@ from kvorum.interface import TaskLog
 from kvorum.replication.replicas import Replicas
 from kvorum.storage import Storages, convert, make_durable
 
-_LEFT_OUT = re.compile(r"(ipconfig|unused)\d+|watchdog")
+_OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 
 
 async def clone(
@@ -48,20 +48,20 @@ async def clone(
     with replicas.holding(job, point.id):
         async with (
             manager.exclusive(newid, f"clone of a restore point of {replica.vmid}"),
-            unfinished.operation(newid, "clone", created=True, log=log) as under_way,
+            unfinished.operation(newid, "clone", created=True, log=log) as operation,
         ):
-            before = GuestConfig.parse(replica.vmid, point.config)
-            new, lines = cloned(before, newid, point.disks.keys(), manager.registry.path(newid), name)
-            for line in lines:
-                log.warn(line)
+            original = GuestConfig.parse(replica.vmid, point.config)
+            new, warnings = cloned(original, newid, point.disks.keys(), manager.registry.path(newid), name)
+            for warning in warnings:
+                log.warn(warning)
             await manager.registry.create(new, who)
-            made = {}
+            new_disks = {}
             for key, name in point.disks.items():
                 source = VolumeId.parse(name)
-                kind, disk = storages.of(source), before.disks[key]
+                kind, disk = storages.of(source), original.disks[key]
                 format = "raw" if key == "tpmstate0" else kind.format(source)
                 size = await kind.size(source)
-                volume = await kind.allocate(newid, size, format, reserving=under_way.reserving)
+                volume = await kind.allocate(newid, size, format, reserving=operation.reserving)
                 log.line(f"{key}: copying '{source}' to '{volume}'")
                 async with kind.reading(source, point.snapshot) as reading:
                     target = ("-n", "--target-is-zero", "-O", format, str(kind.path(volume)))
@@ -69,8 +69,8 @@ async def clone(
                         reading.path, reading.format, target, snapshot=reading.snapshot, progress=log.progress
                     )
                 await asyncio.to_thread(make_durable, kind.path(volume))
-                made[key] = str(disk.with_volume(volume, size))
-            await manager.registry.replace(new, new.edit(made, frozenset({"lock"})), who=who)
+                new_disks[key] = str(disk.with_volume(volume, size))
+            await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
     log.line(
         f"VM {newid} has the disks of VM {replica.vmid} at restore point {point.id}, and "
         "no network card is connected"
@@ -86,17 +86,17 @@ def cloned(
     from ``disks``, a warning names it.
     """
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
-    new, lines = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
-    gone = {
+    new, warnings = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
+    omitted = {
         key
         for key, value in new.settings.items()
-        if _LEFT_OUT.fullmatch(key) or has_external_effects(key, value)
+        if _OMITTED_KEYS.fullmatch(key) or has_external_effects(key, value)
     }
     for key, disk in config.disks.items():
         if key not in disks and not disk.is_cdrom:
-            lines.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")
+            warnings.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")
     boot = {}
     if "boot" in new.settings:
         order = [key for key in boot_order(new.settings["boot"]) if key in disks or len(key) == 1]
         boot["boot"] = f"order={';'.join(order)}" if "order" in new.settings["boot"] else new.settings["boot"]
-    return new.edit(boot, frozenset(gone | config.disks.keys()) & new.settings.keys()), lines
+    return new.edit(boot, frozenset(omitted | config.disks.keys()) & new.settings.keys()), warnings

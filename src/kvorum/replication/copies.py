@@ -65,8 +65,8 @@ class ReplicaCopies(Copies):
         self._run = run
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
-        found = jobs(self._manager.store).values()
-        job = next((job for job in found if (job.vmid, job.target) == (vmid, target)), None)
+        all_jobs = jobs(self._manager.store).values()
+        job = next((job for job in all_jobs if (job.vmid, job.target) == (vmid, target)), None)
         if job is None or job.disabled or job.removing:
             return None
         try:
@@ -77,7 +77,7 @@ class ReplicaCopies(Copies):
 
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
         uses, guest = self._points.uses(job.vmid), self._manager.running(job.vmid)
-        written, at, copy = 0, 0.0, None
+        written, point_time, copy = 0, 0.0, None
         for _ in range(RUNS):
             await self._run(job.id, log.line)
             replica = msgspec.convert(await self._sender.call(job, "record"), Replica | None, strict=False)
@@ -88,15 +88,15 @@ class ReplicaCopies(Copies):
             copy = Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses)
             if guest is None:
                 return copy
-            found = await self._points.dirty_bytes(job.vmid, copy.record, volumes)
-            if found is None:
+            dirty = await self._points.dirty_bytes(job.vmid, copy.record, volumes)
+            if dirty is None:
                 return None
-            written, at = found, point.at
+            written, point_time = dirty, point.at
             if written <= FEW_BYTES:
                 break
         assert guest is not None
         seconds = 2 + guest.config.memory_mib / MEMORY_MIB_S
-        expected = written + written / max(0.1, time.time() - at) * seconds
+        expected = written + written / max(0.1, time.time() - point_time) * seconds
         if expected > MAX_BYTES:
             log.line(
                 "the VM writes too much data for an incremental copy, so its disks are copied completely"
@@ -138,15 +138,17 @@ class ReplicaCopies(Copies):
         if replica is not None:
             async with self._manager.exclusive(vmid, "remove restore points"):
                 config = self._manager.registry.config(vmid)
-                own = {key: disk for key, disk in config.disks.items() if disk.file in replica.made}
-                inside = Disks(self._storages, vmid, self._manager.running(vmid))
+                replica_disks = {key: disk for key, disk in config.disks.items() if disk.file in replica.made}
+                snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
                 for point in replica.points:
-                    has = {key: disk for key, disk in own.items() if disk.file in point.disks.values()}
-                    await inside.delete(has, point.snapshot, _Silent())
+                    point_disks = {
+                        key: disk for key, disk in replica_disks.items() if disk.file in point.disks.values()
+                    }
+                    await snapshots.delete(point_disks, point.snapshot, _NullLog())
         await self._receiver.remove(job.id)
 
 
-class _Silent:
+class _NullLog:
     """A task log that discards everything, for clean-up that runs outside of a task."""
 
     def line(self, text: str) -> None:

@@ -43,7 +43,7 @@ async def copy(
     disks: Mapping[str, PointDisk],
     target: Path,
     extents: Mapping[str, Sequence[Extent]],
-    pace: RateLimiter,
+    limiter: RateLimiter,
     synced: Collection[str] = (),
 ) -> int:
     """Copy ranges of disks to the NBD server at the socket ``target``. Returns the number of bytes sent.
@@ -58,10 +58,10 @@ async def copy(
     # all other operations would have to wait.
     threads, loop = ThreadPoolExecutor(MAX_THREADS, "replication"), asyncio.get_running_loop()
     copies = (
-        partial(_copy, disk, target, share, pace, flush=disk.key not in synced) for disk, share in shares
+        partial(_copy, disk, target, share, limiter, flush=disk.key not in synced) for disk, share in shares
     )
     try:
-        return sum(await asyncio.gather(*(loop.run_in_executor(threads, each) for each in copies)))
+        return sum(await asyncio.gather(*(loop.run_in_executor(threads, call) for call in copies)))
     finally:
         threads.shutdown(wait=False, cancel_futures=True)
 
@@ -72,27 +72,29 @@ def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Ex
     Uses at most ``threads`` threads, and fewer if there is little data.
     """
     pieces = [
-        Extent(at, min(PIECE_BYTES, extent.offset + extent.length - at), True)
+        Extent(offset, min(PIECE_BYTES, extent.offset + extent.length - offset), True)
         for extent in extents
-        for at in range(extent.offset, extent.offset + extent.length, PIECE_BYTES)
+        for offset in range(extent.offset, extent.offset + extent.length, PIECE_BYTES)
     ]
-    used = min(threads, -(-sum(piece.length for piece in pieces) // PIECE_BYTES))
-    return [pieces[first::used] for first in range(used)]
+    thread_count = min(threads, -(-sum(piece.length for piece in pieces) // PIECE_BYTES))
+    return [pieces[first::thread_count] for first in range(thread_count)]
 
 
-def _copy(disk: PointDisk, target: Path, wanted: Sequence[Extent], pace: RateLimiter, *, flush: bool) -> int:
+def _copy(
+    disk: PointDisk, target: Path, pieces: Sequence[Extent], limiter: RateLimiter, *, flush: bool
+) -> int:
     """Copy pieces of a disk. Returns the number of bytes. This call blocks."""
     total = 0
-    with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as to:
-        for at, data in source.read_ahead(wanted):
+    with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as destination:
+        for offset, data in source.read_ahead(pieces):
             if data == bytes(len(data)):
-                to.zero_behind(at, len(data))
+                destination.zero_behind(offset, len(data))
                 continue
-            pace.wait(len(data))
-            to.write_behind(at, data)
+            limiter.wait(len(data))
+            destination.write_behind(offset, data)
             total += len(data)
         if flush:
-            to.flush()
+            destination.flush()
         else:
-            to.finish()
+            destination.finish()
     return total

@@ -94,8 +94,8 @@ def identity(config: GuestConfig) -> str:
     The value is a hash of ``smbios1``, ``vmgenid`` and ``meta``. So unlike the result of ``uuid_of``, it
     changes when the guest gets a new ``vmgenid``.
     """
-    told = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
-    return hashlib.sha256(told.encode()).hexdigest()[:16]
+    text = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def uuid_of(config: GuestConfig) -> str:
@@ -120,7 +120,7 @@ def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
 
 def shared_storages(text: str) -> frozenset[str]:
     """Returns the storages that all nodes share, from the text of storage.cfg."""
-    entries = (StorageEntry(each.type, each.id, each.options) for each in sections.parse(text))
+    entries = (StorageEntry(section.type, section.id, section.options) for section in sections.parse(text))
     return frozenset(entry.id for entry in entries if entry.shared)
 
 
@@ -189,21 +189,21 @@ def encode(copies: Iterable[Copy]) -> bytes:
     The size of a published value is limited, but is enough for thousands of entries. If the entries don't
     fit, the oldest ones are left out.
     """
-    told = sorted(copies, key=lambda copy: -copy.at)
-    while len(data := zlib.compress(msgspec.msgpack.encode(told))) > VALUE_BYTES:
-        told = told[: len(told) * 9 // 10]
+    entries = sorted(copies, key=lambda copy: -copy.at)
+    while len(data := zlib.compress(msgspec.msgpack.encode(entries))) > VALUE_BYTES:
+        entries = entries[: len(entries) * 9 // 10]
     return data
 
 
-def decode(told: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
+def decode(published: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
     """Returns the newest restore points on each node, from the result of ``Store.published``."""
-    found = {}
-    for node, data in told.items():
+    copies = {}
+    for node, data in published.items():
         try:
-            found[node] = msgspec.msgpack.decode(zlib.decompress(data), type=tuple[Copy, ...])
+            copies[node] = msgspec.msgpack.decode(zlib.decompress(data), type=tuple[Copy, ...])
         except (msgspec.MsgspecError, zlib.error):
             continue  # a later version may use another format
-    return found
+    return copies
 
 
 # The record
@@ -225,11 +225,11 @@ def read(store: Store, vmid: int) -> Failover | None:
 
 def read_all(store: Store) -> list[Failover]:
     """Returns the failover records of all guests."""
-    found = (read(store, int(name)) for name in store.names(FOLDER) if name.isdigit())
-    return [each for each in found if each is not None]
+    records = (read(store, int(name)) for name in store.names(FOLDER) if name.isdigit())
+    return [record for record in records if record is not None]
 
 
 def pending(store: Store, vmid: int) -> bool:
     """Returns whether a guest has failed over but has not been switched to its replica's disks yet."""
-    found = read(store, vmid)
-    return found is not None and not found.settled
+    record = read(store, vmid)
+    return record is not None and not record.settled

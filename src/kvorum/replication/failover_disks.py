@@ -53,15 +53,15 @@ class Failovers:
     async def run(self) -> None:
         """Publish the replicas and complete pending failovers, until cancelled."""
         wake = self._receiver.replicas.changed
-        watching = asyncio.create_task(self._watch(wake), name="failovers")
-        next_report = 0.0
+        watcher = asyncio.create_task(self._watch(wake), name="failovers")
+        next_publish = 0.0
         try:
             while True:
                 wake.clear()
-                early_s = next_report - time.monotonic()
+                early_s = next_publish - time.monotonic()
                 try:
                     if early_s <= 0:
-                        next_report = time.monotonic() + MIN_PUBLISH_INTERVAL_S
+                        next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
                         await self._publish()
                     done = not self._store.membership.quorate or await self._settle_all()
                 except Exception:
@@ -72,21 +72,22 @@ class Failovers:
                     async with asyncio.timeout(early_s if early_s > 0 else pause_s):
                         await wake.wait()
         finally:
-            watching.cancel()
+            watcher.cancel()
 
     async def _watch(self, wake: asyncio.Event) -> None:
         async for _ in self._store.watch(failover.FOLDER):
             wake.set()
 
     async def _publish(self) -> None:
-        """Publish this node's replicas if they have changed, and otherwise every ``PUBLISH_INTERVAL_S``
-        seconds.
-        """
+        """Publish this node's replicas if they have changed, or if ``PUBLISH_INTERVAL_S`` has passed."""
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         self._copies.keep_only({replica.job for replica in replicas})
-        data, (told_at, told) = failover.encode(filter(None, map(self._copy, replicas))), self._last_published
+        data, (published_at, published) = (
+            failover.encode(filter(None, map(self._copy, replicas))),
+            self._last_published,
+        )
         now = time.monotonic()
-        if data == told and (now - told_at < PUBLISH_INTERVAL_S or data == failover.encode(())):
+        if data == published and (now - published_at < PUBLISH_INTERVAL_S or data == failover.encode(())):
             return
         with contextlib.suppress(KvorumError):
             await self._store.publish(failover.KEY, data, failover.TTL_S)
@@ -113,7 +114,7 @@ class Failovers:
                 done = False
         return done
 
-    async def settle(self, vmid: int, said: TaskLog) -> None:
+    async def settle(self, vmid: int, task_log: TaskLog) -> None:
         """Switch a guest with a pending failover to its replica's disks. Raises ``KvorumError``."""
         if not failover.pending(self._store, vmid):
             return
@@ -123,8 +124,8 @@ class Failovers:
             if record is None or record.settled or record.target != node or file is None:
                 return
             async with self._receiver.exclusive(record.job):
-                await self._use_replica(record, file, said)
-                await self._remove_replica(record, said)
+                await self._use_replica(record, file, task_log)
+                await self._remove_replica(record, task_log)
 
     async def _finish(self, record: Failover) -> bool:
         """Remove the rest of a replica after a failover, if ``settle`` could not remove it.
@@ -144,7 +145,7 @@ class Failovers:
         ):
             return await self._remove_replica(record, DaemonLog())
 
-    async def _remove_replica(self, record: Failover, said: TaskLog) -> bool:
+    async def _remove_replica(self, record: Failover, task_log: TaskLog) -> bool:
         """Remove the replica, except for the volumes and snapshots that now belong to the guest.
 
         Returns ``False`` and removes nothing while one of the replica's restore points is being read.
@@ -156,15 +157,17 @@ class Failovers:
         if replicas.is_held(record.job):
             return False
         config = self._manager.registry.config(vmid)
-        inside = Disks(self._storages, vmid, self._manager.running(vmid))
+        snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
         for point in replica.points:
             if point.snapshot not in tree.snapshots(config):
-                has = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
-                await inside.delete(has, point.snapshot, said)
+                point_disks = {
+                    key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()
+                }
+                await snapshots.delete(point_disks, point.snapshot, task_log)
         await replicas.remove(record.job)
         return True
 
-    async def _use_replica(self, record: Failover, file: File, said: TaskLog) -> None:
+    async def _use_replica(self, record: Failover, file: File, task_log: TaskLog) -> None:
         vmid, replicas = record.vmid, self._receiver.replicas
         replica = await replicas.current(record.job)
         point = replica.newest if replica is not None else None
@@ -176,27 +179,31 @@ class Failovers:
         shared = failover.read_shared_storages(self._store)
         before = awake(GuestConfig.parse(vmid, file.text, file.path))
 
-        def local(disk: Disk) -> bool:
+        def is_local(disk: Disk) -> bool:
             return disk.volume is not None and disk.volume.storage not in shared
 
-        after, lines = taken_over(before, replica, point, local)
+        after, warnings = taken_over(before, replica, point, is_local)
         after = after.edit(failover.new_vmgenid_setting(self._store, after))
-        for line in lines:
-            said.warn(line)
+        for warning in warnings:
+            task_log.warn(warning)
         # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
         # may be copied to a new volume that lacks them.
         if "tpmstate0" not in point.disks:
-            after = with_earlier_points(after, replica, point, local)
+            after = with_earlier_points(after, replica, point, is_local)
         for volume in point.disks.values():
             await replicas.roll_back_volume(replica, volume, point)
-        async with self._unfinished.operation(vmid, "start from replica", log=said) as under_way:
-            state = after.disks.get("tpmstate0")
-            if state is not None and state.volume is not None and state.volume.storage not in shared:
-                raw = await raw_tpm_state(self._storages, vmid, state.volume, under_way)
-                after = replaced(after, state.volume, raw, state.size_bytes or 0)
+        async with self._unfinished.operation(vmid, "start from replica", log=task_log) as operation:
+            tpm_state = after.disks.get("tpmstate0")
+            if (
+                tpm_state is not None
+                and tpm_state.volume is not None
+                and tpm_state.volume.storage not in shared
+            ):
+                raw = await raw_tpm_state(self._storages, vmid, tpm_state.volume, operation)
+                after = replaced(after, tpm_state.volume, raw, tpm_state.size_bytes or 0)
             await self._commit(record, point, file, after)
         moment = time.strftime("%F %T", time.localtime(point.at))
-        said.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
+        task_log.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
 
     async def _commit(self, record: Failover, point: Point, file: File, after: GuestConfig) -> None:
         """Write the guest's new configuration, which uses the replica's disks, to the store.
@@ -212,10 +219,12 @@ class Failovers:
             Write(path, msgspec.json.encode(settled)),
         ]
         expected = [Expect.of(file), Expect.as_read(path, store.read(path))]
-        if record.job in jobs(store) and (listed := store.read(FILE)) is not None:
-            turned = changed(listed.text, record.job, {"source": store.node, "target": record.source})
-            operations.append(Write.of(FILE, turned))
-            expected.append(Expect.of(listed))
+        if record.job in jobs(store) and (jobs_file := store.read(FILE)) is not None:
+            reversed_jobs = changed(
+                jobs_file.text, record.job, {"source": store.node, "target": record.source}
+            )
+            operations.append(Write.of(FILE, reversed_jobs))
+            expected.append(Expect.of(jobs_file))
         await store.transact(operations, expected, who="root@pam")
 
     async def _forget(self, record: Failover) -> None:
@@ -229,25 +238,27 @@ class Failovers:
             copies = failover.decode(store.published(failover.KEY)).get(job.target, ())
             if needs is not None and failover.newest(needs, vmid, copies) is None:
                 return
-        kept = store.read(failover.path(vmid))
-        if kept is not None:
-            await store.transact([Delete(kept.path)], [Expect.of(kept)], who="root@pam")
+        record_file = store.read(failover.path(vmid))
+        if record_file is not None:
+            await store.transact([Delete(record_file.path)], [Expect.of(record_file)], who="root@pam")
 
 
 def with_earlier_points(
-    config: GuestConfig, replica: Replica, newest: Point, local: Callable[[Disk], bool]
+    config: GuestConfig, replica: Replica, newest: Point, is_local: Callable[[Disk], bool]
 ) -> GuestConfig:
     """Returns the guest's configuration with the restore points before ``newest`` added as snapshots.
 
-    Pure.
+    Does no I/O.
     """
     for point in replica.points:
         if point is newest:
             continue
-        then, _ = taken_over(awake(GuestConfig.parse(replica.vmid, point.config)), replica, point, local)
+        point_config, _ = taken_over(
+            awake(GuestConfig.parse(replica.vmid, point.config)), replica, point, is_local
+        )
         text = f"Restore point of replication job {replica.job}"
-        begun = tree.begun(then, point.snapshot, int(point.at), text)
-        section = dict(tree.snapshot(begun, point.snapshot).settings)
+        with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
+        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
         del section["snapstate"]
         if parent := config.text("parent"):
             section["parent"] = parent

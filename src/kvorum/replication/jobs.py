@@ -58,8 +58,8 @@ def jobs(store: Store) -> Mapping[str, Job]:
 @functools.lru_cache(maxsize=1)
 def _parsed(text: str) -> Mapping[str, Job]:
     """Parse the jobs. The result is cached, because it is needed every second and rarely changes."""
-    found = (_job(section) for section in sections.parse(text))
-    return MappingProxyType({job.id: job for job in found if job is not None})
+    parsed = (_job(section) for section in sections.parse(text))
+    return MappingProxyType({job.id: job for job in parsed if job is not None})
 
 
 def _job(section: Section) -> Job | None:
@@ -97,7 +97,7 @@ def _event(text: str) -> CalendarEvent | None:
 def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, ...] = ()) -> str:
     """Returns the text of replication.cfg with the job ``id`` changed or added. Does no I/O."""
     file = SectionFile.parse(text)
-    old = next((each for each in file.sections if each.id == id), None)
+    old = next((section for section in file.sections if section.id == id), None)
     if old is None:
         return file.with_section("local", id, settings).render()
     return file.replaced(old, old.changed(settings, delete)).render()
@@ -106,6 +106,6 @@ def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, 
 def without(text: str, id: str) -> str:
     """Returns the text of replication.cfg without the job ``id``. Does no I/O."""
     file = SectionFile.parse(text)
-    for old in [each for each in file.sections if each.id == id]:
+    for old in [section for section in file.sections if section.id == id]:
         file = file.without(old)
     return file.render()

@@ -58,7 +58,7 @@ class LastStates(Keeper):
 
     def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
-        self._under_way: dict[str, asyncio.Task[None]] = {}
+        self._conversions: dict[str, asyncio.Task[None]] = {}
         """The tasks that are turning old disks into replicas, by job id."""
 
     async def begin(self, request: Request) -> None:
@@ -68,27 +68,27 @@ class LastStates(Keeper):
         and can be repeated.
         """
         job = request.job
-        if job not in self._under_way:
+        if job not in self._conversions:
             record = failover.read(self._manager.store, request.vmid)
             if record is None or not record.settled or record.source != self._manager.store.node:
                 return
             if record.job != job or not same_guest(record, request):
                 return
-            found = await self._receiver.replicas.current(job)
-            if found is not None and (found.volumes or found.points):
+            replica = await self._receiver.replicas.current(job)
+            if replica is not None and (replica.volumes or replica.points):
                 return
-            self._under_way[job] = asyncio.create_task(
+            self._conversions[job] = asyncio.create_task(
                 self._convert_to_replica(record, request), name=f"last state {job}"
             )
-        work = self._under_way[job]
-        await asyncio.wait({work}, timeout=CONVERT_WAIT_S)
-        if not work.done():
+        task = self._conversions[job]
+        await asyncio.wait({task}, timeout=CONVERT_WAIT_S)
+        if not task.done():
             raise ReplicationError(
                 f"node '{self._manager.store.node}' is still saving the disks that VM {request.vmid} had "
                 "there; the job tries again later"
             )
-        del self._under_way[job]
-        await work
+        del self._conversions[job]
+        await task
 
     async def _convert_to_replica(self, record: Failover, request: Request) -> None:
         """Create a replica from the VM's old disks, without losing their content.
@@ -102,20 +102,20 @@ class LastStates(Keeper):
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
         sizes = {disk.key: disk.size for disk in request.disks}
-        kept, volumes = dict[str, str](), dict[str, str]()
-        for key, old, new in await self._present(record, sizes):
+        snapshotted, volumes = dict[str, str](), dict[str, str]()
+        for key, old, new in await self._reusable_disks(record, sizes):
             if self._storages.of(old).format(old) in self._storages.of(old).capabilities.snapshots:
-                kept[key] = volumes[key] = str(new)
-                await durable.in_thread(self._write_record, record, kept)
+                snapshotted[key] = volumes[key] = str(new)
+                await durable.in_thread(self._write_record, record, snapshotted)
                 await self._snapshot_and_rename(record.vmid, old, new, _snapshot(record))
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
         if volumes:
-            whole = {key: (volume, sizes[key]) for key, volume in volumes.items()}
-            replica = msgspec.structs.replace(replica, volumes=whole, made=tuple(volumes.values()))
+            sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
+            replica = msgspec.structs.replace(replica, volumes=sized_volumes, made=tuple(volumes.values()))
             await asyncio.to_thread(replicas.register, replica)
 
-    async def _present(
+    async def _reusable_disks(
         self, record: Failover, sizes: Mapping[str, int]
     ) -> list[tuple[str, VolumeId, VolumeId]]:
         """Returns the VM's old disks that still exist on this node and have the size given in ``sizes``.
@@ -123,19 +123,19 @@ class LastStates(Keeper):
         Each entry has three parts: the disk's key, its original volume id, and the volume id that it gets in
         the replica.
         """
-        found, number = [], record.job.partition("-")[2]
-        mark = hashlib.sha256(repr(record).encode()).hexdigest()[:6]
+        disks, number = [], record.job.partition("-")[2]
+        suffix = hashlib.sha256(repr(record).encode()).hexdigest()[:6]
         for key, name in record.volumes.items():
             old = VolumeId.parse(name)
             kind = self._storages.of(old)
             try:
-                new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{mark}")
+                new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}")
             except StorageError:
                 continue  # a volume that can't be renamed is not reused
-            present = old if await self._exists(old) else new
-            if key in sizes and await self._exists(present) and await kind.size(present) == sizes[key]:
-                found.append((key, old, new))
-        return found
+            current = old if await self._exists(old) else new
+            if key in sizes and await self._exists(current) and await kind.size(current) == sizes[key]:
+                disks.append((key, old, new))
+        return disks
 
     async def _snapshot_and_rename(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
         """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
@@ -210,11 +210,11 @@ class LastStates(Keeper):
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
         file = store.read(config_path(store.node, state.vmid))
-        own = GuestConfig.parse(state.vmid, file.text).disks if file is not None else {}
+        guest_disks = GuestConfig.parse(state.vmid, file.text).disks if file is not None else {}
         replica = await self._receiver.replicas.current(state.job)
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
-            if disks := {key: disk for key, disk in own.items() if disk.volume == volume}:
+            if disks := {key: disk for key, disk in guest_disks.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
                 await Disks(self._storages, state.vmid, guest).delete(disks, state.snapshot, log)
             elif (file is not None and name in file.text) or (replica is not None and name in replica.made):
@@ -223,7 +223,7 @@ class LastStates(Keeper):
                 await self._storages.of(volume).free(volume)
 
     def _read(self) -> list[LastState]:
-        return [each for _, each in read_all(self._folder, LastState) if isinstance(each, LastState)]
+        return [state for _, state in read_all(self._folder, LastState) if isinstance(state, LastState)]
 
     def _write_record(self, record: Failover, volumes: Mapping[str, str]) -> None:
         state = LastState(vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes)

@@ -50,8 +50,8 @@ async def connect_nbd(
 class _Connection:
     endpoint: Endpoint
     path: Path
-    behind: contextlib.AsyncExitStack
-    ending: asyncio.Task[None] | None = None
+    stack: contextlib.AsyncExitStack
+    close_task: asyncio.Task[None] | None = None
     """The task that closes the connection after ``KEEP_OPEN_S``. ``None`` during a run."""
 
 
@@ -81,19 +81,19 @@ class Connections:
             connection = self._cancel_delayed_close(job)
             if connection is None or connection.endpoint != endpoint:
                 await self._close(job)
-                behind = contextlib.AsyncExitStack()
-                path = await behind.enter_async_context(
+                stack = contextlib.AsyncExitStack()
+                path = await stack.enter_async_context(
                     connect_nbd(endpoint, self._folder, job, endpoint.disks)
                 )
-                connection = self._open[job] = _Connection(endpoint, path, behind)
+                connection = self._open[job] = _Connection(endpoint, path, stack)
         try:
             yield connection.path
         except BaseException as error:
             async with self._lock(job):
                 self._open.pop(job, None)
-                await asyncio.shield(connection.behind.__aexit__(type(error), error, error.__traceback__))
+                await asyncio.shield(connection.stack.__aexit__(type(error), error, error.__traceback__))
             raise
-        connection.ending = asyncio.create_task(self._close_later(job), name=f"connection of {job}")
+        connection.close_task = asyncio.create_task(self._close_later(job), name=f"connection of {job}")
 
     async def close(self) -> None:
         """Close all connections."""
@@ -111,14 +111,14 @@ class Connections:
         The caller must hold the job's lock.
         """
         connection = self._open.get(job)
-        if connection is not None and connection.ending is not None:
-            connection.ending.cancel()
-            connection.ending = None
+        if connection is not None and connection.close_task is not None:
+            connection.close_task.cancel()
+            connection.close_task = None
         return connection
 
     async def _close(self, job: str) -> None:
         if (connection := self._open.pop(job, None)) is not None:
-            await connection.behind.aclose()
+            await connection.stack.aclose()
 
     async def _close_later(self, job: str) -> None:
         await asyncio.sleep(KEEP_OPEN_S)

@@ -1,5 +1,6 @@
-"""Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point. Does no
-I/O.
+"""Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point.
+
+This module does no I/O.
 
 The target stores a record (``Replica``) for each job, and this record is authoritative. A restore point
 exists only if the record lists it. The record is written after all snapshots of the restore point have been
@@ -36,9 +37,9 @@ class GuestIdentity(Protocol):
         """The guest's SMBIOS UUID (empty if it has none). A rollback or failover does not change it."""
 
 
-def same_guest(one: GuestIdentity, other: GuestIdentity) -> bool:
+def same_guest(first: GuestIdentity, second: GuestIdentity) -> bool:
     """Returns whether two records refer to the same guest, even if its ``vmgenid`` has changed."""
-    return one.guest == other.guest or (one.uuid != "" and one.uuid == other.uuid)
+    return first.guest == second.guest or (first.uuid != "" and first.uuid == second.uuid)
 
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,8 +113,8 @@ def send_mode(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> 
     if fresh:
         return Send.WHOLE
     newest = replica.newest
-    same = newest is not None and newest.disks.get(key) == replica.volumes[key][0]
-    return Send.CHANGES if same and incremental else Send.DIFFERENCES
+    same_volume = newest is not None and newest.disks.get(key) == replica.volumes[key][0]
+    return Send.CHANGES if same_volume and incremental else Send.DIFFERENCES
 
 
 def outdated(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
@@ -139,13 +140,13 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
     newest = points[-max(1, keep) :]
-    kept = tuple(each for each in points if each in newest or each.id in held)
-    return msgspec.structs.replace(replica, points=kept)
+    retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
+    return msgspec.structs.replace(replica, points=retained)
 
 
 def find_point(replica: Replica, id: str) -> Point | None:
     """Returns the restore point with this id, or the newest one for an empty id."""
-    return next((each for each in replica.points if each.id == id), None) if id else replica.newest
+    return next((point for point in replica.points if point.id == id), None) if id else replica.newest
 
 
 def space(replica: Replica) -> dict[str, int]:
@@ -155,14 +156,14 @@ def space(replica: Replica) -> dict[str, int]:
     number of bytes that the following run sent. The estimate for the newest point is 0, because it shares all
     data with the volumes.
     """
-    later = [each.sent for each in replica.points[1:]]
-    return {each.id: size for each, size in zip(replica.points, [*later, 0], strict=False)}
+    next_sent = [point.sent for point in replica.points[1:]]
+    return {point.id: size for point, size in zip(replica.points, [*next_sent, 0], strict=False)}
 
 
 def orphaned_snapshots(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
     """Returns a volume's ``replica-…`` snapshots that belong to no restore point."""
-    named = {point.snapshot for point in replica.points if volume in point.disks.values()}
-    return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in named)
+    referenced = {point.snapshot for point in replica.points if volume in point.disks.values()}
+    return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in referenced)
 
 
 def unneeded(replica: Replica) -> list[str]:

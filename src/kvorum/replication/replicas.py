@@ -31,9 +31,9 @@ class Volumes(ABC):
 
     @abstractmethod
     async def make(
-        self, vmid: int, storage: str, rest: str, size_bytes: int, reserve: Callable[[str], None]
+        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
     ) -> str:
-        """Create an empty volume and return its name, which ends with ``rest``.
+        """Create an empty volume and return its name, which ends with ``suffix``.
 
         ``reserve`` is called with the name before the volume is created, and may block.
         """
@@ -43,8 +43,8 @@ class Volumes(ABC):
         """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
 
     @abstractmethod
-    async def rename(self, volume: str, vmid: int, rest: str, reserve: Callable[[str], None]) -> str:
-        """Rename a volume, and return its new name, which ends with ``rest``.
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
+        """Rename a volume, and return its new name, which ends with ``suffix``.
 
         ``reserve`` is called with the new name before the volume is renamed, and may block.
         """
@@ -110,13 +110,13 @@ class Replicas:
         """The jobs whose replicas are known to have no leftover volumes or snapshots."""
         self.changed = asyncio.Event()
         """Set when a record was written."""
-        self._begun = set[str]()
+        self._receiving = set[str]()
         """The jobs whose volumes are being written."""
         self._expired: dict[str, tuple[Point, ...]] = {}
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
-        self._held: Counter[tuple[str, str]] = Counter()
+        self._readers: Counter[tuple[str, str]] = Counter()
         """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
-        self._written: dict[str, Replica] = {}
+        self._cache: dict[str, Replica] = {}
         """A cache of the records that this object has written, because a run needs its record many times."""
 
     def read(self, job: str) -> Replica | None:
@@ -134,67 +134,67 @@ class Replicas:
 
         Unlike ``read``, this does not block the event loop.
         """
-        return self._written.get(job) or await asyncio.to_thread(self.read, job)
+        return self._cache.get(job) or await asyncio.to_thread(self.read, job)
 
     def all(self) -> list[Replica]:
         """Returns all records that can be read. This call blocks."""
-        return [each for _, each in read_all(self._folder, Replica) if isinstance(each, Replica)]
+        return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
 
-    async def is_ready(self, guest: Replica, disks: Mapping[str, Disk]) -> bool:
+    async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the replica's volumes already fit ``disks``, so that ``begin`` won't change them.
 
         If so, the volumes may stay open during ``begin``.
         """
-        found = await self.current(guest.job)
-        if found is None or guest.job not in self._tidied or not _is_same_guest(found, guest):
+        stored = await self.current(blank.job)
+        if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
             return False
-        return {key: size for key, (_, size) in found.volumes.items()} == _sizes(disks)
+        return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
 
-    async def begin(self, guest: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
+    async def begin(self, blank: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
         """Prepare a job's volumes for writing.
 
-        ``guest`` is an empty replica record, which only identifies the job and its guest. It is used as the
+        ``blank`` is an empty replica record, which only identifies the job and its guest. It is used as the
         initial record if there is no replica yet.
 
         Returns the replica's updated record, and the keys of the disks whose volumes are new and empty.
         Raises ``KvorumError``.
         """
-        job, sizes = guest.job, _sizes(disks)
-        found = await self.current(job)
-        if found is not None and not _is_same_guest(found, guest):
+        job, sizes = blank.job, _sizes(disks)
+        stored = await self.current(job)
+        if stored is not None and not _is_same_guest(stored, blank):
             await self.remove(job)  # another guest had the same id
-            found = None
-        now = found or guest
+            stored = None
+        replica = stored or blank
         if job not in self._tidied:
-            now = await self._tidy(now)
-        fresh = core.outdated(now, sizes)
-        volumes = {key: each for key, each in now.volumes.items() if key in disks and key not in fresh}
-        for key in core.grown(now, sizes):
+            replica = await self._tidy(replica)
+        fresh = core.outdated(replica, sizes)
+        volumes = {key: entry for key, entry in replica.volumes.items() if key in disks and key not in fresh}
+        for key in core.grown(replica, sizes):
             await self._volumes.grow(volumes[key][0], sizes[key])
             volumes[key] = (volumes[key][0], sizes[key])
-        now = msgspec.structs.replace(
-            now, guest=guest.guest, uuid=guest.uuid, source=guest.source, volumes=volumes
+        replica = msgspec.structs.replace(
+            replica, guest=blank.guest, uuid=blank.uuid, source=blank.source, volumes=volumes
         )
         if fresh:
             self._tidied.discard(job)  # if this is interrupted, the next run removes the new volumes
         for key in sorted(fresh):
 
             def reserve(volume: str) -> None:
-                nonlocal now
-                now = msgspec.structs.replace(now, made=(*now.made, volume))
-                self._write_blocking(now)
+                nonlocal replica
+                replica = msgspec.structs.replace(replica, made=(*replica.made, volume))
+                self._write_blocking(replica)
 
             volumes[key] = (
                 await self._volumes.make(
-                    guest.vmid, disks[key].storage, _name_suffix(job, key), sizes[key], reserve
+                    blank.vmid, disks[key].storage, _name_suffix(job, key), sizes[key], reserve
                 ),
                 sizes[key],
             )
-        now = msgspec.structs.replace(now, volumes=volumes)
-        if now != found:
-            await self._write(now)  # the record must be on disk before the volumes get any data
-        self._begun.add(job)
-        return now, fresh
+        replica = msgspec.structs.replace(replica, volumes=volumes)
+        if replica != stored:
+            await self._write(replica)  # the record must be on disk before the volumes get any data
+        self._receiving.add(job)
+        return replica, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
         """Returns a job's replica record and the restore point ``id``. This call blocks.
@@ -202,75 +202,75 @@ class Replicas:
         An empty ``id`` selects the newest restore point. Raises ``ReplicationError`` if the restore point
         does not exist.
         """
-        found = self.read(job)
-        point = core.find_point(found, id) if found is not None else None
-        if found is None or point is None:
-            which = f"restore point '{id}'" if id else "restore point"
-            raise ReplicationError(f"replication job {job} has no {which}; see 'pvesr points {job}'")
-        return found, point
+        replica = self.read(job)
+        point = core.find_point(replica, id) if replica is not None else None
+        if replica is None or point is None:
+            label = f"restore point '{id}'" if id else "restore point"
+            raise ReplicationError(f"replication job {job} has no {label}; see 'pvesr points {job}'")
+        return replica, point
 
     @contextlib.contextmanager
     def holding(self, job: str, id: str) -> Iterator[None]:
         """Prevent a restore point from expiring while the context is open."""
-        self._held[job, id] += 1
+        self._readers[job, id] += 1
         try:
             yield
         finally:
-            self._held[job, id] -= 1
+            self._readers[job, id] -= 1
 
     def is_held(self, job: str) -> bool:
         """Returns whether a restore point of a job is being read."""
-        return any(readers for (each, _), readers in self._held.items() if each == job)
+        return any(readers for (job_id, _), readers in self._readers.items() if job_id == job)
 
     async def complete(
-        self, job: str, point: Point, keep: int = 1, inside: OpenVolumes | None = None
+        self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None
     ) -> Replica:
         """Make a restore point of the volumes' current content, and keep the newest ``keep`` restore points.
 
-        If another process has volumes open for writing, their snapshots are taken through ``inside``. Raises
-        ``KvorumError``.
+        If another process has volumes open for writing, their snapshots are taken through ``open_volumes``.
+        Raises ``KvorumError``.
         """
-        now = await self.current(job)
-        if now is None or job not in self._begun:
+        replica = await self.current(job)
+        if replica is None or job not in self._receiving:
             raise ReplicationError(f"replication job {job}: no transfer is in progress")
-        held = [id for (each, id), readers in self._held.items() if each == job and readers]
-        after = core.completed(now, point, keep, held)
+        held = [id for (job_id, id), readers in self._readers.items() if job_id == job and readers]
+        after = core.completed(replica, point, keep, held)
         assert after.newest is not None
         name = after.newest.snapshot
-        now_at = after.newest.disks
-        opened = frozenset[str]() if inside is None else inside.keys & now_at.keys()
+        volumes = after.newest.disks
+        opened = frozenset[str]() if open_volumes is None else open_volumes.keys & volumes.keys()
         self._tidied.discard(job)
-        if inside is not None and opened:
-            await inside.snapshot(opened, name)
-        await _all(self._volumes.snapshot(now_at[key], name) for key in now_at.keys() - opened)
+        if open_volumes is not None and opened:
+            await open_volumes.snapshot(opened, name)
+        await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)
         await self._write(after)
-        self._begun.discard(job)
-        self._expired[job] = tuple(old for old in now.points if old not in after.points)
+        self._receiving.discard(job)
+        self._expired[job] = tuple(old for old in replica.points if old not in after.points)
         return after
 
-    async def clean_up(self, job: str, inside: OpenVolumes | None = None) -> None:
+    async def clean_up(self, job: str, open_volumes: OpenVolumes | None = None) -> None:
         """Remove the snapshots and volumes that became obsolete when the last restore point was made.
 
         If this is interrupted, the next call of ``begin`` finishes the clean-up. Raises ``KvorumError``.
         """
-        now, expired = await self.current(job), self._expired.pop(job, None)
-        if now is None or expired is None:
+        replica, expired = await self.current(job), self._expired.pop(job, None)
+        if replica is None or expired is None:
             return
-        opened = frozenset[str]() if inside is None else inside.keys & now.volumes.keys()
+        opened = frozenset[str]() if open_volumes is None else open_volumes.keys & replica.volumes.keys()
         for old in expired:
-            there = {key for key in opened if old.disks.get(key) == now.volumes[key][0]}
-            if inside is not None and there:
-                await inside.delete_snapshot(there, old.snapshot)
-            rest = [volume for key, volume in old.disks.items() if key not in there]
-            await _all(self._volumes.delete_snapshot(volume, old.snapshot) for volume in rest)
-        if core.unneeded(now):
-            await self._tidy(now)
+            open_keys = {key for key in opened if old.disks.get(key) == replica.volumes[key][0]}
+            if open_volumes is not None and open_keys:
+                await open_volumes.delete_snapshot(open_keys, old.snapshot)
+            closed_volumes = [volume for key, volume in old.disks.items() if key not in open_keys]
+            await _await_all(self._volumes.delete_snapshot(volume, old.snapshot) for volume in closed_volumes)
+        if core.unneeded(replica):
+            await self._tidy(replica)
         self._tidied.add(job)
 
     def register(self, replica: Replica) -> None:
         """Write the record of a new replica whose volumes the caller provides.
 
-        Blocks. Raises ``KvorumError``.
+        This call blocks. Raises ``KvorumError``.
         """
         self._write_blocking(replica)
 
@@ -281,29 +281,29 @@ class Replicas:
         guest: str,
         uuid: str,
         volumes: Mapping[str, tuple[str, int]],
-        renamed: Callable[[str, str], None] = lambda old, new: None,
+        on_renamed: Callable[[str, str], None] = lambda old, new: None,
     ) -> None:
         """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
 
-        ``volumes`` maps each disk's key to its volume id and size. ``renamed`` is called with each volume's
-        old and new name, and may block. The next run compares the volumes with the guest's current disks.
-        Raises ``KvorumError``.
+        ``volumes`` maps each disk's key to its volume id and size. ``on_renamed`` is called with each
+        volume's old and new name, and may block. The next run compares the volumes with the guest's current
+        disks. Raises ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
-        now = Replica(job=job, vmid=vmid, guest=guest, uuid=uuid)
+        replica = Replica(job=job, vmid=vmid, guest=guest, uuid=uuid)
 
         def reserve(volume: str) -> None:
-            nonlocal now
-            now = msgspec.structs.replace(now, made=(*now.made, volume))
-            self._write_blocking(now)
+            nonlocal replica
+            replica = msgspec.structs.replace(replica, made=(*replica.made, volume))
+            self._write_blocking(replica)
 
-        kept = {}
+        adopted = {}
         for key, (volume, size) in volumes.items():
-            kept[key] = (await self._volumes.rename(volume, vmid, _name_suffix(job, key), reserve), size)
-            await asyncio.to_thread(renamed, volume, kept[key][0])
+            adopted[key] = (await self._volumes.rename(volume, vmid, _name_suffix(job, key), reserve), size)
+            await asyncio.to_thread(on_renamed, volume, adopted[key][0])
         self._tidied.discard(job)
-        await self._write(msgspec.structs.replace(now, volumes=kept))
+        await self._write(msgspec.structs.replace(replica, volumes=adopted))
 
     async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
@@ -317,57 +317,58 @@ class Replicas:
 
         The next run then enlarges the volumes where necessary, and records their sizes again.
         """
-        now = await self.current(job)
-        if now is not None:
-            volumes = {key: (volume, 0) for key, (volume, _) in now.volumes.items()}
-            await self._write(msgspec.structs.replace(now, volumes=volumes))
+        replica = await self.current(job)
+        if replica is not None:
+            volumes = {key: (volume, 0) for key, (volume, _) in replica.volumes.items()}
+            await self._write(msgspec.structs.replace(replica, volumes=volumes))
 
     async def remove(self, job: str) -> None:
         """Remove a job's volumes and its record. Raises ``KvorumError``, and can be repeated."""
         if self.is_held(job):
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
-        found = await self.current(job)
-        if found is not None:
+        replica = await self.current(job)
+        if replica is not None:
             # Empty the record first, so that no run can build on a half-removed replica.
-            await self._write(msgspec.structs.replace(found, points=(), volumes={}))
-            for volume in found.made:
+            await self._write(msgspec.structs.replace(replica, points=(), volumes={}))
+            for volume in replica.made:
                 await self._volumes.free(volume)
-            self._written.pop(job, None)
+            self._cache.pop(job, None)
             await durable.in_thread(self._record(job).remove)
 
-    async def _tidy(self, now: Replica) -> Replica:
+    async def _tidy(self, replica: Replica) -> Replica:
         """Remove the volumes and snapshots that the replica no longer needs. Returns the updated record.
 
         If a removal fails, the next call tries again.
         """
-        gone = []
-        for volume in now.made:
-            if volume in core.unneeded(now):
+        freed = []
+        for volume in replica.made:
+            if volume in core.unneeded(replica):
                 await self._volumes.free(volume)
-                gone.append(volume)
+                freed.append(volume)
                 continue
-            for name in core.orphaned_snapshots(now, volume, await self._volumes.snapshots(volume)):
+            for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
                 await self._volumes.delete_snapshot(volume, name)
-        if gone:
-            left = tuple(volume for volume in now.made if volume not in gone)
-            now = msgspec.structs.replace(now, made=left)
-            await self._write(now)
-        self._tidied.add(now.job)
-        return now
+        if freed:
+            remaining = tuple(volume for volume in replica.made if volume not in freed)
+            replica = msgspec.structs.replace(replica, made=remaining)
+            await self._write(replica)
+        self._tidied.add(replica.job)
+        return replica
 
-    async def _write(self, now: Replica) -> None:
-        await durable.in_thread(self._write_blocking, now)
+    async def _write(self, replica: Replica) -> None:
+        await durable.in_thread(self._write_blocking, replica)
         self.changed.set()
 
-    def _write_blocking(self, now: Replica) -> None:
-        self._written.pop(now.job, None)
+    def _write_blocking(self, replica: Replica) -> None:
+        self._cache.pop(replica.job, None)
         try:
-            self._record(now.job).write(now)
+            self._record(replica.job).write(replica)
         except OSError as error:
             raise ReplicationError(
-                f"can't write the record of replication job {now.job} to '{self._folder}': {error.strerror}"
+                f"can't write the record of replication job {replica.job} to '{self._folder}': "
+                f"{error.strerror}"
             ) from error
-        self._written[now.job] = now
+        self._cache[replica.job] = replica
 
     def _record(self, job: str) -> Intent[Replica]:
         return Intent(self._folder / f"{job}{SUFFIX}", Replica)
@@ -377,8 +378,8 @@ def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
     return {key: disk.size for key, disk in disks.items()}
 
 
-def _is_same_guest(found: Replica, guest: Replica) -> bool:
-    return found.vmid == guest.vmid and core.same_guest(found, guest)
+def _is_same_guest(stored: Replica, blank: Replica) -> bool:
+    return stored.vmid == blank.vmid and core.same_guest(stored, blank)
 
 
 def _name_suffix(job: str, key: str) -> str:
@@ -386,8 +387,8 @@ def _name_suffix(job: str, key: str) -> str:
     return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 
 
-async def _all(works: Iterable[Awaitable[None]]) -> None:
-    """Await all of ``works`` concurrently, even if one fails. Then raise the first error, if any."""
-    done = await asyncio.gather(*works, return_exceptions=True)
-    if failed := next((each for each in done if each is not None), None):
-        raise failed
+async def _await_all(awaitables: Iterable[Awaitable[None]]) -> None:
+    """Await all of ``awaitables`` concurrently, even if one fails. Then raise the first error, if any."""
+    results = await asyncio.gather(*awaitables, return_exceptions=True)
+    if error := next((result for result in results if result is not None), None):
+        raise error

@@ -52,19 +52,19 @@ class Requirements(GuestReplication):
             raise ParameterError(errors)
 
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        found = self._jobs(vmid)
-        if found and not purge:
+        guest_jobs = self._jobs(vmid)
+        if guest_jobs and not purge:
             raise ReplicationError(
-                f"VM {vmid} has replication job '{found[0].id}'; remove the job first (pvesr delete "
-                f"{found[0].id}), or destroy the VM with --purge"
+                f"VM {vmid} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr delete "
+                f"{guest_jobs[0].id}), or destroy the VM with --purge"
             )
 
     async def forget(self, vmid: int, who: str) -> None:
         file = self._store.read(FILE)
-        if file is None or not (found := self._jobs(vmid)):
+        if file is None or not (guest_jobs := self._jobs(vmid)):
             return
         text = file.text
-        for job in found:
+        for job in guest_jobs:
             text = changed(text, job.id, {"remove_job": "full"})
         await self._store.transact([Write(FILE, text.encode())], [Expect.of(file)], who=who)
 

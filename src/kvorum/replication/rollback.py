@@ -61,8 +61,8 @@ class Rollback:
                 f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
                 "with 'pvesr clone'"
             )
-        waits = tree.unsettled(config) or failover.pending(self._manager.store, vmid)
-        if config.lock != LOCK or waits:
+        has_other_operation = tree.unsettled(config) or failover.pending(self._manager.store, vmid)
+        if config.lock != LOCK or has_other_operation:
             self._manager.check_unlocked(config)
         if self._manager.running(vmid) is not None:
             raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'")
@@ -76,35 +76,37 @@ class Rollback:
             if config.lock != LOCK:
                 await self._set_unsaved_marker(vmid, unsaved=True)
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
-            begun = not await asyncio.to_thread((self._folder / str(vmid)).exists)
+            maybe_modified = not await asyncio.to_thread((self._folder / str(vmid)).exists)
         try:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
-            if begun:
+            if maybe_modified:
                 saved = await self._sender.newest(job)
             else:
                 log.line("saving the current disks as a restore point")
-                saved = (await self._sender.run(job, log, beside=id)).id
+                saved = (await self._sender.run(job, log, keep_point=id)).id
                 await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.exclusive(vmid, purpose):
                 async with (
-                    self._open_point_disks(job, id) as theirs,
-                    self._open_guest_disks(config, theirs, log) as ours,
+                    self._open_point_disks(job, id) as remote,
+                    self._open_guest_disks(config, remote, log) as local,
                 ):
-                    extents = {key: await self._differing_ranges(job, ours[key], theirs[key]) for key in ours}
-                    size = sum(each.length for found in extents.values() for each in found)
+                    extents = {
+                        key: await self._differing_ranges(job, local[key], remote[key]) for key in local
+                    }
+                    size = sum(extent.length for ranges in extents.values() for extent in ranges)
                     log.line(f"receiving {size / MIB:.1f} MiB of differences")
-                    begun = True
-                    for disk in ours.values():
-                        await asyncio.to_thread(_clear_end, disk, theirs[disk.key])
-                    target = next(iter(ours.values())).socket
+                    maybe_modified = True
+                    for disk in local.values():
+                        await asyncio.to_thread(_clear_end, disk, remote[disk.key])
+                    target = next(iter(local.values())).socket
                     await copy(
-                        {key: theirs[key] for key in ours}, target, extents, RateLimiter(job.rate_bytes_s)
+                        {key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s)
                     )
                 changes = failover.new_vmgenid_setting(self._manager.store, config)
                 await registry.edit(vmid, changes, frozenset({"lock"}), who=who)
         except BaseException as error:
-            if not begun:
+            if not maybe_modified:
                 await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
             elif isinstance(error, KvorumError):
                 raise ReplicationError(
@@ -115,7 +117,7 @@ class Rollback:
         log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
         # Replicate at once, so that a failover would use the restored disks.
         try:
-            await self._sender.run(job, log, beside=saved)
+            await self._sender.run(job, log, keep_point=saved)
         except KvorumError as error:
             log.warn(
                 f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
@@ -155,19 +157,19 @@ class Rollback:
 
     @contextlib.asynccontextmanager
     async def _open_guest_disks(
-        self, config: GuestConfig, wanted: Collection[str], log: TaskLog
+        self, config: GuestConfig, keys: Collection[str], log: TaskLog
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Open the guest's own disks for writing, and yield them by key.
 
-        Opens only disks that are replicated and are listed in ``wanted``.
+        Opens only disks that are replicated and are listed in ``keys``.
         """
         disks, nodes = replicated(config, self._storages), {}
-        for key in sorted(disks.keys() ^ wanted):
-            which = "the VM" if key in wanted else "the restore point"
-            log.warn(f"{key} is omitted, because {which} has no such disk")
-        if not disks.keys() & wanted:
+        for key in sorted(disks.keys() ^ keys):
+            side = "the VM" if key in keys else "the restore point"
+            log.warn(f"{key} is omitted, because {side} has no such disk")
+        if not disks.keys() & keys:
             raise ReplicationError(f"VM {config.vmid} has none of the disks of this restore point")
-        for key in disks.keys() & wanted:
+        for key in disks.keys() & keys:
             volume = disks[key].volume
             assert volume is not None
             kind = self._storages.of(volume)
@@ -177,23 +179,24 @@ class Rollback:
             async with storage_daemon.serving(server, nodes):
                 yield {key: PointDisk(key, path) for key in nodes}
 
-    async def _differing_ranges(self, job: Job, ours: PointDisk, theirs: PointDisk) -> list[Extent]:
+    async def _differing_ranges(self, job: Job, local: PointDisk, remote: PointDisk) -> list[Extent]:
         """Returns the ranges in which the guest's disk differs from the restore point.
 
         Raises ``ReplicationError`` if the disk is now smaller than it was in the restore point.
         """
-        present, then = await asyncio.to_thread(lambda: (size_of(ours), size_of(theirs)))
-        if present < then:
+        current_size, point_size = await asyncio.to_thread(lambda: (size_of(local), size_of(remote)))
+        if current_size < point_size:
             raise ReplicationError(
-                f"{ours.key} now has {render_size(present)}, but had {render_size(then)} in the restore "
-                f"point; enlarge it first: 'qm disk resize {job.vmid} {ours.key} {render_size(then)}'"
+                f"{local.key} now has {render_size(current_size)}, but had {render_size(point_size)} in the "
+                "restore point; enlarge it first: "
+                f"'qm disk resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
-        return await self._sender.differences(job, ours, then)
+        return await self._sender.differences(job, local, point_size)
 
 
-def _clear_end(disk: PointDisk, then: PointDisk) -> None:
+def _clear_end(disk: PointDisk, point_disk: PointDisk) -> None:
     """Zero the space that was added to a disk after the restore point was taken. This call blocks."""
     with disk.open() as target:
-        for each in target.extents(start=size_of(then)):
-            if each.data:
-                target.write_zeroes(each.offset, each.length)
+        for extent in target.extents(start=size_of(point_disk)):
+            if extent.data:
+                target.write_zeroes(extent.offset, extent.length)

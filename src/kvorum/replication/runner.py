@@ -18,7 +18,7 @@ from kvorum.guests.point_in_time import PointsInTime
 from kvorum.replication import notice, schedule
 from kvorum.replication.failover import pending
 from kvorum.replication.jobs import FILE, Job, changed, jobs, without
-from kvorum.replication.schedule import Asked, Configured, Ended, Event, State, TargetBack, Tick
+from kvorum.replication.schedule import Configured, Ended, Event, Requested, State, TargetBack, Tick
 from kvorum.replication.source import Sender, Sent, bitmap_prefix
 from kvorum.replication.target import Receiver
 from kvorum.store import Expect, Store, Write
@@ -54,14 +54,14 @@ class _Run(NamedTuple):
     task: asyncio.Task[Ended]
     log: JobLog
 
-    async def follow(self, say: Callable[[str], None]) -> Ended:
-        """Pass the log to ``say`` until the run has ended."""
-        told = 0
+    async def follow(self, on_line: Callable[[str], None]) -> Ended:
+        """Pass the log to ``on_line`` until the run has ended."""
+        lines_sent = 0
         while True:
             await asyncio.wait({self.task}, timeout=0.2)
-            for line in self.log.lines[told:]:
-                say(line)
-            told = len(self.log.lines)
+            for line in self.log.lines[lines_sent:]:
+                on_line(line)
+            lines_sent = len(self.log.lines)
             if self.task.done():
                 return self.task.result()
 
@@ -69,12 +69,12 @@ class _Run(NamedTuple):
 class Runner:
     """Runs the replication jobs of this node."""
 
-    arrived: Callable[[Job], Awaitable[None]] | None = None
+    on_arrived: Callable[[Job], Awaitable[None]] | None = None
     """The callback that cleans up after a guest has moved to this node, where its replica was kept.
 
     Without this callback, the runner just removes the replica.
     """
-    tell: Callable[[notifications.Event], Awaitable[None]] | None = None
+    notify: Callable[[notifications.Event], Awaitable[None]] | None = None
     """The callback that sends the notification about a job that keeps failing."""
 
     def __init__(self, store: Store, sender: Sender, receiver: Receiver, points: PointsInTime) -> None:
@@ -86,11 +86,11 @@ class Runner:
         self._logs: dict[str, JobLog] = {}
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._woken = asyncio.Event()
-        self._next: dict[str, asyncio.Future[_Run | None]] = {}
+        self._next_runs: dict[str, asyncio.Future[_Run | None]] = {}
         """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
-        self._present = frozenset[str]()
-        """The nodes that were reachable at the last call of ``_look_for_targets``."""
-        self._known = set[str]()
+        self._reachable = frozenset[str]()
+        """The nodes that were reachable at the last call of ``_retry_returned_targets``."""
+        self._bitmap_jobs = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
 
     def status(self, id: str) -> dict[str, object]:
@@ -122,23 +122,23 @@ class Runner:
         if id not in self._state.jobs or self._state.jobs[id].removed:
             raise self._not_enabled(id)
         if self._runs.get(id) is before:  # otherwise the job is new, and has just started
-            self._handle_event(Asked(id))
+            self._handle_event(Requested(id))
 
-    async def run(self, id: str, say: Callable[[str], None]) -> None:
-        """Make a restore point of the guest's disks as they are now, and pass the job's log to ``say``.
+    async def run(self, id: str, on_line: Callable[[str], None]) -> None:
+        """Make a restore point of the guest's disks as they are now, and pass the job's log to ``on_line``.
 
         A run that is already in progress copies an earlier state of the disks. In that case, this call waits
         for the following run. Raises ``KvorumError``.
         """
-        following = self._next.setdefault(id, asyncio.get_running_loop().create_future())
+        next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
-        if not following.done() and id in self._runs:
-            say(f"{id}: waiting for the current run to end")
-            await _Run(self._runs[id], self._logs[id]).follow(say)
-        run = await asyncio.shield(following)
+        if not next_run.done() and id in self._runs:
+            on_line(f"{id}: waiting for the current run to end")
+            await _Run(self._runs[id], self._logs[id]).follow(on_line)
+        run = await asyncio.shield(next_run)
         if run is None:
             raise self._not_enabled(id)
-        if error := (await run.follow(say)).error:
+        if error := (await run.follow(on_line)).error:
             raise KvorumError(error)
 
     async def run_forever(self) -> None:
@@ -151,14 +151,14 @@ class Runner:
                     if self._store.membership.quorate:
                         await self._reconcile()
                         self._configure()
-                        self._look_for_targets()
+                        self._retry_returned_targets()
                         self._handle_event(Tick())
                     else:
-                        self._present = frozenset()
+                        self._reachable = frozenset()
                 except KvorumError as error:
                     log.info("replication: %s", error)
                 due = [job.due for job in self._state.jobs.values() if job.due and not job.running]
-                wait = min([LONGEST_WAIT_S, *(each - time.time() for each in due)])
+                wait = min([LONGEST_WAIT_S, *(due_at - time.time() for due_at in due)])
                 try:
                     async with asyncio.timeout(max(0.02, wait)):
                         await self._woken.wait()
@@ -175,53 +175,53 @@ class Runner:
             "VM is on another node"
         )
 
-    def _here(self, job: Job) -> bool:
-        here = self._store.read(config_path(self._store.node, job.vmid)) is not None
-        return here and not pending(self._store, job.vmid)
+    def _is_local(self, job: Job) -> bool:
+        is_local = self._store.read(config_path(self._store.node, job.vmid)) is not None
+        return is_local and not pending(self._store, job.vmid)
 
     def _configure(self) -> None:
         """Tell the scheduler which of the configured jobs have to run on this node."""
-        wanted = {
+        schedules = {
             id: job.event for id, job in jobs(self._store).items()
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
-            and self._here(job)
+            and self._is_local(job)
         }  # fmt: skip
-        self._handle_event(Configured(wanted))
+        self._handle_event(Configured(schedules))
 
-    def _look_for_targets(self) -> None:
+    def _retry_returned_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.
 
         A node counts as back when it is online in the cluster and has published its node record again, which
         shows that its daemons are running.
         """
         online = set(self._store.membership.online)
-        present = frozenset(online & self._store.published(NODE_RECORD_KEY).keys())
-        if returned := present - self._present:
+        reachable = frozenset(online & self._store.published(NODE_RECORD_KEY).keys())
+        if returned := reachable - self._reachable:
             self._handle_event(
                 TargetBack({job.id for job in jobs(self._store).values() if job.target in returned})
             )
-        self._present = present
+        self._reachable = reachable
 
     def _handle_event(self, event: Event) -> None:
         self._state, started = schedule.step(self._state, event, time.time())
         for id in started:
-            said = self._logs[id] = JobLog()
-            task = self._runs[id] = asyncio.create_task(self._run(id, said), name=f"replication {id}")
-            if id in self._next:
-                self._next.pop(id).set_result(_Run(task, said))
-        for id in self._next.keys() - self._state.jobs.keys():
-            self._next.pop(id).set_result(None)
+            job_log = self._logs[id] = JobLog()
+            task = self._runs[id] = asyncio.create_task(self._run(id, job_log), name=f"replication {id}")
+            if id in self._next_runs:
+                self._next_runs.pop(id).set_result(_Run(task, job_log))
+        for id in self._next_runs.keys() - self._state.jobs.keys():
+            self._next_runs.pop(id).set_result(None)
 
-    async def _run(self, id: str, said: JobLog) -> Ended:
-        said.line(f"{id}: start replication job")
+    async def _run(self, id: str, job_log: JobLog) -> Ended:
+        job_log.line(f"{id}: start replication job")
         try:
             if not self._store.membership.quorate:
                 raise NoQuorum("cluster not ready - no quorum?")
             job = jobs(self._store).get(id)
             if job is None:
                 raise KvorumError(f"replication job '{id}' was removed")
-            sent = await self._send(job, said)
-            said.line(f"{id}: end replication job")
+            sent = await self._send(job, job_log)
+            job_log.line(f"{id}: end replication job")
             ended = Ended(id, sync=sent.at)
         except GuestLocked as error:
             ended = Ended(id, error=str(error), busy=True)
@@ -231,7 +231,7 @@ class Runner:
             log.exception("replication job %s", id)
             ended = Ended(id, error=f"internal error: {error!r}")
         if ended.error:
-            said.line(f"{id}: end replication job with error: {ended.error}")
+            job_log.line(f"{id}: end replication job with error: {ended.error}")
             before = self._state.jobs.get(id)
             if before is None or before.error != ended.error:
                 log.warning("replication job %s: %s", id, ended.error)
@@ -241,44 +241,44 @@ class Runner:
         await self._notify_failure(id, ended)
         return ended
 
-    async def _send(self, job: Job, said: JobLog) -> Sent:
+    async def _send(self, job: Job, job_log: JobLog) -> Sent:
         """Run a job, and cancel the run if its target goes offline.
 
         Without the cancellation, the run would hang for minutes until its connection fails.
         """
 
-        async def until_left() -> None:
+        async def until_offline() -> None:
             was_online = False
             async for membership in self._store.watch_membership():
                 if was_online and not membership.is_online(job.target):
                     return
                 was_online = membership.is_online(job.target)
 
-        sending = asyncio.create_task(self._sender.run(job, said))
-        if sending not in await until_first(sending, asyncio.create_task(until_left())):
+        sending = asyncio.create_task(self._sender.run(job, job_log))
+        if sending not in await until_first(sending, asyncio.create_task(until_offline())):
             raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
         return sending.result()
 
     async def _notify_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)
-        if self.tell is None or job is None or state is None or not ended.error or ended.busy:
+        if self.notify is None or job is None or state is None or not ended.error or ended.busy:
             return
         if (event := notice.failed(job, state, self._store.node)) is not None:
-            await self.tell(event)
+            await self.notify(event)
 
     async def _reconcile(self) -> None:
         """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
-        found = jobs(self._store)
-        for job in found.values():
+        all_jobs = jobs(self._store)
+        for job in all_jobs.values():
             try:
                 await self._reconcile_job(job)
             except KvorumError as error:
                 log.info("replication job %s: %s", job.id, error)
-        self._known.update(found, self._state.jobs)
-        for id in self._known - found.keys() - self._runs.keys():
+        self._bitmap_jobs.update(all_jobs, self._state.jobs)
+        for id in self._bitmap_jobs - all_jobs.keys() - self._runs.keys():
             try:
                 await self._points.forget(int(id.partition("-")[0]), bitmap_prefix(id))
-                self._known.discard(id)
+                self._bitmap_jobs.discard(id)
             except KvorumError as error:
                 log.info("replication job %s: %s", id, error)
 
@@ -289,13 +289,13 @@ class Runner:
         elif job.removing and job.target == node:
             await self._receiver.remove(id)
             await self._edit(lambda text: without(text, id))
-        elif not job.removing and job.source != node and self._here(job):
+        elif not job.removing and job.source != node and self._is_local(job):
             settings = {"source": node}
             if job.target == node:
                 if not job.source:
                     return  # the job can't be reversed, because the guest's former node is unknown
                 settings["target"] = job.source
-                await (self.arrived(job) if self.arrived is not None else self._receiver.remove(id))
+                await (self.on_arrived(job) if self.on_arrived is not None else self._receiver.remove(id))
             await self._edit(lambda text: changed(text, id, settings))
 
     async def _edit(self, edit: Callable[[str], str]) -> None:

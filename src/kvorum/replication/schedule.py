@@ -37,7 +37,7 @@ class Job:
     due: float | None
     """The time of the next run, or ``None`` for never."""
     running: bool = False
-    asked: bool = False
+    requested: bool = False
     """Whether a requested run is waiting to start."""
     on_request: bool = False
     """Whether the latest run was started by a request rather than by the schedule."""
@@ -74,7 +74,7 @@ class Tick:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class Requested:
     """A request to run a job at once. If the job is running, it runs again afterwards."""
 
     id: str
@@ -104,7 +104,7 @@ class Ended:
     """
 
 
-Event = Configured | Tick | Asked | TargetBack | Ended
+Event = Configured | Tick | Requested | TargetBack | Ended
 
 
 def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]]:
@@ -112,8 +112,8 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     jobs = dict(state.jobs)
     if isinstance(event, Configured):
         jobs = _configured(jobs, event.jobs, now)
-    elif isinstance(event, Asked) and event.id in jobs:
-        jobs[event.id] = replace(jobs[event.id], due=now, asked=True)
+    elif isinstance(event, Requested) and event.id in jobs:
+        jobs[event.id] = replace(jobs[event.id], due=now, requested=True)
     elif isinstance(event, TargetBack):
         jobs |= {id: _target_back(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, Ended) and event.id in jobs:
@@ -123,29 +123,33 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     # If the clock was set back, due times lie too far in the future. Move them to the next scheduled run.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
-            latest = max(_next_due(job.event, now) or job.due, _retry(job), now + AFTER_REQUEST_S)
+            latest = max(_next_due(job.event, now) or job.due, _retry_at(job), now + AFTER_REQUEST_S)
             jobs[id] = replace(job, due=latest) if latest < job.due else job
-    free = MAX_AT_ONCE - sum(job.running for job in jobs.values())
+    free_slots = MAX_AT_ONCE - sum(job.running for job in jobs.values())
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
-    started = tuple(id for due, id in sorted(waiting)[: max(0, free)] if due <= now)
+    started = tuple(id for due, id in sorted(waiting)[: max(0, free_slots)] if due <= now)
     for id in started:
         job, due = jobs[id], _next_due(jobs[id].event, now)
-        jobs[id] = replace(job, running=True, asked=False, on_request=job.asked, last_try=now, due=due)
+        jobs[id] = replace(
+            job, running=True, requested=False, on_request=job.requested, last_try=now, due=due
+        )
     return State(MappingProxyType(jobs)), started
 
 
-def _configured(jobs: Mapping[str, Job], wanted: Mapping[str, CalendarEvent], now: float) -> dict[str, Job]:
+def _configured(
+    jobs: Mapping[str, Job], schedules: Mapping[str, CalendarEvent], now: float
+) -> dict[str, Job]:
     """Returns the configured jobs. A removed job that is still running is kept until it ends."""
-    found = {id: job for id, job in jobs.items() if id in wanted or job.running}
-    for id, job in found.items():
-        if job.removed == (id in wanted):
-            found[id] = replace(job, removed=id not in wanted)
-    for id, event in wanted.items():
-        if id not in found:
-            found[id] = Job(event, now)  # a new job is due at once, to get its first restore point
-        elif (job := found[id]).event != event:
-            found[id] = replace(job, event=event, due=job.due if job.asked else _next_due(event, now))
-    return found
+    updated = {id: job for id, job in jobs.items() if id in schedules or job.running}
+    for id, job in updated.items():
+        if job.removed == (id in schedules):
+            updated[id] = replace(job, removed=id not in schedules)
+    for id, event in schedules.items():
+        if id not in updated:
+            updated[id] = Job(event, now)  # a new job is due at once, to get its first restore point
+        elif (job := updated[id]).event != event:
+            updated[id] = replace(job, event=event, due=job.due if job.requested else _next_due(event, now))
+    return updated
 
 
 def _target_back(job: Job, now: float) -> Job:
@@ -156,21 +160,21 @@ def _target_back(job: Job, now: float) -> Job:
 def _ended(job: Job, event: Ended, now: float) -> Job:
     job = replace(job, running=False, error=event.error)
     if not event.error:
-        if job.on_request and not job.asked and job.due is not None:
+        if job.on_request and not job.requested and job.due is not None:
             job = replace(job, due=max(job.due, now + AFTER_REQUEST_S))
         duration = max(0.0, now - job.last_try)
         return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
     if not event.busy:
         job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
     pause = FIRST_RETRY_S if event.busy else _retry_delay(job)
-    return job if job.asked else replace(job, due=now + pause)
+    return job if job.requested else replace(job, due=now + pause)
 
 
 def _retry_delay(job: Job) -> float:
     return min(LONGEST_RETRY_S, FIRST_RETRY_S * 2.0 ** min(job.retries - 1, 10)) if job.retries else 0.0
 
 
-def _retry(job: Job) -> float:
+def _retry_at(job: Job) -> float:
     """Returns the earliest time at which a failed job is retried, or 0 if it has not failed."""
     return job.last_try + _retry_delay(job) if job.failures else 0.0
 

@@ -45,7 +45,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Failovers, failovers)
     last_states = LastStates(manager, storages, receiver, paths.state / "last-states")
     receiver.before_run = last_states.begin
-    receiver.renamed = last_states.renamed
+    receiver.on_renamed = last_states.renamed
     services.get(Leftovers).keepers.append(last_states)
     if peers is None:
         yield  # this process can't call other nodes
@@ -55,20 +55,20 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Rollback, Rollback(manager, storages, sender, paths.state / "unsaved-rollbacks"))
     services.add(Sender, sender)
     copies = ReplicaCopies(manager, storages, points, sender, receiver, runner.run)
-    runner.arrived = copies.arrived
+    runner.on_arrived = copies.arrived
     services.add(Copies, copies)
     services.add(Runner, runner)
     tests = BootTests(manager, storages, services.get(Unfinished), replicas, paths.state / "boot-tests")
     if (notifier := services.find(Notifier)) is not None:
-        runner.tell = tests.tell = notifier.notify
+        runner.notify = tests.notify = notifier.notify
     services.add(BootTests, tests)
-    work = [
+    loops = [
         keep_running("boot tests", tests.run),
         keep_running("replication", runner.run_forever),
         keep_running("failovers", failovers.run),
     ]
     try:
-        async with cancelled_on_exit(*work):
+        async with cancelled_on_exit(*loops):
             yield
     finally:
         await sender.close()

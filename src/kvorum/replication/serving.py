@@ -59,7 +59,7 @@ class Served(OpenVolumes):
 
     async def snapshot(self, keys: Collection[str], name: str) -> None:
         data = [{"device": key, "name": name} for key in keys]
-        actions = [{"type": "blockdev-snapshot-internal-sync", "data": each} for each in data]
+        actions = [{"type": "blockdev-snapshot-internal-sync", "data": arguments} for arguments in data]
         await self._execute([("transaction", {"actions": actions})])
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
@@ -86,7 +86,7 @@ class Served(OpenVolumes):
             await monitor.execute(command, arguments, deadline_s=SNAPSHOT_S)
 
 
-async def serve_here(stack: contextlib.AsyncExitStack, path: Path, nodes: Nodes) -> None:
+async def serve_locally(stack: contextlib.AsyncExitStack, path: Path, nodes: Nodes) -> None:
     """Serve disks by NBD on a local Unix socket, for this process to read, until ``stack`` is closed."""
     server = stack.enter_context(storage_daemon.listening(path))
     await stack.enter_async_context(storage_daemon.serving(server, nodes))

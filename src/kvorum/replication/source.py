@@ -55,27 +55,27 @@ class Sender:
     """Runs the jobs of this node's guests."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, points: PointsInTime, peers: Peers, run: Path
+        self, manager: GuestManager, storages: Storages, points: PointsInTime, peers: Peers, folder: Path
     ) -> None:
         self._manager = manager
         self._storages = storages
         self._points = points
         self._peers = peers
-        self.folder = run
-        self._connections = Connections(run)
-        self._sent: dict[tuple[str, str], str] = {}
+        self.folder = folder
+        self._connections = Connections(folder)
+        self._last_points: dict[tuple[str, str], str] = {}
         """Maps (job id, target) to the id of the last run's restore point. A failed run leaves no entry."""
 
     async def close(self) -> None:
         """Close the connections to the targets."""
         await self._connections.close()
 
-    async def run(self, job: Job, log: TaskLog, *, beside: str = "") -> Sent:
+    async def run(self, job: Job, log: TaskLog, *, keep_point: str = "") -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
-        ``beside`` is set only by a rollback. It names the restore point that the rollback needs, which must
-        not expire in this run. If the guest is locked for a rollback, a run without ``beside`` raises
-        ``GuestLocked``.
+        ``keep_point`` is set only by a rollback. It names the restore point that the rollback needs, which
+        must not expire in this run. If the guest is locked for a rollback, a run without ``keep_point``
+        raises ``GuestLocked``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
@@ -86,13 +86,13 @@ class Sender:
                 f"VM {job.vmid} has no disk to replicate: all disks are on shared storages or have "
                 "replicate=0"
             )
-        base = self._sent.pop((job.id, job.target), "") or await self.newest(job)
-        if not beside and self._manager.registry.lock(job.vmid) == LOCK:
+        base = self._last_points.pop((job.id, job.target), "") or await self.newest(job)
+        if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
                 f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
                 "runs again when the rollback is complete"
             )
-        with contextlib.ExitStack() as left:
+        with contextlib.ExitStack() as stack:
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
@@ -102,21 +102,21 @@ class Sender:
                 extents = {}
                 for key, disk in point.disks.items():
                     newest = ready.replica.newest
-                    known = disk.incremental and newest is not None and newest.id == base
-                    way = send_mode(ready.replica, key, fresh=key in ready.fresh, incremental=known)
-                    extents[key] = await self._extents(job, disk, way, sizes[key])
-                    size = sum(each.length for each in extents[key])
-                    log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({way.value})")
+                    incremental = disk.incremental and newest is not None and newest.id == base
+                    mode = send_mode(ready.replica, key, fresh=key in ready.fresh, incremental=incremental)
+                    extents[key] = await self._extents(job, disk, mode, sizes[key])
+                    size = sum(extent.length for extent in extents[key])
+                    log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
                 total = await self._send(job, point, extents)
                 text = point.config.document.render()
                 complete = self.call(
-                    job, "complete", point=point.id, at=point.at, config=text, sent=total, beside=beside
+                    job, "complete", point=point.id, at=point.at, config=text, sent=total, beside=keep_point
                 )
                 # The target completes the restore point while this node releases the guest's disks.
                 completing = asyncio.create_task(complete, name=f"restore point {point.id}")
-                left.callback(completing.cancel)
+                stack.callback(completing.cancel)
             await completing
-        self._sent[job.id, job.target] = point.id
+        self._last_points[job.id, job.target] = point.id
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         return Sent(point.at, total, point.id)
 
@@ -127,22 +127,27 @@ class Sender:
     async def _begin(
         self, job: Job, config: GuestConfig, disks: Mapping[str, GuestDisk], sizes: Mapping[str, int]
     ) -> Ready:
-        wanted = tuple(
+        requested = tuple(
             Disk(key=key, size=sizes[key], storage=disk.volume.storage)
             for key, disk in disks.items()
             if disk.volume is not None
         )
         node = self._manager.store.node
         request = Request(
-            job=job.id, vmid=job.vmid, guest=identity(config), source=node, disks=wanted, uuid=uuid_of(config)
+            job=job.id,
+            vmid=job.vmid,
+            guest=identity(config),
+            source=node,
+            disks=requested,
+            uuid=uuid_of(config),
         )
         answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
         return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1
 
-    async def _extents(self, job: Job, disk: PointDisk, way: Send, size: int) -> list[Extent]:
+    async def _extents(self, job: Job, disk: PointDisk, mode: Send, size: int) -> list[Extent]:
         """Returns the ranges of a disk that must be sent."""
-        if way is not Send.DIFFERENCES:
-            return await asyncio.to_thread(_data, disk, recorded=way is Send.CHANGES)
+        if mode is not Send.DIFFERENCES:
+            return await asyncio.to_thread(_data_extents, disk, recorded=mode is Send.CHANGES)
         return await self.differences(job, disk, size)
 
     async def differences(self, job: Job, disk: PointDisk, size: int) -> list[Extent]:
@@ -150,18 +155,18 @@ class Sender:
 
         Raises ``KvorumError``.
         """
-        found: list[Extent] = []
+        extents: list[Extent] = []
         for offset in range(0, size, COMPARED_BYTES):
             length = min(COMPARED_BYTES, size - offset)
-            theirs, ours = await asyncio.gather(
+            remote, local = await asyncio.gather(
                 self.call(job, "digests", key=disk.key, offset=offset, length=length),
                 asyncio.to_thread(_digests, disk, offset, length),
             )
-            found += differing(ours, base64.b64decode(str(theirs)), offset, size)
-        return found
+            extents += differing(local, base64.b64decode(str(remote)), offset, size)
+        return extents
 
     async def _send(self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]]) -> int:
-        """Send these ranges, and have the target write them to disk. Returns the number of bytes."""
+        """Send the ranges, and have the target write them to disk. Returns the number of bytes sent."""
         if not any(extents.values()):
             return 0
         endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
@@ -172,17 +177,17 @@ class Sender:
                     point.disks, path, extents, RateLimiter(job.rate_bytes_s), synced=endpoint.synced
                 )
 
-        used_before, begun = self._connections.has(endpoint, job.id), time.monotonic()
+        reused, started_at = self._connections.has(endpoint, job.id), time.monotonic()
         try:
             return await send()
         except GuestError:
-            if not used_before or time.monotonic() - begun > STALE_CONNECTION_S:
+            if not reused or time.monotonic() - started_at > STALE_CONNECTION_S:
                 raise  # don't retry, or the run would wait twice for a target that does not answer
         return await send()  # the connection may have broken since the last run
 
-    async def call(self, job: Job, what: str, **parameters: object) -> object:
+    async def call(self, job: Job, method: str, **parameters: object) -> object:
         """Call a method of the job's target. Raises ``KvorumError``."""
-        path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{what}"
+        path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{method}"
         return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
 
 
@@ -193,24 +198,24 @@ def bitmap_prefix(id: str) -> str:
 
 def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
     """Returns the guest's disks that are replicated: all local disks, except those with ``replicate=0``."""
-    found = {}
+    disks = {}
     for key, disk in config.disks.items():
         if disk.volume is None or disk.is_cdrom or not disk.flag("replicate", True):
             continue
         if not storages.config().get(disk.volume.storage).shared:
-            found[key] = disk
-    return found
+            disks[key] = disk
+    return disks
 
 
-def differing(ours: bytes, theirs: bytes, offset: int, end: int) -> Iterable[Extent]:
+def differing(local: bytes, remote: bytes, offset: int, end: int) -> Iterable[Extent]:
     """Yield the disk ranges in which two lists of block digests differ.
 
     Joins adjacent blocks. Does no I/O.
     """
     last: Extent | None = None
-    for number in range(len(ours) // DIGEST_BYTES):
-        at = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)
-        if ours[at] == theirs[at]:
+    for number in range(len(local) // DIGEST_BYTES):
+        digest = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)
+        if local[digest] == remote[digest]:
             continue
         start = offset + number * BLOCK_BYTES
         length = min(BLOCK_BYTES, end - start)
@@ -237,9 +242,9 @@ def _sizes(disks: Iterable[PointDisk]) -> dict[str, int]:
     return {disk.key: size_of(disk) for disk in disks}
 
 
-def _data(disk: PointDisk, *, recorded: bool) -> list[Extent]:
+def _data_extents(disk: PointDisk, *, recorded: bool) -> list[Extent]:
     with disk.open(recorded=recorded) as source:
-        return [each for each in source.extents() if each.data]
+        return [extent for extent in source.extents() if extent.data]
 
 
 def _digests(disk: PointDisk, offset: int, length: int) -> bytes:

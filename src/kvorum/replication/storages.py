@@ -31,7 +31,7 @@ class StorageVolumes(Volumes):
         self._store = store
 
     async def make(
-        self, vmid: int, storage: str, rest: str, size_bytes: int, reserve: Callable[[str], None]
+        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
     ) -> str:
         kind = self._storages.get(storage)
 
@@ -40,17 +40,17 @@ class StorageVolumes(Volumes):
                 reserve(str(volume))
 
         format = snapshot_format(kind)
-        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{rest}", reserving))
+        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", reserving))
 
     async def grow(self, volume: str, size_bytes: int) -> None:
-        kind, id = self._of(volume), VolumeId.parse(volume)
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if await kind.size(id) < size_bytes:
             await kind.grow(id, size_bytes)
 
-    async def rename(self, volume: str, vmid: int, rest: str, reserve: Callable[[str], None]) -> str:
-        kind, old = self._of(volume), VolumeId.parse(volume)
-        await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, rest)))
-        return str(await kind.hand_over(old, vmid, rest))
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
+        kind, old = self._storage_of(volume), VolumeId.parse(volume)
+        await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, suffix)))
+        return str(await kind.hand_over(old, vmid, suffix))
 
     async def free(self, volume: str) -> None:
         for path in self._store.guests().values():
@@ -60,22 +60,22 @@ class StorageVolumes(Volumes):
                 return
         if any(name.startswith(LAST_STATE) for name in await self.snapshots(volume)):
             return  # keep a VM's last state until an administrator removes it
-        await self._of(volume).free(VolumeId.parse(volume))
+        await self._storage_of(volume).free(VolumeId.parse(volume))
 
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:
-            return await self._of(volume).snapshots(VolumeId.parse(volume))
+            return await self._storage_of(volume).snapshots(VolumeId.parse(volume))
         except (NoVolume, NotADiskImage):
             return frozenset()  # the name was reserved, but the volume was never fully created
 
     async def snapshot(self, volume: str, name: str) -> None:
-        await self._of(volume).snapshot(VolumeId.parse(volume), name)
+        await self._storage_of(volume).snapshot(VolumeId.parse(volume), name)
 
     async def roll_back(self, volume: str, name: str) -> None:
-        await self._of(volume).rollback(VolumeId.parse(volume), name)
+        await self._storage_of(volume).rollback(VolumeId.parse(volume), name)
 
     async def delete_snapshot(self, volume: str, name: str) -> None:
-        await self._of(volume).delete_snapshot(VolumeId.parse(volume), name)
+        await self._storage_of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
         """Remove the replication snapshots from a replica's volume that has become a guest's disk.
@@ -87,7 +87,7 @@ class StorageVolumes(Volumes):
                 if name.startswith(PREFIX) and f"[{name}]" not in config:
                     await self.delete_snapshot(volume, name)
 
-    def _of(self, volume: str) -> StorageKind:
+    def _storage_of(self, volume: str) -> StorageKind:
         return self._storages.of(VolumeId.parse(volume))
 
 
@@ -96,9 +96,9 @@ def snapshot_format(kind: StorageKind) -> str:
 
     Raises ``ReplicationError`` if the storage has no such format.
     """
-    able = kind.capabilities
-    for format in able.formats:
-        if format in able.snapshots:
+    capabilities = kind.capabilities
+    for format in capabilities.formats:
+        if format in capabilities.snapshots:
             return format
     raise ReplicationError(
         f"storage '{kind.id}' ({kind.type}) does not support restore points, because it has no "

@@ -55,15 +55,15 @@ async def take_over(
         point = replica.newest if replica is not None else None
         if replica is None or point is None:
             raise ReplicationError(f"node '{node}' has no restore point of replication job {job}")
-        home = owners(store.guests()).get(vmid)
-        if home == node:
+        old_node = owners(store.guests()).get(vmid)
+        if old_node == node:
             raise ReplicationError(f"VM {vmid} is already on node '{node}'")
-        file = store.read(config_path(home, vmid)) if home else None
-        if home is None or file is None:
+        file = store.read(config_path(old_node, vmid)) if old_node else None
+        if old_node is None or file is None:
             raise ReplicationError(f"VM {vmid} no longer exists")
         await manager.check_not_elsewhere(vmid)
 
-        def local(disk: Disk) -> bool:
+        def is_local(disk: Disk) -> bool:
             return disk.volume is not None and not storages.config().get(disk.volume.storage).shared
 
         before = awake(GuestConfig.parse(vmid, file.text, file.path))
@@ -72,25 +72,25 @@ async def take_over(
                 f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
                 f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
             )
-        after, lines = taken_over(before, replica, point, local)
+        after, warnings = taken_over(before, replica, point, is_local)
         after = after.edit(failover.new_vmgenid_setting(store, after))
-        for line in lines:
-            log.warn(line)
+        for warning in warnings:
+            log.warn(warning)
         for volume in point.disks.values():
             await receiver.replicas.roll_back_volume(replica, volume, point)
-        async with unfinished.operation(vmid, "take over from replica", log=log) as under_way:
-            state = after.disks.get("tpmstate0")
-            if state is not None and state.volume is not None and local(state):
-                raw = await raw_tpm_state(storages, vmid, state.volume, under_way)
-                after = replaced(after, state.volume, raw, state.size_bytes or 0)
-            source, target = config_path(home, vmid), config_path(node, vmid)
+        async with unfinished.operation(vmid, "take over from replica", log=log) as operation:
+            tpm_state = after.disks.get("tpmstate0")
+            if tpm_state is not None and tpm_state.volume is not None and is_local(tpm_state):
+                raw = await raw_tpm_state(storages, vmid, tpm_state.volume, operation)
+                after = replaced(after, tpm_state.volume, raw, tpm_state.size_bytes or 0)
+            source, target = config_path(old_node, vmid), config_path(node, vmid)
             operations: list[Operation] = [
                 Rename(source, target),
                 Write.of(target, after.document.render()),
             ]
             if needs := failover.needs(before, failover.read_shared_storages(store)):
                 record = Failover(
-                    vmid=vmid, job=job, source=home, target=node, at=point.at, lost_s=0.0, settled=True,
+                    vmid=vmid, job=job, source=old_node, target=node, at=point.at, lost_s=0.0, settled=True,
                     guest=failover.identity(after), volumes=needs.disks, uuid=needs.uuid,
                 )  # fmt: skip
                 operations.append(Write(failover.path(vmid), msgspec.json.encode(record)))
@@ -105,7 +105,7 @@ async def take_over(
 
 
 async def raw_tpm_state(
-    storages: Storages, vmid: int, volume: VolumeId, under_way: VolumeOperation
+    storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation
 ) -> VolumeId:
     """Returns a raw volume with the TPM state in ``volume``, because swtpm supports no other format.
 
@@ -114,37 +114,37 @@ async def raw_tpm_state(
     kind = storages.of(volume)
     if kind.format(volume) == "raw":
         return volume
-    new = await kind.allocate(vmid, await kind.size(volume), "raw", reserving=under_way.reserving)
+    new = await kind.allocate(vmid, await kind.size(volume), "raw", reserving=operation.reserving)
     await convert(kind.path(volume), kind.format(volume), ("-n", "-O", "raw", str(kind.path(new))))
     await asyncio.to_thread(make_durable, kind.path(new))
     return new
 
 
 def taken_over(
-    config: GuestConfig, replica: Replica, point: Point, local: Callable[[Disk], bool]
+    config: GuestConfig, replica: Replica, point: Point, is_local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
     """Returns the configuration with the restore point's volumes, and a list of warnings. Does no I/O.
 
     The guest's snapshots, and its local disks that were not replicated, are removed from the configuration
-    with a warning. ``local`` is a function that returns whether a disk is on a local storage of the lost
+    with a warning. ``is_local`` is a function that returns whether a disk is on a local storage of the lost
     node.
     """
-    lines = []
+    warnings = []
     for name in tree.snapshots(config):
         config = tree.deleted(config, name)
-        lines.append(f"snapshot '{name}' is not in the replica and was removed from the configuration")
+        warnings.append(f"snapshot '{name}' is not in the replica and was removed from the configuration")
     config = config.edit({}, frozenset({"lock"}) & config.settings.keys())
     for key, disk in {**config.disks, **config.unused}.items():
-        if disk.volume is None or not local(disk) or is_cloudinit(disk):
+        if disk.volume is None or not is_local(disk) or is_cloudinit(disk):
             continue
         if key in point.disks:
-            size = next((size for each, size in replica.volumes.values() if each == point.disks[key]), 0)
+            size = next((size for volume, size in replica.volumes.values() if volume == point.disks[key]), 0)
             new = VolumeId.parse(point.disks[key])
             config = replaced(config, disk.volume, new, size or disk.size_bytes or 0)
         elif disk.is_cdrom:
             config = config.edit({key: "none,media=cdrom"})
-            lines.append(f"{key}: '{disk.file}' is on the lost node, so the drive is now empty")
+            warnings.append(f"{key}: '{disk.file}' is on the lost node, so the drive is now empty")
         else:
             config = config.edit({}, frozenset({key}))
-            lines.append(f"{key}: '{disk.file}' was not replicated and was removed from the configuration")
-    return config, lines
+            warnings.append(f"{key}: '{disk.file}' was not replicated and was removed from the configuration")
+    return config, warnings

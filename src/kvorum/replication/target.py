@@ -25,7 +25,7 @@ from kvorum.guests.point_in_time import NbdClient, storage_daemon
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import Disk, Replicas, ReplicationError
-from kvorum.replication.serving import Endpoint, Served, serve, serve_here
+from kvorum.replication.serving import Endpoint, Served, serve, serve_locally
 from kvorum.storage import Source, Storages
 from kvorum.store import Store
 
@@ -35,7 +35,8 @@ BLOCK_BYTES = 64 << 10
 CLOSE_S = 10.0
 KEEP_OPEN_S = 20.0
 """How long the volumes stay open after a run, so that the next run need not start new processes."""
-LEAVING_TRIES = 600
+BUSY_CHECKS = 600
+"""How many times a run checks, 0.1 s apart, whether another operation still uses the guest on this node."""
 DIGEST_BYTES = 16
 """The length to which a block's SHA-256 digest is shortened for the comparison, in bytes."""
 
@@ -68,16 +69,16 @@ class Receiver:
         store: Store,
         storages: Storages,
         replicas: Replicas,
-        run: Path,
-        held: Callable[[int], bool] = lambda vmid: False,
+        folder: Path,
+        is_busy: Callable[[int], bool] = lambda vmid: False,
     ) -> None:
         self.replicas = replicas
         self._store = store
         self._storages = storages
-        self._run = run
-        self._held = held
+        self._folder = folder
+        self._is_busy = is_busy
         """A function that returns whether an operation on this node is using a given guest."""
-        self._serving: dict[str, contextlib.AsyncExitStack] = {}
+        self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
         """The jobs whose current run has opened the volumes for writing. Their data may not be synced yet."""
@@ -91,7 +92,7 @@ class Receiver:
         If the guest has failed over from this node to another, the callback turns the guest's old disks into
         the replica.
         """
-        self.renamed: Callable[[str, str], None] = lambda old, new: None
+        self.on_renamed: Callable[[str, str], None] = lambda old, new: None
         """Called with the old and new name of a disk that has become a replica's volume. It may block."""
 
     async def begin(self, request: Request) -> Ready:
@@ -101,8 +102,8 @@ class Receiver:
         """
         # Wait while an operation on this node uses the guest. It may be a migration that has just moved
         # the guest away, and is about to turn the guest's old volumes into the replica.
-        for _ in range(LEAVING_TRIES):
-            if not self._held(request.vmid):
+        for _ in range(BUSY_CHECKS):
+            if not self._is_busy(request.vmid):
                 break
             await asyncio.sleep(0.1)
         async with self.exclusive(request.job, while_served=True):
@@ -110,14 +111,14 @@ class Receiver:
             if self.before_run is not None:
                 await self.before_run(request)
             disks = {disk.key: disk for disk in request.disks}
-            guest = Replica(
+            blank = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
                 source=request.source,
             )  # fmt: skip
-            if not await self.replicas.is_ready(guest, disks):
-                await self._end(request.job)
+            if not await self.replicas.is_ready(blank, disks):
+                await self._stop_serving(request.job)
             self._opened.discard(request.job)
-            replica, fresh = await self.replicas.begin(guest, disks)
+            replica, fresh = await self.replicas.begin(blank, disks)
             return Ready(replica=replica, fresh=tuple(sorted(fresh)))
 
     async def digests(self, job: str, key: str, offset: int, length: int) -> str:
@@ -125,14 +126,14 @@ class Receiver:
 
         Raises ``KvorumError``.
         """
-        if job in self._served or job not in self._serving:
-            await self._end(job)
-            stack = self._serving[job] = contextlib.AsyncExitStack()
+        if job in self._served or job not in self._server_stacks:
+            await self._stop_serving(job)
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             nodes = {key: storage_daemon.node(source) for key, source in (await self._sources(job)).items()}
-            await serve_here(stack, self._run / f"{job}.nbd", nodes)
+            await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
 
         def read() -> bytes:
-            with NbdClient(self._run / f"{job}.nbd", key) as source:
+            with NbdClient(self._folder / f"{job}.nbd", key) as source:
                 return digests(source, offset, length)
 
         return base64.b64encode(await asyncio.to_thread(read)).decode()
@@ -150,15 +151,15 @@ class Receiver:
         sources, address, tls = await self._sources(job), self._address(), self._tls(job)
         served = self._served.get(job)
         if served is not None:
-            same = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
-            if same and await served.is_alive():
+            is_unchanged = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
+            if is_unchanged and await served.is_alive():
                 return served
-            await self._end(job)
-        stack = self._serving[job] = contextlib.AsyncExitStack()
+            await self._stop_serving(job)
+        stack = self._server_stacks[job] = contextlib.AsyncExitStack()
         nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
-        by_qemu = [key for key, source in sources.items() if source.format == "qcow2"]
-        control = self._run / f"{job}.qmp"
-        endpoint = await serve(stack, address, nodes, tls=tls, control=control, synced=by_qemu)
+        qcow2_keys = [key for key, source in sources.items() if source.format == "qcow2"]
+        control = self._folder / f"{job}.qmp"
+        endpoint = await serve(stack, address, nodes, tls=tls, control=control, synced=qcow2_keys)
         self._served[job] = served = Served(job, endpoint, control)
         return served
 
@@ -171,19 +172,19 @@ class Receiver:
         """
         async with self.exclusive(job):
             await self._check_replica(job)
-            replica, found = await asyncio.to_thread(self.replicas.point, job, point)
-            stack = self._serving[job] = contextlib.AsyncExitStack()
-            stack.enter_context(self.replicas.holding(job, found.id))
+            replica, restore_point = await asyncio.to_thread(self.replicas.point, job, point)
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+            stack.enter_context(self.replicas.holding(job, restore_point.id))
             nodes = {}
             await self.replicas.forget_sizes(job)
-            for key, name in found.disks.items():
+            for key, name in restore_point.disks.items():
                 volume = VolumeId.parse(name)
-                reading = self._storages.of(volume).reading(volume, found.snapshot)
+                reading = self._storages.of(volume).reading(volume, restore_point.snapshot)
                 source = await stack.enter_async_context(reading)
                 if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
-                    await self.replicas.roll_back_volume(replica, name, found)
+                    await self.replicas.roll_back_volume(replica, name, restore_point)
                 nodes[key] = storage_daemon.node(source)
-            await serve_here(stack, self._run / f"{job}.nbd", nodes)
+            await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
             return await serve(stack, self._address(), nodes, tls=self._tls(job))
 
     async def end(self, job: str) -> None:
@@ -192,13 +193,13 @@ class Receiver:
             return
 
     async def complete(
-        self, job: str, point: str, at: float, config: str, sent: int = 0, beside: str = ""
+        self, job: str, point: str, at: float, config: str, sent: int = 0, keep_point: str = ""
     ) -> Replica:
         """Make a restore point from the received data. Raises ``KvorumError``.
 
         Expired restore points are then removed in the background. Other operations on the replica wait until
-        the removal is done. ``beside`` is the id of a restore point that must be kept, even if it is due to
-        expire.
+        the removal is done. ``keep_point`` is the id of a restore point that must be kept, even if it is due
+        to expire.
         """
         lock = self._lock(job)
         await lock.acquire()
@@ -210,19 +211,19 @@ class Receiver:
                         f"replication job {job}: its volumes were closed during the transfer; "
                         "the next run repeats the transfer"
                     )
-                await self._end(job)
+                await self._stop_serving(job)
                 if time.monotonic() - self._completed_at.get(job, -KEEP_OPEN_S) < KEEP_OPEN_S:
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
             await self._check_replica(job)
-            known = jobs(self._store).get(job)
+            configured = jobs(self._store).get(job)
             new = Point(id=point, at=at, disks={}, config=config, sent=sent)
-            keep = known.points if known is not None else 1
-            with self.replicas.holding(job, beside):
+            keep = configured.points if configured is not None else 1
+            with self.replicas.holding(job, keep_point):
                 replica = await self.replicas.complete(job, new, keep, self._served.get(job))
         except BaseException:
             try:
-                await asyncio.shield(self._end(job))
+                await asyncio.shield(self._stop_serving(job))
             finally:
                 lock.release()
             raise
@@ -235,7 +236,7 @@ class Receiver:
     ) -> None:
         """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``."""
         async with self.exclusive(job):
-            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.renamed)
+            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.on_renamed)
 
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""
@@ -244,11 +245,11 @@ class Receiver:
 
     async def close(self) -> None:
         """Stop serving all volumes. Waits up to ``CLOSE_S`` per job for an operation in progress."""
-        for job in {*self._serving, *self._cleanup_tasks}:
+        for job in {*self._server_stacks, *self._cleanup_tasks}:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S), self.exclusive(job):
                     continue
-            await self._end(job)
+            await self._stop_serving(job)
 
     @contextlib.asynccontextmanager
     async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
@@ -259,7 +260,7 @@ class Receiver:
         async with self._lock(job):
             self._cancel_delayed_close(job)
             if not (while_served and job in self._served):
-                await self._end(job)
+                await self._stop_serving(job)
             yield
 
     def _lock(self, job: str) -> asyncio.Lock:
@@ -267,8 +268,8 @@ class Receiver:
 
     def _cancel_delayed_close(self, job: str) -> None:
         """Cancel the delayed closing of the volumes. The caller must hold the job's lock."""
-        if (after := self._cleanup_tasks.pop(job, None)) is not None:
-            after.cancel()
+        if (task := self._cleanup_tasks.pop(job, None)) is not None:
+            task.cancel()
 
     async def _clean_up(self, job: str, lock: asyncio.Lock) -> None:
         """Remove expired restore points and release the lock.
@@ -285,7 +286,7 @@ class Receiver:
         await asyncio.sleep(KEEP_OPEN_S)
         async with lock:
             del self._cleanup_tasks[job]
-            await self._end(job)
+            await self._stop_serving(job)
 
     def _transport(self) -> dict[str, str]:
         """Returns the transport settings from the cluster-wide option ``replication``.
@@ -296,12 +297,12 @@ class Receiver:
 
     def _tls(self, job: str) -> Path | None:
         insecure = self._transport().get("type") == "insecure"
-        return None if insecure else self._run / f"{job}.tls"
+        return None if insecure else self._folder / f"{job}.tls"
 
-    async def _end(self, job: str) -> None:
+    async def _stop_serving(self, job: str) -> None:
         if served := self._served.pop(job, None):
             await served.close()
-        if stack := self._serving.pop(job, None):
+        if stack := self._server_stacks.pop(job, None):
             await stack.aclose()
 
     async def _check_replica(self, job: str) -> Replica | None:
@@ -334,21 +335,22 @@ class Receiver:
 
         If no such network is configured, returns the node's cluster address.
         """
-        if wanted := self._transport().get("network", ""):
-            found = network.within(wanted, network.own_addresses())
-            if len(found) != 1:
+        if subnet := self._transport().get("network", ""):
+            addresses = network.within(subnet, network.own_addresses())
+            if len(addresses) != 1:
                 raise ReplicationError(
-                    f"node '{self._store.node}' needs one address in the network {wanted}, but has "
-                    f"{len(found)}; choose another network with the option 'replication' in datacenter.cfg"
+                    f"node '{self._store.node}' needs one address in the network {subnet}, but has "
+                    f"{len(addresses)}; choose another network with the option 'replication' in "
+                    "datacenter.cfg"
                 )
-            return found[0]
+            return addresses[0]
         return self._store.membership.address_of(self._store.node) or "127.0.0.1"
 
 
 def digests(source: NbdClient, offset: int, length: int) -> bytes:
     """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
-    found = []
-    for at in range(offset, min(offset + length, source.size), BLOCK_BYTES):
-        block = source.read(at, min(BLOCK_BYTES, source.size - at))
-        found.append(hashlib.sha256(block).digest()[:DIGEST_BYTES])
-    return b"".join(found)
+    hashes = []
+    for position in range(offset, min(offset + length, source.size), BLOCK_BYTES):
+        block = source.read(position, min(BLOCK_BYTES, source.size - position))
+        hashes.append(hashlib.sha256(block).digest()[:DIGEST_BYTES])
+    return b"".join(hashes)

@@ -56,10 +56,10 @@ class Archive:
         If a power failure has left an incomplete last line in ``index``, the record is written on a new line.
         """
         index = self.directory / "index"
-        torn = "" if ends_with_newline(index) else "\n"
+        separator = "" if ends_with_newline(index) else "\n"
         descriptor = open_log(index)
         try:
-            size = append(descriptor, f"{torn}{record.line()}\n".encode("utf-8", "replace"))
+            size = append(descriptor, f"{separator}{record.line()}\n".encode("utf-8", "replace"))
         finally:
             os.close(descriptor)
         if size > INDEX_BYTES:
@@ -72,7 +72,9 @@ class Archive:
         """
         for name in ("index", "index.1"):
             records = _records(self.directory / name)
-            yield from reversed([one for one in records if one.endtime is not None and one.status])
+            yield from reversed(
+                [record for record in records if record.endtime is not None and record.status]
+            )
 
     def find(self, upid: Upid) -> TaskRecord | None:
         """Returns the record of an ended task, or ``None``."""

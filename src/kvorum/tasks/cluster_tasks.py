@@ -62,15 +62,15 @@ def cluster_rows(store: Store) -> list[TaskRow]:
     online = store.membership.online
     for node, data in store.published(KEY).items():
         try:
-            told = msgspec.json.decode(data, type=list[TaskRow])
+            node_rows = msgspec.json.decode(data, type=list[TaskRow])
         except msgspec.DecodeError as error:
             log.warning("node '%s' publishes tasks that this version can't read: %s", node, error)
             continue
-        rows += told if node in online else [_abandoned(row) for row in told]
+        rows += node_rows if node in online else [_as_offline(row) for row in node_rows]
     return sorted(rows, key=lambda r: (r["starttime"], r["pstart"]), reverse=True)
 
 
-def _abandoned(row: TaskRow) -> TaskRow:
+def _as_offline(row: TaskRow) -> TaskRow:
     if "endtime" in row:
         return row
     return {**row, "endtime": row["starttime"], "status": f"{UNKNOWN}node '{row['node']}' is offline"}

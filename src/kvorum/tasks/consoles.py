@@ -55,11 +55,11 @@ class ConsoleSettings:
 
     The console's ticket is valid only for this path.
     """
-    talk: ConsoleHandler
+    handler: ConsoleHandler
     task: str = "vncproxy"
     id: str = ""
     """The ``id`` field of the task's UPID: the guest's VMID, or "" for a node's console."""
-    greets: bool = True
+    handshake: bool = True
     """Whether the connection starts with a handshake, as terminal clients expect.
 
     In the handshake, the client sends ``USER:TICKET`` and the server answers ``OK``.
@@ -72,8 +72,8 @@ class Console:
 
     port: int
     user: str
-    wanted: ConsoleSettings
-    came: asyncio.Future[WebSocket] = field(
+    settings: ConsoleSettings
+    connected: asyncio.Future[WebSocket] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
     ended: asyncio.Future[str] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
@@ -86,11 +86,11 @@ class Consoles:
     def __init__(self) -> None:
         self._open: dict[int, Console] = {}
 
-    def reserve(self, user: str, wanted: ConsoleSettings) -> Console:
+    def reserve(self, user: str, settings: ConsoleSettings) -> Console:
         """Reserve a port number and return a new console. Raises ``KvorumError`` if too many are open."""
         for port in PORTS:
             if port not in self._open:
-                self._open[port] = Console(port, user, wanted)
+                self._open[port] = Console(port, user, settings)
                 return self._open[port]
         raise KvorumError(f"{len(PORTS)} consoles are open on this node, which is the limit; close some")
 
@@ -101,14 +101,18 @@ class Consoles:
         for its client.
         """
         console = self._open.get(port)
-        if console is None or (console.user, console.wanted.path) != (user, path) or console.came.done():
+        if (
+            console is None
+            or (console.user, console.settings.path) != (user, path)
+            or console.connected.done()
+        ):
             raise KvorumError(f"no console is waiting on port {port} for '{user}'; open a new one")
         return console
 
     def release(self, console: Console, reason: str = "") -> None:
         """Close a console and free its port number. ``reason`` is sent to the client."""
         self._open.pop(console.port, None)
-        console.came.cancel()
+        console.connected.cancel()
         if not console.ended.done():
             console.ended.set_result(reason)
 
@@ -119,11 +123,11 @@ class Consoles:
             log.line(f"waiting for a client on port {console.port}")
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    socket = await console.came
+                    socket = await console.connected
             except TimeoutError:
                 raise KvorumError(f"no client connected within {CONNECT_TIMEOUT_S:g} s") from None
             log.line("a client is connected")
-            reason = await console.wanted.talk(socket)
+            reason = await console.settings.handler(socket)
             log.line(reason or "the console is closed")
         except KvorumError as error:
             reason = str(error)
@@ -134,15 +138,15 @@ class Consoles:
             self.release(console, reason)
 
 
-def offer(ctx: Context, wanted: ConsoleSettings) -> ConsoleOffer:
+def offer(ctx: Context, settings: ConsoleSettings) -> ConsoleOffer:
     """Start a console's task for the caller, and return the port number and ticket for the websocket."""
     user, consoles = ctx.identity.name, ctx.service(Consoles)
-    ticket = ctx.service(Authentication).console_ticket(user, wanted.path)
-    console = consoles.reserve(user, wanted)
+    ticket = ctx.service(Authentication).console_ticket(user, settings.path)
+    console = consoles.reserve(user, settings)
     try:
         work = Work(
-            wanted.task,
-            wanted.id,
+            settings.task,
+            settings.id,
             lambda log: consoles.serve(console, log),
             skipped=lambda: consoles.release(console),
         )
@@ -153,32 +157,32 @@ def offer(ctx: Context, wanted: ConsoleSettings) -> ConsoleOffer:
     return ConsoleOffer(port=console.port, ticket=ticket, upid=upid, user=user)
 
 
-def attach_handler(ctx: Context, question: ConsoleSocketParameters, path: str) -> WebSocketHandler:
+def attach_handler(ctx: Context, p: ConsoleSocketParameters, path: str) -> WebSocketHandler:
     """Returns the function that connects the caller's websocket to a console.
 
     Raises ``AuthenticationError`` if the ticket has expired or was issued for another user or path. Raises
     ``KvorumError`` if there is no such console.
     """
     user, authentication = ctx.identity.name, ctx.service(Authentication)
-    if not authentication.console_ticket_valid(question.vncticket, user, path):
+    if not authentication.console_ticket_valid(p.vncticket, user, path):
         raise AuthenticationError("permission denied - invalid PVEVNC ticket")
-    console = ctx.service(Consoles).find(question.port, user, path)
+    console = ctx.service(Consoles).find(p.port, user, path)
 
-    async def talk(socket: WebSocket) -> None:
-        if console.wanted.greets:
+    async def handler(socket: WebSocket) -> None:
+        if console.settings.handshake:
             greeting = (await socket.receive() or b"").decode("utf-8", "replace").rstrip("\n")
             name, _, ticket = greeting.partition(":")
             if name != user or not authentication.console_ticket_valid(ticket, user, path):
                 raise KvorumError("permission denied - invalid PVEVNC ticket")
-        if console.came.done():
+        if console.connected.done():
             raise KvorumError(f"another client already uses the console on port {console.port}")
-        if console.wanted.greets:
+        if console.settings.handshake:
             await socket.send(b"OK")
-        console.came.set_result(socket)
+        console.connected.set_result(socket)
         if reason := await asyncio.shield(console.ended):
             raise KvorumError(reason)
 
-    return talk
+    return handler
 
 
 async def read_frames(socket: WebSocket) -> AsyncIterator[Frame]:
@@ -189,8 +193,8 @@ async def read_frames(socket: WebSocket) -> AsyncIterator[Frame]:
     frames = Frames()
     while (data := await socket.receive()) is not None:
         try:
-            found = frames.feed(data)
+            decoded = frames.feed(data)
         except BadFrame as error:
             raise KvorumError(f"the client does not use the terminal's protocol: it sent {error}") from None
-        for frame in found:
+        for frame in decoded:
             yield frame

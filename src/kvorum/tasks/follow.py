@@ -63,7 +63,7 @@ class Follower:
         self._state = state
         self._unsaved = unsaved
         self._offset = 0
-        self._number = 0
+        self._lines_read = 0
         """The number of lines read from the file."""
         self._last_sent_line = 0
         """The number of the last log line that was sent to the client."""
@@ -76,27 +76,27 @@ class Follower:
 
     async def next(self, timeout: float) -> list[LogEvent]:
         """Returns the next events, or an empty list if there are none within ``timeout`` seconds."""
-        record, grown = self._state()
-        found = self._read()
-        if not found and grown is not None:
+        record, changed = self._state()
+        events = self._read()
+        if not events and changed is not None:
             try:
                 async with asyncio.timeout(timeout):
-                    await grown.wait()
+                    await changed.wait()
                     await asyncio.sleep(SETTLE_S)
             except TimeoutError:
                 return []
-            record, grown = self._state()
-            found = self._read()
-        if record.progress is not None and grown is not None:
+            record, changed = self._state()
+            events = self._read()
+        if record.progress is not None and changed is not None:
             progress = LogProgress(round(record.progress, 4), record.doing)
             if progress != self._progress:
                 self._progress = progress
-                found.append(progress)
-        if grown is None and not self._more():
-            found.append(LogEnd(record.status, record.endtime or 0))
-        return found
+                events.append(progress)
+        if changed is None and not self._has_unread_data():
+            events.append(LogEnd(record.status, record.endtime or 0))
+        return events
 
-    def _more(self) -> bool:
+    def _has_unread_data(self) -> bool:
         try:
             return self._file.stat().st_size > self._offset
         except OSError:
@@ -113,12 +113,12 @@ class Follower:
         self._offset += len(data)
         *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         texts = [line.decode("utf-8", "replace") for line in lines]
-        first = self._number + 1
-        self._number += len(texts)
+        first = self._lines_read + 1
+        self._lines_read += len(texts)
         if len(data) < READ_BYTES:
             texts += self._unsaved()
-        found: list[LogEvent] = [
+        events: list[LogEvent] = [
             LogLine(n, text) for n, text in enumerate(texts, first) if n > self._last_sent_line
         ]
         self._last_sent_line = max(self._last_sent_line, first + len(texts) - 1)
-        return found
+        return events

@@ -38,13 +38,13 @@ class TaskLogFile:
         file: Path,
         on_progress: Callable[[float, str], None],
         on_line: Callable[[], None] = lambda: None,
-        on_refused: Callable[[OSError], None] = lambda error: None,
+        on_write_error: Callable[[OSError], None] = lambda error: None,
     ) -> None:
         self._file = file
         self._descriptor = -1
         self._on_progress = on_progress
         self._on_line = on_line
-        self._on_write_error = on_refused
+        self._on_write_error = on_write_error
         self._unsaved: deque[str] = deque(maxlen=MAX_UNSAVED)
         self._bytes = 0
         self.warnings = 0

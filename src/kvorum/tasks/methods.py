@@ -35,12 +35,12 @@ from kvorum.tasks.record import Filter, TaskRecord, TaskRow, newest_first, recor
 from kvorum.tasks.runner import TaskRunner
 
 
-def _upid(text: str) -> str:
+def _check_upid(text: str) -> str:
     Upid.parse(text)
     return text
 
 
-UpidText = Annotated[str, AfterValidator(_upid), SchemaPattern(ids.UPID)]
+UpidText = Annotated[str, AfterValidator(_check_upid), SchemaPattern(ids.UPID)]
 
 
 class TaskPath(Parameters):
@@ -128,7 +128,7 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
     """Read cluster log."""
     sees_all = ctx.allowed("/", "Sys.Syslog")
     entries = log_entries(ctx.store, 10_000)
-    seen = [entry for entry in entries if sees_all or entry.user == ctx.identity.name]
+    visible = [entry for entry in entries if sees_all or entry.user == ctx.identity.name]
     return [
         LogEntry(
             id=f"{entry.uid}:{entry.node}",
@@ -141,7 +141,7 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
             user=entry.user,
             msg=entry.msg,
         )
-        for entry in seen[: p.max]
+        for entry in visible[: p.max]
     ]
 
 
@@ -156,8 +156,8 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
 )
 async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
     """Read task list for one node (finished tasks)."""
-    records = await _own_records(ctx, p) if p.node == ctx.store.node else _remembered_records(ctx, p)
-    wanted = Filter(
+    records = await _local_records(ctx, p) if p.node == ctx.store.node else _published_records(ctx, p)
+    task_filter = Filter(
         user=p.userfilter,
         type=p.typefilter,
         vmid=str(p.vmid or ""),
@@ -167,13 +167,13 @@ async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
         statuses=p.statusfilter,
     )
     sees_all = ctx.allowed(f"/nodes/{p.node}", "Sys.Audit")
-    found = [
+    matching = [
         record
         for record in records
-        if wanted.matches(record) and (sees_all or ctx.identity.owns(record.upid.user))
+        if task_filter.matches(record) and (sees_all or ctx.identity.owns(record.upid.user))
     ]
     end = p.start + p.limit if p.limit else None
-    return Page([row(record) for record in found[p.start : end]], len(found))
+    return Page([row(record) for record in matching[p.start : end]], len(matching))
 
 
 @method("GET", "/nodes/{node}/tasks/{upid}", permission=LoggedIn())
@@ -196,8 +196,8 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     runner = ctx.service(TaskRunner)
     runner.asked(p.upid, ctx.identity)
     record = runner.find(p.upid)
-    shown = row(record)
-    status = TaskStatus(**{**shown, "status": "stopped"})  # type: ignore[typeddict-item]
+    task_row = row(record)
+    status = TaskStatus(**{**task_row, "status": "stopped"})  # type: ignore[typeddict-item]
     if record.endtime is not None:
         status["exitstatus"] = record.status
         return status
@@ -223,18 +223,18 @@ async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[Non
     archive, upid = ctx.service(Archive), Upid.parse(p.upid)
     ctx.service(TaskRunner).asked(p.upid, ctx.identity)
     if p.download:
-        if beside := {"start", "limit"} & p.model_fields_set:
-            why = "can't be used with 'download', which returns the whole log"
-            raise ParameterError(dict.fromkeys(beside, why))
+        if conflicts := {"start", "limit"} & p.model_fields_set:
+            reason = "can't be used with 'download', which returns the whole log"
+            raise ParameterError(dict.fromkeys(conflicts, reason))
         file = archive.log_file(upid)
         if not await asyncio.to_thread(file.is_file):
             raise KvorumError(f"no such task '{p.upid}' on node '{p.node}'")
-        moment = time.strftime("%Y-%m-%dT%H-%M-%SZ", time.gmtime(upid.starttime))
-        return Download(file, "text/plain; charset=utf-8", f"task-{upid.node}-{upid.type}-{moment}.log")
+        timestamp = time.strftime("%Y-%m-%dT%H-%M-%SZ", time.gmtime(upid.starttime))
+        return Download(file, "text/plain; charset=utf-8", f"task-{upid.node}-{upid.type}-{timestamp}.log")
     lines = await ctx.service(TaskRunner).lines(p.upid)
     end = p.start + p.limit if p.limit else None
-    shown = enumerate(lines[p.start : end], p.start + 1)
-    return Page([LogLine(n=number, t=text) for number, text in shown], len(lines))
+    numbered = enumerate(lines[p.start : end], p.start + 1)
+    return Page([LogLine(n=number, t=text) for number, text in numbered], len(lines))
 
 
 @method("DELETE", "/nodes/{node}/tasks/{upid}", permission=LoggedIn(), where=Where.NODE, protected=True)
@@ -244,7 +244,7 @@ async def stop_task(ctx: Context, p: TaskPath) -> None:
     await ctx.service(TaskRunner).stop(p.upid, ctx.identity.name)
 
 
-async def _own_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
+async def _local_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
     runner = ctx.service(TaskRunner)
     records = runner.running() if p.source != "archive" else []
     if p.source != "active":
@@ -252,12 +252,12 @@ async def _own_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
     return records
 
 
-def _remembered_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
+def _published_records(ctx: Context, p: TaskList) -> list[TaskRecord]:
     """Returns the tasks that an offline node last published. Raises ``KvorumError`` for an unknown node."""
-    told = [record_of(r) for r in cluster_rows(ctx.store) if r["node"] == p.node]
-    if not told and p.node not in ctx.store.membership.nodes:
+    records = [record_of(r) for r in cluster_rows(ctx.store) if r["node"] == p.node]
+    if not records and p.node not in ctx.store.membership.nodes:
         raise KvorumError(f"no such cluster node '{p.node}'")
-    return told if p.source != "active" else []
+    return records if p.source != "active" else []
 
 
 def _require(ctx: Context, p: TaskPath, privilege: str) -> None:

@@ -85,7 +85,7 @@ def row(record: TaskRecord) -> TaskRow:
     """Convert a task's record to a row of the API's task lists."""
     upid = record.upid
     user, _, token = upid.user.partition("!")
-    shown = TaskRow(
+    task_row = TaskRow(
         upid=str(upid),
         node=upid.node,
         pid=upid.pid,
@@ -96,16 +96,16 @@ def row(record: TaskRecord) -> TaskRow:
         user=user,
     )
     if token:
-        shown["tokenid"] = token
+        task_row["tokenid"] = token
     if record.endtime is not None:
-        shown["endtime"] = record.endtime
-        shown["status"] = record.status
-    return shown
+        task_row["endtime"] = record.endtime
+        task_row["status"] = record.status
+    return task_row
 
 
-def record_of(shown: TaskRow) -> TaskRecord:
+def record_of(task_row: TaskRow) -> TaskRecord:
     """Convert a row of the API's task lists back to a record."""
-    return TaskRecord(Upid.parse(shown["upid"]), shown.get("endtime"), shown.get("status", ""))
+    return TaskRecord(Upid.parse(task_row["upid"]), task_row.get("endtime"), task_row.get("status", ""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,11 +153,11 @@ def newest_first(records: Iterable[TaskRecord]) -> list[TaskRecord]:
 
     If a task occurs both as running and as ended, only the ended record is kept.
     """
-    found: dict[Upid, TaskRecord] = {}
+    by_upid: dict[Upid, TaskRecord] = {}
     for record in records:
-        if record.upid not in found or record.endtime is not None:
-            found[record.upid] = record
-    return sorted(found.values(), key=lambda r: (r.upid.starttime, r.upid.pstart), reverse=True)
+        if record.upid not in by_upid or record.endtime is not None:
+            by_upid[record.upid] = record
+    return sorted(by_upid.values(), key=lambda r: (r.upid.starttime, r.upid.pstart), reverse=True)
 
 
 def first_line(text: str) -> str:

@@ -27,6 +27,7 @@ STOP_TIMEOUT_S = 30.0
 INTERRUPTED = "interrupted: pvedaemon restarted"
 """The status of a task that was running when its daemon ended."""
 RECENT = 25
+"""The number of ended tasks that a node publishes in the cluster-wide task list."""
 
 
 @dataclass(slots=True)
@@ -34,19 +35,19 @@ class _Running:
     record: TaskRecord
     task: asyncio.Task[None]
     file: TaskLogFile
-    asked: Callable[[Identity], None] | None = None
+    on_read: Callable[[Identity], None] | None = None
     done: asyncio.Event = field(default_factory=asyncio.Event)
-    grown: asyncio.Event = field(default_factory=asyncio.Event)
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
     """An event that wakes the log's readers when the task writes a line, reports progress or ends.
 
     The event is never cleared. It is replaced by a new one instead.
     """
     stopped_by: str = ""
 
-    def stop(self, by: str) -> None:
+    def stop(self, initiator: str) -> None:
         """Cancel the task, but only once: a second cancellation would interrupt its clean-up."""
         if not self.stopped_by:
-            self.stopped_by = by
+            self.stopped_by = initiator
             self.task.cancel()
 
 
@@ -62,13 +63,13 @@ class TaskRunner:
         self,
         node: Callable[[], str],
         archive: Archive,
-        changed: Callable[[], None] = lambda: None,
-        note: Callable[[str, str, bool], None] = lambda user, text, well: None,
+        on_change: Callable[[], None] = lambda: None,
+        cluster_log: Callable[[str, str, bool], None] = lambda user, text, ok: None,
     ) -> None:
         self._node = node
         self._archive = archive
-        self._changed = changed
-        self._cluster_log = note
+        self._on_change = on_change
+        self._cluster_log = cluster_log
         self._pid = os.getpid()
         self._ticks = start_ticks(self._pid) or 0
         self._count = 0
@@ -127,7 +128,7 @@ class TaskRunner:
         task.add_done_callback(lambda _: self._end_unstarted(upid, work, file))
         with self._catch_disk_errors():
             self._write_active()
-        self._changed()
+        self._on_change()
         self._cluster_log(user, f"starting task {upid}", True)
         return str(upid)
 
@@ -149,19 +150,19 @@ class TaskRunner:
 
     def find(self, upid: str) -> TaskRecord:
         """Returns the record of a task on this node. Raises ``KvorumError`` if the task does not exist."""
-        name = _parse(upid)
-        running = self._running.get(name)
+        parsed = _parse(upid)
+        running = self._running.get(parsed)
         if running is not None:
             return running.record
         for record in self._recent:
-            if record.upid == name:
+            if record.upid == parsed:
                 return record
-        record_on_disk = self._archive.find(name)
+        record_on_disk = self._archive.find(parsed)
         if record_on_disk is not None:
             return record_on_disk
-        if not self._archive.log_file(name).exists():
+        if not self._archive.log_file(parsed).exists():
             raise KvorumError(f"no such task '{upid}' on node '{self._node()}'")
-        return TaskRecord(name).ended(name.starttime, "unknown")
+        return TaskRecord(parsed).ended(parsed.starttime, "unknown")
 
     def asked(self, upid: str, identity: Identity) -> None:
         """Tell a running task that the user ``identity`` has read the task's status or log.
@@ -169,29 +170,29 @@ class TaskRunner:
         This calls the task's callback ``Work.asked``, if it has one.
         """
         running = self._running.get(_parse(upid))
-        if running is not None and running.asked is not None:
-            running.asked(identity)
+        if running is not None and running.on_read is not None:
+            running.on_read(identity)
 
     def follow(self, upid: str) -> Follower:
         """Returns a ``Follower`` for the task's log. Raises ``KvorumError`` if the task does not exist."""
-        name = _parse(upid)
+        parsed = _parse(upid)
         self.find(upid)
 
         def state() -> tuple[TaskRecord, asyncio.Event | None]:
-            running = self._running.get(name)
-            return (running.record, running.grown) if running else (self.find(upid), None)
+            running = self._running.get(parsed)
+            return (running.record, running.changed) if running else (self.find(upid), None)
 
-        return Follower(self._archive.log_file(name), state, lambda: self._lines_unsaved(name))
+        return Follower(self._archive.log_file(parsed), state, lambda: self._lines_unsaved(parsed))
 
     async def lines(self, upid: str) -> list[str]:
         """Returns all lines of a task's log, including those that could not be written to disk.
 
         Raises ``KvorumError`` if the task does not exist.
         """
-        name = _parse(upid)
+        parsed = _parse(upid)
         self.find(upid)
-        saved = await asyncio.to_thread(self._archive.log_lines, name)
-        return [*(saved or ()), *self._lines_unsaved(name)]
+        saved = await asyncio.to_thread(self._archive.log_lines, parsed)
+        return [*(saved or ()), *self._lines_unsaved(parsed)]
 
     async def stop(self, upid: str, user: str) -> None:
         """Cancel a task and wait until it has cleaned up. Does nothing if it has ended already.
@@ -237,7 +238,7 @@ class TaskRunner:
                 status = f"WARNINGS: {file.warnings}" if file.warnings else OK
             except asyncio.CancelledError:
                 # Don't re-raise: the task ends anyway, and the code below must still record its end.
-                status = self._why_cancelled(upid)
+                status = self._cancel_status(upid)
             except KvorumError as error:
                 status = str(error)
                 if "\n" in status:
@@ -249,10 +250,10 @@ class TaskRunner:
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)
 
-    def _why_cancelled(self, upid: Upid) -> str:
+    def _cancel_status(self, upid: Upid) -> str:
         running = self._running.get(upid)
-        by = running.stopped_by if running else ""
-        return f"interrupted: stopped by {by}" if by else "interrupted"
+        initiator = running.stopped_by if running else ""
+        return f"interrupted: stopped by {initiator}" if initiator else "interrupted"
 
     def _end_unstarted(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
         """Record the end of a task that was cancelled before it began to run.
@@ -262,7 +263,7 @@ class TaskRunner:
         running = self._running.get(upid)
         if running is None:
             return
-        record = running.record.ended(int(time.time()), self._why_cancelled(upid))
+        record = running.record.ended(int(time.time()), self._cancel_status(upid))
         with file:
             file.end(f"TASK ERROR: {record.status}")
         self._end(record)
@@ -283,23 +284,23 @@ class TaskRunner:
             self._write_active()
             self._last_disk_error = ""
         running.done.set()
-        running.grown.set()
-        self._changed()
-        well = record.succeeded
-        self._cluster_log(record.upid.user, f"end task {record.upid} {record.status}", well)
+        running.changed.set()
+        self._on_change()
+        ok = record.succeeded
+        self._cluster_log(record.upid.user, f"end task {record.upid} {record.status}", ok)
 
     def _record_interrupted(self, record: TaskRecord) -> None:
         """Record the end of a task that was still running when the previous daemon exited.
 
         The status comes from the last line of the task's log, or is ``INTERRUPTED`` if the log has no status.
         """
-        told = self._archive.status_from_log(record.upid)
-        ended = record.ended(int(time.time()), told or INTERRUPTED)
-        if told is None:
+        logged_status = self._archive.status_from_log(record.upid)
+        ended = record.ended(int(time.time()), logged_status or INTERRUPTED)
+        if logged_status is None:
             log_file = self._archive.log_file(record.upid)
-            torn = "" if ends_with_newline(log_file) else "\n"
+            separator = "" if ends_with_newline(log_file) else "\n"
             with TaskLogFile(log_file, lambda *_: None) as file:
-                file.end(f"{torn}TASK ERROR: {ended.status}")
+                file.end(f"{separator}TASK ERROR: {ended.status}")
         self._archive.append(ended)
 
     def _progress(self, upid: Upid, fraction: float, text: str) -> None:
@@ -311,8 +312,8 @@ class TaskRunner:
     def _wake_followers(self, upid: Upid) -> None:
         running = self._running.get(upid)
         if running is not None:
-            running.grown.set()
-            running.grown = asyncio.Event()
+            running.changed.set()
+            running.changed = asyncio.Event()
 
     def _lines_unsaved(self, upid: Upid) -> tuple[str, ...]:
         running = self._running.get(upid)

@@ -42,7 +42,7 @@ class JobState(msgspec.Struct, frozen=True):
 
 def due(
     jobs: Mapping[str, Section],
-    looked: Mapping[str, JobState],
+    states: Mapping[str, JobState],
     node: str,
     now: float,
     *,
@@ -50,10 +50,10 @@ def due(
 ) -> tuple[list[str], dict[str, JobState], float | None]:
     """Returns the ids of the jobs to run now, the new job states, and when the next job is due.
 
-    ``looked`` contains the previously recorded job states, by job id. If nothing has changed, the new states
-    are equal to ``looked``.
+    ``states`` contains the previously recorded job states, by job id. If nothing has changed, the new states
+    are equal to ``states``.
     """
-    run, remembered, following = [], {}, []
+    due_ids, new_states, next_times = [], {}, []
     for id, job in jobs.items():
         schedule = job.options.get("schedule", "")
         if not enabled(job) or job.options.get("node", node) != node:
@@ -62,21 +62,21 @@ def due(
             event = CalendarEvent.parse(schedule)
         except ValueError:
             continue  # the API's job list reports the invalid schedule
-        last = looked.get(id, JobState(now, schedule))
+        last = states.get(id, JobState(now, schedule))
         # A clock that was set back must not keep a job from running.
         if last.schedule != schedule or last.until > now + CLOCK_SET_BACK_S:
             last = JobState(now, schedule, last.ran)
-        at = next_run(event, last.until)
-        if at is not None and at <= now:
+        due_at = next_run(event, last.until)
+        if due_at is not None and due_at <= now:
             repeats = repeat_missed or job.options.get("repeat-missed", "0") not in OFF
             recent = next_run(event, max(last.until, now - MISSED_S))
             starts = repeats or (recent is not None and recent <= now)
-            run += [id] if starts else []
+            due_ids += [id] if starts else []
             last = JobState(now, schedule, now if starts else last.ran)
-            at = next_run(event, now)
-        remembered[id] = last
-        following += [at] if at is not None else []
-    return run, remembered, min(following, default=None)
+            due_at = next_run(event, now)
+        new_states[id] = last
+        next_times += [due_at] if due_at is not None else []
+    return due_ids, new_states, min(next_times, default=None)
 
 
 def enabled(job: Section) -> bool:
@@ -89,9 +89,9 @@ def next_run(event: CalendarEvent, moment: float) -> float | None:
 
     Both times are in Unix seconds. The schedule is interpreted in the node's time zone.
     """
-    found = event.next_after(datetime.datetime.fromtimestamp(moment))
-    if found is None:
+    next_time = event.next_after(datetime.datetime.fromtimestamp(moment))
+    if next_time is None:
         return None
     # When daylight saving time ends, the local times of one hour occur twice. If the first occurrence of the
     # due time has already passed, use the second.
-    return found.timestamp() if found.timestamp() > moment else found.replace(fold=1).timestamp()
+    return next_time.timestamp() if next_time.timestamp() > moment else next_time.replace(fold=1).timestamp()

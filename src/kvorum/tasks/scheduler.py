@@ -44,8 +44,8 @@ Start = Callable[[Section], Awaitable[None]]
 def jobs_of_type(store: Store, type: str) -> dict[str, Section]:
     """Returns the jobs of one type by their ids."""
     file = store.read(FILE)
-    found = sections.parse(file.text) if file is not None else ()
-    return {section.id: section for section in found if section.type == type}
+    parsed = sections.parse(file.text) if file is not None else ()
+    return {section.id: section for section in parsed if section.type == type}
 
 
 async def change_jobs(
@@ -70,7 +70,7 @@ class JobStateStore(ABC):
         """Returns the stored state of each job, by job id."""
 
     @abstractmethod
-    async def write(self, looked: Mapping[str, JobState]) -> bool:
+    async def write(self, states: Mapping[str, JobState]) -> bool:
         """Store new job states.
 
         Returns ``False`` and stores nothing if another node has changed the states since the last ``read``.
@@ -91,12 +91,12 @@ class LocalJobStateStore(JobStateStore):
             return dict(self._unwritten)
         return await asyncio.to_thread(self._read)
 
-    async def write(self, looked: Mapping[str, JobState]) -> bool:
+    async def write(self, states: Mapping[str, JobState]) -> bool:
         try:
-            await durable.in_thread(durable.write, self._path, msgspec.json.encode(looked))
+            await durable.in_thread(durable.write, self._path, msgspec.json.encode(states))
             self._unwritten = None
         except OSError as error:
-            self._unwritten = dict(looked)
+            self._unwritten = dict(states)
             log.error("jobs: can't write '%s': %s", self._path, error.strerror)
         return True
 
@@ -125,8 +125,8 @@ class SharedJobStateStore(JobStateStore):
         self._file = self._store.read(SHARED_FILE)
         return shared_runs(self._store)
 
-    async def write(self, looked: Mapping[str, JobState]) -> bool:
-        data = msgspec.json.format(msgspec.json.encode(looked), indent=1) + b"\n"
+    async def write(self, states: Mapping[str, JobState]) -> bool:
+        data = msgspec.json.format(msgspec.json.encode(states), indent=1) + b"\n"
         try:
             expected = Expect.as_read(SHARED_FILE, self._file)
             await self._store.transact([Write(SHARED_FILE, data)], [expected], who="root@pam")
@@ -155,11 +155,17 @@ class Scheduler:
     """
 
     def __init__(
-        self, store: Store, type: str, memory: JobStateStore, start: Start, *, repeat_missed: bool = False
+        self,
+        store: Store,
+        type: str,
+        state_store: JobStateStore,
+        start: Start,
+        *,
+        repeat_missed: bool = False,
     ) -> None:
         self._store = store
         self._type = type
-        self._state_store = memory
+        self._state_store = state_store
         self._start = start
         self._repeat_missed = repeat_missed
 
@@ -170,8 +176,8 @@ class Scheduler:
             group.create_task(self._watch(changed), name="changes of jobs.cfg")
             while True:
                 changed.clear()
-                following = await self.start_due(time.time())
-                wait = LONGEST_WAIT_S if following is None else following - time.time()
+                next_due = await self.start_due(time.time())
+                wait = LONGEST_WAIT_S if next_due is None else next_due - time.time()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(max(wait, 0.0) + 0.1, LONGEST_WAIT_S)):
                         await changed.wait()
@@ -182,19 +188,19 @@ class Scheduler:
         Returns the time at which the next job is due, or ``None`` if unknown.
         """
         for _ in range(ATTEMPTS):
-            jobs, looked = jobs_of_type(self._store, self._type), await self._state_store.read()
-            run, remembered, following = due(
-                jobs, looked, self._store.node, now, repeat_missed=self._repeat_missed
+            jobs, states = jobs_of_type(self._store, self._type), await self._state_store.read()
+            due_ids, new_states, next_due = due(
+                jobs, states, self._store.node, now, repeat_missed=self._repeat_missed
             )
             try:
                 # Record the runs first, so that neither a restarted daemon nor another node repeats them.
-                if remembered != looked and not await self._state_store.write(remembered):
+                if new_states != states and not await self._state_store.write(new_states):
                     continue
             except KvorumError as error:  # without quorum, the jobs wait
                 log.debug("can't start jobs of type %s now: %s", self._type, error)
                 return None
-            await self._start_all([jobs[id] for id in run])
-            return following
+            await self._start_all([jobs[id] for id in due_ids])
+            return next_due
         return None
 
     async def _start_all(self, jobs: list[Section]) -> None:

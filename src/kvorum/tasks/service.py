@@ -21,26 +21,26 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     """Register the task services. On exit, cancel all running tasks and wait for their clean-up."""
     changed = asyncio.Event()
     archive = Archive(paths.log / "tasks")
-    told = ClusterLog(store, "pvedaemon", save_path=paths.state / "clusterlog.json")
+    cluster_log = ClusterLog(store, "pvedaemon", save_path=paths.state / "clusterlog.json")
 
-    def note(user: str, text: str, well: bool) -> None:
-        told.note(user, text, Severity.INFO if well else Severity.ERROR)
+    def write_log(user: str, text: str, ok: bool) -> None:
+        cluster_log.note(user, text, Severity.INFO if ok else Severity.ERROR)
 
-    runner = TaskRunner(lambda: store.node, archive, changed.set, note)
+    runner = TaskRunner(lambda: store.node, archive, changed.set, write_log)
     await asyncio.to_thread(runner.recover)
     services.add(TaskRunner, runner)
     services.add(Consoles, Consoles())
     services.add(Archive, archive)
-    services.add(ClusterLog, told)
-    telling = [
+    services.add(ClusterLog, cluster_log)
+    publishers = [
         keep_running("publish tasks", TaskPublisher(store, runner, changed).run),
-        keep_running("publish the cluster's log", told.run),
+        keep_running("publish the cluster's log", cluster_log.run),
     ]
     try:
-        async with cancelled_on_exit(*telling):
+        async with cancelled_on_exit(*publishers):
             try:
                 yield
             finally:
                 await runner.shut_down()
     finally:
-        await asyncio.to_thread(told.save)
+        await asyncio.to_thread(cluster_log.save)

@@ -10,8 +10,8 @@ import pytest
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.watch import covers_local_guests
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.backup.vzdump.news import BackupReporter
 from kvorum.backup.vzdump.notice import MAX_LINES, Recipients, Result, event
+from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core import sections
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier

@@ -68,7 +68,7 @@ def test_a_test_vm_reaches_nothing_outside_it() -> None:
         "agent": "1", "boot": "order=scsi0;ide2", "ide2": "none,media=cdrom", "memory": "2048",
         "name": "test", "serial0": "socket",
     }  # fmt: skip
-    assert found.remarks == (), "a bridge that is missing here does not matter"
+    assert found.warnings == (), "a bridge that is missing here does not matter"
 
 
 @pytest.mark.parametrize(

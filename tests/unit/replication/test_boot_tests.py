@@ -79,7 +79,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     async def tell(event: Event) -> None:
         told.append(event)
 
-    tests.tell = tell
+    tests.notify = tell
     with pytest.raises(
         KvorumError, match="not enough resources for a boot test: the VM needs 32 MiB of memory"
     ):
@@ -98,8 +98,8 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tboot-test *:*:*\n")
     tests._write(Result(job="100-0", since=1.0))
     await tests._poll()
-    assert tests._under_way is not None
-    await tests._under_way
+    assert tests._current_test is not None
+    await tests._current_test
     assert len(seen) == 4
     assert seen[0][0].startswith("replica-test-") and seen[0][1] == {}
     assert node.manager.registry.vmids() == [] and not node.manager.all_running()
@@ -130,6 +130,6 @@ async def test_a_replica_that_cant_be_tested_holds_up_no_other(
     for id in ids:
         tests._write(Result(job=id, since=HOUR))
     await tests._poll()
-    assert tests._under_way is not None
-    await tests._under_way
+    assert tests._current_test is not None
+    await tests._current_test
     assert tested == ["101-0"]

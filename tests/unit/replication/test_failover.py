@@ -242,7 +242,7 @@ class WayBack:
         self.receiver = Receiver(old.store, old.storages, replicas, world.root / "r3")
         self.states = LastStates(old.manager, old.storages, self.receiver, old.paths.state / "last-states")
         self.receiver.before_run = self.states.begin
-        self.receiver.renamed = self.states.renamed
+        self.receiver.on_renamed = self.states.renamed
         points = PointsInTime(new.manager, new.storages, world.root / "scratch2")
         peers = DirectPeers(self.receiver)
         self.sender = Sender(new.manager, new.storages, points, peers, world.root / "r4")

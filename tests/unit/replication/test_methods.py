@@ -160,7 +160,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     async def tell(event: Event) -> None:
         told.append(event)
 
-    runner.tell = tell
+    runner.notify = tell
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     said: list[str] = []
@@ -250,7 +250,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
 
     async def runs() -> int:
         """Lets the runner check its targets, and returns the number of runs so far."""
-        runner._look_for_targets()
+        runner._retry_returned_targets()
         await asyncio.gather(*runner._runs.values())
         return sender.runs
 

@@ -8,9 +8,9 @@ from kvorum.core.calendar_event import CalendarEvent
 from kvorum.replication.schedule import (
     FIRST_RETRY_S,
     MAX_AT_ONCE,
-    Asked,
     Configured,
     Ended,
+    Requested,
     State,
     TargetBack,
     Tick,
@@ -58,7 +58,7 @@ def test_the_times_that_a_run_has_missed_are_made_up_by_one_run() -> None:
 
 @pytest.mark.parametrize("end", ENDS)
 def test_a_request_during_a_run_starts_another_one(end: Ended) -> None:
-    state, started = step(begun(), Asked("100-0"), NOON + 1)
+    state, started = step(begun(), Requested("100-0"), NOON + 1)
     assert started == ()
     state, _ = step(state, Configured({"100-0": CalendarEvent.parse("yearly")}), NOON + 1.5)
     state, started = step(state, end, NOON + 2)
@@ -72,7 +72,7 @@ def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
     A scheduled run at that moment would open the volumes again.
     """
     state, _ = step(begun(EACH_SECOND), Ended("100-0", sync=NOON), NOON + 0.2)
-    state, _ = step(state, Asked("100-0"), NOON + 0.8)
+    state, _ = step(state, Requested("100-0"), NOON + 0.8)
     state, started = step(state, Ended("100-0", sync=NOON + 0.8), NOON + 1.9)
     assert started == ()
     state, started = step(state, Tick(), NOON + 2.8)
@@ -81,7 +81,7 @@ def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
 
 @pytest.mark.parametrize("end", ENDS)
 def test_a_job_that_is_removed_during_its_run_does_not_start_again(end: Ended) -> None:
-    state, _ = step(begun(EACH_SECOND), Asked("100-0"), NOON + 1)
+    state, _ = step(begun(EACH_SECOND), Requested("100-0"), NOON + 1)
     state, _ = step(state, Configured({}), NOON + 1)
     assert step(state, end, NOON + 9) == (State(), ())
     state, started = step(state, Configured({"100-0": EACH_SECOND}), NOON + 2)
@@ -146,7 +146,7 @@ def test_a_clock_that_is_set_back_delays_no_job() -> None:
 
 def test_a_job_runs_at_once_when_it_is_asked_for_and_ends_with_its_configuration() -> None:
     state, _ = step(begun(), Ended("100-0", sync=NOON), NOON + 2)
-    assert step(state, Asked("100-0"), NOON + 3)[1] == ("100-0",)
+    assert step(state, Requested("100-0"), NOON + 3)[1] == ("100-0",)
     assert step(state, Configured({}), NOON + 3)[0].jobs == {}
 
 

@@ -39,7 +39,7 @@ def told() -> Told:
 
 @pytest.fixture
 def runner(folder: Path, told: Told) -> TaskRunner:
-    made = TaskRunner(lambda: "n1", Archive(folder), note=told)
+    made = TaskRunner(lambda: "n1", Archive(folder), cluster_log=told)
     made.recover()
     return made
 
@@ -129,7 +129,7 @@ async def test_a_daemon_starts_though_its_lists_of_tasks_can_not_be_written(
 ) -> None:
     await runner.wait(runner.start(Work("qmstart", "100", work), "root@pam"), 5)
     refuse(folder)
-    next_life = TaskRunner(lambda: "n1", Archive(folder), note=told)
+    next_life = TaskRunner(lambda: "n1", Archive(folder), cluster_log=told)
     next_life.recover()
     upid = next_life.start(Work("qmstop", "100", work), "root@pam")
     assert (await next_life.wait(upid, 5)).status == "OK"

@@ -245,7 +245,7 @@ def test_only_whole_lines_of_a_log_are_read(tmp_path: Path) -> None:
 
 async def test_a_tasks_start_and_end_are_noted_for_the_clusters_log(archive: Archive) -> None:
     noted: list[tuple[str, str, bool]] = []
-    runner = TaskRunner(lambda: "n1", archive, note=lambda *what: noted.append(what))
+    runner = TaskRunner(lambda: "n1", archive, cluster_log=lambda *what: noted.append(what))
     runner.recover()
 
     async def bad(log: TaskLog) -> None:

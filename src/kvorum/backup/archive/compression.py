@@ -24,10 +24,8 @@ _LZOP = b"\x89LZO\0\r\n\x1a\n"
 _CHUNK_BYTES = 1 << 20
 
 
-class _Checked:
-    """A stream that raises ``BackupError`` if reading fails, and ``DamagedArchive`` if the data
-    is corrupt.
-    """
+class _CheckedStream:
+    """A stream that raises ``BackupError`` if reading fails, and ``DamagedArchive`` for corrupt data."""
 
     def __init__(self, read: Callable[[int], bytes | memoryview]) -> None:
         self._read = read
@@ -50,20 +48,20 @@ def unpacked(file: BufferedReader) -> Iterator[Stream]:
     Reading raises ``BackupError`` or ``DamagedArchive``.
     """
     try:
-        start = file.peek(len(_LZOP))
+        magic = file.peek(len(_LZOP))
     except OSError as error:
         raise BackupError(f"can't be read: {error.strerror or error}") from None
-    if start.startswith(zstd.MAGIC):
+    if magic.startswith(zstd.MAGIC):
         with zstd.reader_of(file) as frames:
-            yield _Checked(frames.read)
-    elif start.startswith(_GZIP):
+            yield _CheckedStream(frames.read)
+    elif magic.startswith(_GZIP):
         with gzip.GzipFile(fileobj=file) as unzipped:
-            yield _Checked(unzipped.read)
-    elif start.startswith(_LZOP):
+            yield _CheckedStream(unzipped.read)
+    elif magic.startswith(_LZOP):
         with _lzop(file) as stream:
             yield stream
     else:
-        yield _Checked(file.read)
+        yield _CheckedStream(file.read)
 
 
 @contextlib.contextmanager
@@ -80,8 +78,8 @@ def _lzop(file: BinaryIO) -> Iterator[Stream]:
         with contextlib.suppress(OSError), packed:
             shutil.copyfileobj(file, packed, _CHUNK_BYTES)
 
-    feeding = threading.Thread(target=feed, name="lzop", daemon=True)
-    feeding.start()
+    feeder = threading.Thread(target=feed, name="lzop", daemon=True)
+    feeder.start()
 
     def read(size: int) -> bytes:
         data = output.read(size)
@@ -91,11 +89,11 @@ def _lzop(file: BinaryIO) -> Iterator[Stream]:
         return data
 
     try:
-        yield _Checked(read)
+        yield _CheckedStream(read)
     finally:
         process.kill()
         process.wait()
-        feeding.join()
+        feeder.join()
         output.close()
         errors.close()
 

@@ -45,7 +45,7 @@ class ExtentWriter:
         self._uuid = uuid
         self._entries: list[bytes] = []
         self._blocks: list[bytes] = []
-        self._count = 0
+        self._block_count = 0
         self.zero_bytes = 0
         """The total size of the zero blocks, which are not stored."""
 
@@ -70,12 +70,12 @@ class ExtentWriter:
         if not self._entries:
             return None
         head = bytearray(HEAD_BYTES)
-        _START.pack_into(head, 0, MAGIC, 0, self._count, self._uuid, bytes(16))
+        _START.pack_into(head, 0, MAGIC, 0, self._block_count, self._uuid, bytes(16))
         entries = b"".join(self._entries)
         head[_START.size : _START.size + len(entries)] = entries
         head[_MD5] = hashlib.md5(head, usedforsecurity=False).digest()
         extent = b"".join([bytes(head), *self._blocks])
-        self._entries, self._blocks, self._count = [], [], 0
+        self._entries, self._blocks, self._block_count = [], [], 0
         return extent
 
     def _add_blocks(self, data: bytes) -> int:
@@ -83,15 +83,15 @@ class ExtentWriter:
 
         A short last block is padded with zeros.
         """
-        if short := -len(data) % BLOCK_BYTES:
-            data += bytes(short)
+        if padding := -len(data) % BLOCK_BYTES:
+            data += bytes(padding)
         mask = 0
         for number in range(len(data) // BLOCK_BYTES):
             if not data.startswith(_ZERO_BLOCK, number * BLOCK_BYTES):
                 mask |= 1 << number
-        for first, after in _ones(mask):
-            self._blocks.append(data[first * BLOCK_BYTES : after * BLOCK_BYTES])
-        self._count += mask.bit_count()
+        for first_block, end_block in _bit_runs(mask):
+            self._blocks.append(data[first_block * BLOCK_BYTES : end_block * BLOCK_BYTES])
+        self._block_count += mask.bit_count()
         return mask
 
 
@@ -108,36 +108,36 @@ class ExtentHead:
         """Parse the first 512 bytes of an extent. Raises ``DamagedArchive``."""
         if len(head) < HEAD_BYTES:
             raise DamagedArchive("is incomplete: it was not written or copied completely")
-        magic, _, blocks, own, md5 = _START.unpack_from(head)
+        magic, _, blocks, extent_uuid, md5 = _START.unpack_from(head)
         unsigned = bytearray(head)
         unsigned[_MD5] = bytes(16)
         if magic != MAGIC or hashlib.md5(unsigned, usedforsecurity=False).digest() != md5:
             raise DamagedArchive("is damaged: a part has a wrong checksum")
-        if own != uuid:
+        if extent_uuid != uuid:
             raise DamagedArchive("is damaged: it contains a part of another archive")
-        read = _ENTRY.iter_unpack(head[_START.size : _START.size + MAX_CLUSTERS * _ENTRY.size])
-        entries = [(mask, device, index) for mask, _, device, index in read if device]
+        raw_entries = _ENTRY.iter_unpack(head[_START.size : _START.size + MAX_CLUSTERS * _ENTRY.size])
+        entries = [(mask, device, index) for mask, _, device, index in raw_entries if device]
         if sum(mask.bit_count() for mask, _, _ in entries) != blocks:
             raise DamagedArchive("is damaged: a part lists other blocks than it contains")
         return cls(blocks, entries)
 
     def runs(self, data: memoryview) -> Iterator[Run]:
         """Yield the extent's non-zero blocks, with adjacent blocks merged into one ``Run``."""
-        device, start, end, at = 0, 0, 0, 0
+        device, start, end, position = 0, 0, 0, 0
         for mask, number, index in self.entries:
-            for first, after in _ones(mask):
-                offset = index * CLUSTER_BYTES + first * BLOCK_BYTES
+            for first_block, end_block in _bit_runs(mask):
+                offset = index * CLUSTER_BYTES + first_block * BLOCK_BYTES
                 if (device, end) != (number, offset):
                     if end > start:
-                        yield Run(device, start, data[at : at + end - start])
-                    at += end - start
+                        yield Run(device, start, data[position : position + end - start])
+                    position += end - start
                     device, start = number, offset
-                end = offset + (after - first) * BLOCK_BYTES
+                end = offset + (end_block - first_block) * BLOCK_BYTES
         if end > start:
-            yield Run(device, start, data[at : at + end - start])
+            yield Run(device, start, data[position : position + end - start])
 
 
-def _ones(mask: int) -> Iterator[tuple[int, int]]:
+def _bit_runs(mask: int) -> Iterator[tuple[int, int]]:
     """Yield (start, end) for each run of set bits. For example, ``0b0110`` gives (1, 3)."""
     if mask == _FULL_MASK:
         yield 0, BLOCKS
@@ -145,9 +145,9 @@ def _ones(mask: int) -> Iterator[tuple[int, int]]:
     number = 0
     while mask >> number:
         if mask >> number & 1:
-            first = number
+            first_block = number
             while mask >> number & 1:
                 number += 1
-            yield first, number
+            yield first_block, number
         else:
             number += 1

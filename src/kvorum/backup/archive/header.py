@@ -26,7 +26,7 @@ MAX_BLOBS_BYTES = 32 << 20
 _START = struct.Struct(">4sI16sQ16sIII")
 _MD5 = slice(32, 48)
 _OFFSETS = struct.Struct(f">{MAX_CONFIGS}I")
-_NAMES_AT, _CONTENTS_AT, _DEVICES_AT = 2044, 3068, 4096
+_NAMES_OFFSET, _CONTENTS_OFFSET, _DEVICES_OFFSET = 2044, 3068, 4096
 _DEVICE = struct.Struct(">IIQ16x")
 _LENGTH = struct.Struct("<H")
 
@@ -58,34 +58,36 @@ def render(header: Header) -> bytes:
         raise BackupError(f"a VMA archive has at most {MAX_CONFIGS} files and {MAX_DEVICES} disks")
     blobs = bytearray(1)
 
-    def add(content: bytes, what: str) -> int:
+    def add(content: bytes, label: str) -> int:
         if len(content) > MAX_BLOB_BYTES:
-            raise BackupError(f"{what} has {len(content)} bytes; a VMA archive allows {MAX_BLOB_BYTES}")
-        at = len(blobs)
+            raise BackupError(f"{label} has {len(content)} bytes; a VMA archive allows {MAX_BLOB_BYTES}")
+        offset = len(blobs)
         blobs.extend(_LENGTH.pack(len(content)) + content)
-        return at
+        return offset
 
     names, contents = [0] * MAX_CONFIGS, [0] * MAX_CONFIGS
     for index, (name, content) in enumerate(header.configs.items()):
-        names[index] = add(_name(name), f"the name '{name[:80]}'")
+        names[index] = add(_encode_name(name), f"the name '{name[:80]}'")
         contents[index] = add(content, f"'{name}'")
     fixed = bytearray(FIXED_BYTES)
     for device in header.devices:
-        at = _DEVICES_AT + device.number * _DEVICE.size
-        _DEVICE.pack_into(fixed, at, add(_name(device.name), "a disk's name"), 0, device.size_bytes)
+        offset = _DEVICES_OFFSET + device.number * _DEVICE.size
+        _DEVICE.pack_into(
+            fixed, offset, add(_encode_name(device.name), "a disk's name"), 0, device.size_bytes
+        )
     blobs.extend(bytes(-len(blobs) % 512))
-    _OFFSETS.pack_into(fixed, _NAMES_AT, *names)
-    _OFFSETS.pack_into(fixed, _CONTENTS_AT, *contents)
+    _OFFSETS.pack_into(fixed, _NAMES_OFFSET, *names)
+    _OFFSETS.pack_into(fixed, _CONTENTS_OFFSET, *contents)
     size = FIXED_BYTES + len(blobs)
     _START.pack_into(
         fixed, 0, MAGIC, 1, header.uuid, header.created, bytes(16), FIXED_BYTES, len(blobs), size
     )
-    whole = fixed + blobs
-    whole[_MD5] = hashlib.md5(whole, usedforsecurity=False).digest()
-    return bytes(whole)
+    data = fixed + blobs
+    data[_MD5] = hashlib.md5(data, usedforsecurity=False).digest()
+    return bytes(data)
 
 
-def whole_bytes(fixed: bytes) -> int:
+def total_bytes(fixed: bytes) -> int:
     """Returns the total size of a header, given its fixed part. Raises ``DamagedArchive``."""
     if not fixed:
         raise DamagedArchive("is empty: it was not written or copied completely")
@@ -93,47 +95,47 @@ def whole_bytes(fixed: bytes) -> int:
         raise DamagedArchive("is not a VMA archive")
     if len(fixed) < FIXED_BYTES:
         raise DamagedArchive("is incomplete: it was not written or copied completely")
-    _, version, _, _, _, blobs_at, blobs_bytes, size = _START.unpack_from(fixed)
+    _, version, _, _, _, blobs_offset, blobs_bytes, size = _START.unpack_from(fixed)
     if version != 1:
         raise DamagedArchive(f"is a VMA archive of version {version}; only version 1 is supported")
-    if (blobs_at, size) != (FIXED_BYTES, FIXED_BYTES + blobs_bytes) or blobs_bytes > MAX_BLOBS_BYTES:
+    if (blobs_offset, size) != (FIXED_BYTES, FIXED_BYTES + blobs_bytes) or blobs_bytes > MAX_BLOBS_BYTES:
         raise DamagedArchive("is damaged: the sizes in its header contradict each other")
     return int(size)
 
 
-def parse(whole: bytes) -> Header:
+def parse(data: bytes) -> Header:
     """Parse a whole header. Raises ``DamagedArchive``."""
-    if len(whole) < whole_bytes(whole):
+    if len(data) < total_bytes(data):
         raise DamagedArchive("is incomplete: it was not written or copied completely")
-    _, _, uuid, created, md5, _, _, _ = _START.unpack_from(whole)
-    unsigned = bytearray(whole)
+    _, _, uuid, created, md5, _, _, _ = _START.unpack_from(data)
+    unsigned = bytearray(data)
     unsigned[_MD5] = bytes(16)
     if hashlib.md5(unsigned, usedforsecurity=False).digest() != md5:
         raise DamagedArchive("is damaged: its header has a wrong checksum")
-    blobs = whole[FIXED_BYTES:]
+    blobs = data[FIXED_BYTES:]
     offsets = zip(
-        _OFFSETS.unpack_from(whole, _NAMES_AT), _OFFSETS.unpack_from(whole, _CONTENTS_AT), strict=True
+        _OFFSETS.unpack_from(data, _NAMES_OFFSET), _OFFSETS.unpack_from(data, _CONTENTS_OFFSET), strict=True
     )
-    configs = {_text(blobs, name): _blob(blobs, content) for name, content in offsets if name}
+    configs = {_read_text(blobs, name): _read_blob(blobs, content) for name, content in offsets if name}
     devices = []
     for number in range(1, MAX_DEVICES + 1):
-        name, _, size = _DEVICE.unpack_from(whole, _DEVICES_AT + number * _DEVICE.size)
+        name, _, size = _DEVICE.unpack_from(data, _DEVICES_OFFSET + number * _DEVICE.size)
         if name:
-            devices.append(Device(number, _text(blobs, name), size))
+            devices.append(Device(number, _read_text(blobs, name), size))
     return Header(uuid, created, configs, tuple(devices))
 
 
-def _name(text: str) -> bytes:
+def _encode_name(text: str) -> bytes:
     return text.encode() + b"\0"
 
 
-def _text(blobs: bytes, at: int) -> str:
-    return _blob(blobs, at).removesuffix(b"\0").decode(errors="replace")
+def _read_text(blobs: bytes, offset: int) -> str:
+    return _read_blob(blobs, offset).removesuffix(b"\0").decode(errors="replace")
 
 
-def _blob(blobs: bytes, at: int) -> bytes:
-    if at + _LENGTH.size <= len(blobs):
-        (length,) = _LENGTH.unpack_from(blobs, at)
-        if at + _LENGTH.size + length <= len(blobs):
-            return blobs[at + _LENGTH.size : at + _LENGTH.size + length]
+def _read_blob(blobs: bytes, offset: int) -> bytes:
+    if offset + _LENGTH.size <= len(blobs):
+        (length,) = _LENGTH.unpack_from(blobs, offset)
+        if offset + _LENGTH.size + length <= len(blobs):
+            return blobs[offset + _LENGTH.size : offset + _LENGTH.size + length]
     raise DamagedArchive("is damaged: its header refers to data beyond its end")

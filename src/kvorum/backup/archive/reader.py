@@ -33,9 +33,9 @@ class ArchiveReader:
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
         fixed = bytes(self._read(header.FIXED_BYTES))
-        self.header = header.parse(fixed + bytes(self._read(header.whole_bytes(fixed) - len(fixed))))
+        self.header = header.parse(fixed + bytes(self._read(header.total_bytes(fixed) - len(fixed))))
         self._sizes = {device.number: device.size_bytes for device in self.header.devices}
-        self._seen = {device.number: _Seen() for device in self.header.devices}
+        self._seen = {device.number: _ClusterBitmap() for device in self.header.devices}
 
     def extents(self) -> Iterator[Extent]:
         """Yield the extents in file order. Raises ``DamagedArchive``.
@@ -48,8 +48,8 @@ class ArchiveReader:
             if len(data) < extent.blocks * extents.BLOCK_BYTES:
                 raise DamagedArchive("is incomplete: it was not written or copied completely")
             for _, device, index in extent.entries:
-                self._check(device, index)
-            runs = (self._cut(run) for run in extent.runs(memoryview(data)))
+                self._check_cluster(device, index)
+            runs = (self._truncate(run) for run in extent.runs(memoryview(data)))
             yield Extent(len(extent.entries) * CLUSTER_BYTES, tuple(run for run in runs if run.data))
 
     def missing(self) -> dict[str, int]:
@@ -59,19 +59,19 @@ class ArchiveReader:
         """
         result = {}
         for device in self.header.devices:
-            wanted = -(-device.size_bytes // CLUSTER_BYTES)
-            if lacking := wanted - self._seen[device.number].count:
-                result[device.name] = min(lacking * CLUSTER_BYTES, device.size_bytes)
+            expected = -(-device.size_bytes // CLUSTER_BYTES)
+            if missing_clusters := expected - self._seen[device.number].count:
+                result[device.name] = min(missing_clusters * CLUSTER_BYTES, device.size_bytes)
         return result
 
-    def _check(self, device: int, index: int) -> None:
+    def _check_cluster(self, device: int, index: int) -> None:
         size = self._sizes.get(device)
         if size is None or index * CLUSTER_BYTES >= size:
             raise DamagedArchive("is damaged: it has data for an unknown disk or position")
         if not self._seen[device].add(index):
             raise DamagedArchive("is damaged: it has the same part of a disk twice")
 
-    def _cut(self, run: Run) -> Run:
+    def _truncate(self, run: Run) -> Run:
         size = self._sizes[run.device]
         if run.offset + len(run.data) <= size:
             return run
@@ -82,14 +82,14 @@ class ArchiveReader:
         data = self._stream.read(size)
         if len(data) == size or not data:
             return data
-        parts, left = [data], size - len(data)
-        while left and (part := self._stream.read(left)):
+        parts, remaining = [data], size - len(data)
+        while remaining and (part := self._stream.read(remaining)):
             parts.append(part)
-            left -= len(part)
+            remaining -= len(part)
         return b"".join(parts)
 
 
-class _Seen:
+class _ClusterBitmap:
     """A bitmap of a device's clusters that shows which ones have been read from the archive so far.
 
     The bitmap is allocated in pages on demand. So it stays small even if an archive falsely declares a huge

@@ -23,14 +23,14 @@ class SeekTable:
     def __init__(self) -> None:
         self._frames = bytearray()
 
-    def add(self, packed: int, unpacked: int) -> None:
+    def add(self, compressed_size: int, decompressed_size: int) -> None:
         """Record a frame's size in bytes, compressed and decompressed."""
-        self._frames += _FRAME.pack(packed, unpacked)
+        self._frames += _FRAME.pack(compressed_size, decompressed_size)
 
     def render(self) -> bytes:
         """Returns the table, encoded as a skippable Zstandard frame for the end of the file."""
-        foot = _FOOT.pack(len(self._frames) // _FRAME.size, 0, _SEEKABLE)
-        return _HEAD.pack(_SKIPPABLE, len(self._frames) + len(foot)) + self._frames + foot
+        footer = _FOOT.pack(len(self._frames) // _FRAME.size, 0, _SEEKABLE)
+        return _HEAD.pack(_SKIPPABLE, len(self._frames) + len(footer)) + self._frames + footer
 
 
 def read(file: BinaryIO) -> array[int] | None:
@@ -51,6 +51,6 @@ def read(file: BinaryIO) -> array[int] | None:
     if len(table) < length or _HEAD.unpack_from(table) != (_SKIPPABLE, length - _HEAD.size):
         return None
     starts = array("Q", [0])
-    for packed, _ in _FRAME.iter_unpack(table[_HEAD.size : length - _FOOT.size]):
-        starts.append(starts[-1] + packed)
+    for compressed_size, _ in _FRAME.iter_unpack(table[_HEAD.size : length - _FOOT.size]):
+        starts.append(starts[-1] + compressed_size)
     return starts if starts[-1] == size - length else None

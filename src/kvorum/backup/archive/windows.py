@@ -93,19 +93,19 @@ class ArchiveWindows:
 
     def ranges(self, device: int, offset: int, length: int) -> Iterator[Range]:
         """Split a range of a device into parts with data and parts of zeros. Raises ``BackupError``."""
-        for window, at, end in self._overlapping_windows(device, offset, length):
-            for first, after in window.runs:
-                if after <= at:
+        for window, position, end in self._overlapping_windows(device, offset, length):
+            for run_start, run_end in window.runs:
+                if run_end <= position:
                     continue
-                if first >= end:
+                if run_start >= end:
                     break
-                if first > at:
-                    yield Range(first - at, False)
-                    at = first
-                yield Range(min(after, end) - at, True)
-                at = min(after, end)
-            if at < end:
-                yield Range(end - at, False)
+                if run_start > position:
+                    yield Range(run_start - position, False)
+                    position = run_start
+                yield Range(min(run_end, end) - position, True)
+                position = min(run_end, end)
+            if position < end:
+                yield Range(end - position, False)
 
     def _overlapping_windows(
         self, device: int, offset: int, length: int
@@ -114,13 +114,13 @@ class ArchiveWindows:
 
         ``start`` and ``end`` are the offsets of the overlap within the window.
         """
-        at = self._firsts[device] * CLUSTER_BYTES + offset
-        end = at + length
-        while at < end:
-            number, start = divmod(at, WINDOW_BYTES)
-            size = min(end - at, WINDOW_BYTES - start)
+        position = self._first_clusters[device] * CLUSTER_BYTES + offset
+        end = position + length
+        while position < end:
+            number, start = divmod(position, WINDOW_BYTES)
+            size = min(end - position, WINDOW_BYTES - start)
             yield self._window(number), start, start + size
-            at += size
+            position += size
 
     def _window(self, number: int) -> _Window:
         """Returns the disk data of extent ``number``.
@@ -128,40 +128,40 @@ class ArchiveWindows:
         During sequential reads, the next extent is decoded in the background.
         """
         with self._lock:
-            wanted = [number, number + 1] if number - 1 in self._windows else [number]
-            for each in wanted:
-                if each not in self._windows and each < len(self._starts) - 2:
-                    self._windows[each] = self._pool.submit(self._unpack, each)
+            needed = [number, number + 1] if number - 1 in self._windows else [number]
+            for index in needed:
+                if index not in self._windows and index < len(self._starts) - 2:
+                    self._windows[index] = self._pool.submit(self._unpack, index)
             self._windows.move_to_end(number)
             while len(self._windows) > _MAX_CACHED_WINDOWS:
                 self._windows.popitem(last=False)
-            work = self._windows[number]
-        return work.result()
+            future = self._windows[number]
+        return future.result()
 
     def _unpack(self, number: int) -> _Window:
-        extent = memoryview(self._part(number + 1))
+        extent = memoryview(self._read_part(number + 1))
         head = ExtentHead.parse(extent[:HEAD_BYTES], self.header.uuid)
         if len(extent) != HEAD_BYTES + head.blocks * BLOCK_BYTES:
             raise DamagedArchive("is damaged: a part of it has another size than it says")
         self._check_cluster_order(number, head)
         if not head.blocks:
             return _Window(b"", ())
-        first = number * MAX_CLUSTERS
+        first_cluster = number * MAX_CLUSTERS
         data, runs = bytearray(WINDOW_BYTES), []
         for run in head.runs(extent[HEAD_BYTES:]):
-            start = (self._firsts[run.device] - first) * CLUSTER_BYTES + run.offset
+            start = (self._first_clusters[run.device] - first_cluster) * CLUSTER_BYTES + run.offset
             data[start : start + len(run.data)] = run.data
             runs.append((start, start + len(run.data)))
         return _Window(data, tuple(runs))
 
     def _find_extents(self, path: Path) -> None:
         with path.open("rb") as file:
-            self._is_packed = not _is_plain(file)
-            if self._is_packed:
+            self._is_compressed = not _is_plain(file)
+            if self._is_compressed:
                 self._find_frames(file)
             else:
                 self._find_plain_extents()
-        if len(self._starts) - 2 != -(-self._count // MAX_CLUSTERS):
+        if len(self._starts) - 2 != -(-self._cluster_count // MAX_CLUSTERS):
             raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_frames(self, file: BinaryIO) -> None:
@@ -173,24 +173,24 @@ class ArchiveWindows:
         if starts is None or len(starts) < 2:
             raise BackupError(NO_RANDOM_ACCESS)
         self._starts = starts
-        self._count_clusters(self._part(0))
+        self._count_clusters(self._read_part(0))
 
-    def _count_clusters(self, whole: bytes) -> None:
+    def _count_clusters(self, header_data: bytes) -> None:
         """Parse the header, and number the clusters of all devices in one consecutive sequence."""
-        self.header = header.parse(whole)
-        self._firsts: dict[int, int] = {}
-        self._count = 0
+        self.header = header.parse(header_data)
+        self._first_clusters: dict[int, int] = {}
+        self._cluster_count = 0
         for device in self.header.devices:
-            self._firsts[device.number] = self._count
-            self._count += -(-device.size_bytes // CLUSTER_BYTES)
+            self._first_clusters[device.number] = self._cluster_count
+            self._cluster_count += -(-device.size_bytes // CLUSTER_BYTES)
 
     def _check_cluster_order(self, number: int, head: ExtentHead) -> None:
         """Check that an extent lists its clusters in the order in which Kvorum writes them.
 
         Extent 0 must list clusters 0 to 58, extent 1 clusters 59 to 117, and so on. Raises ``BackupError``.
         """
-        for place, (_, device, index) in enumerate(head.entries, number * MAX_CLUSTERS):
-            if self._firsts.get(device, -1) + index != place:
+        for expected, (_, device, index) in enumerate(head.entries, number * MAX_CLUSTERS):
+            if self._first_clusters.get(device, -1) + index != expected:
                 raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_plain_extents(self) -> None:
@@ -198,21 +198,21 @@ class ArchiveWindows:
 
         The head of each extent gives the extent's size, and thus the offset of the next extent.
         """
-        whole = header.whole_bytes(os.pread(self._file, header.FIXED_BYTES, 0))
-        self._count_clusters(os.pread(self._file, whole, 0))
-        self._starts = array("Q", [0, whole])
+        header_size = header.total_bytes(os.pread(self._file, header.FIXED_BYTES, 0))
+        self._count_clusters(os.pread(self._file, header_size, 0))
+        self._starts = array("Q", [0, header_size])
         while data := os.pread(self._file, HEAD_BYTES, self._starts[-1]):
             head = ExtentHead.parse(data, self.header.uuid)
             self._check_cluster_order(len(self._starts) - 2, head)
             self._starts.append(self._starts[-1] + HEAD_BYTES + head.blocks * BLOCK_BYTES)
 
-    def _part(self, number: int) -> bytes:
+    def _read_part(self, number: int) -> bytes:
         """Returns one part of the archive, decompressed. Part 0 is the header, and the extents follow."""
         start, end = self._starts[number], self._starts[number + 1]
         data = os.pread(self._file, end - start, start)
         if len(data) < end - start:
             raise DamagedArchive("is incomplete: it was not written or copied completely")
-        if not self._is_packed:
+        if not self._is_compressed:
             return data
         try:
             return zstd.unpack_frame(data)

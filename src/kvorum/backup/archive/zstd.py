@@ -53,8 +53,8 @@ def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
 
     The reader uses threads to decompress data before it is requested.
     """
-    with ThreadPoolExecutor(threads, "unzstd") as pool, ThreadPoolExecutor(1, "unzstd-long") as alone:
-        reader = ZstdReader(file, pool, alone, threads + 1)
+    with ThreadPoolExecutor(threads, "unzstd") as pool, ThreadPoolExecutor(1, "unzstd-long") as serial_pool:
+        reader = ZstdReader(file, pool, serial_pool, threads + 1)
         try:
             yield reader
         finally:
@@ -69,15 +69,15 @@ class ZstdReader:
     """
 
     def __init__(
-        self, file: BinaryIO, pool: ThreadPoolExecutor, alone: ThreadPoolExecutor, most: int
+        self, file: BinaryIO, pool: ThreadPoolExecutor, serial_pool: ThreadPoolExecutor, max_pending: int
     ) -> None:
         self._pieces = _pieces(file)
         self._pool = pool
-        self._serial_pool = alone
-        self._max_pending = most
-        self._waiting: deque[Future[bytes]] = deque()
+        self._serial_pool = serial_pool
+        self._max_pending = max_pending
+        self._pending: deque[Future[bytes]] = deque()
         self._long_frame_decompressor = zstandard.ZstdDecompressor().decompressobj()
-        self._ready = memoryview(b"")
+        self._buffer = memoryview(b"")
 
     def read(self, size: int, /) -> memoryview:
         """Returns up to ``size`` bytes. An empty result means the end of the file.
@@ -85,21 +85,21 @@ class ZstdReader:
         Raises ``EOFError`` if the file ends within a frame, ``ZstdError`` if the data is damaged, and
         ``OSError`` if the file can't be read.
         """
-        while not self._ready:
-            while len(self._waiting) < self._max_pending and (ahead := self._next()):
-                self._waiting.append(ahead)
-            if not self._waiting:
+        while not self._buffer:
+            while len(self._pending) < self._max_pending and (future := self._submit_next()):
+                self._pending.append(future)
+            if not self._pending:
                 break
-            self._ready = memoryview(self._waiting.popleft().result())
-        data, self._ready = self._ready[:size], self._ready[size:]
+            self._buffer = memoryview(self._pending.popleft().result())
+        data, self._buffer = self._buffer[:size], self._buffer[size:]
         return data
 
     def cancel(self) -> None:
         """Cancel the remaining work."""
-        for each in self._waiting:
-            each.cancel()
+        for future in self._pending:
+            future.cancel()
 
-    def _next(self) -> Future[bytes] | None:
+    def _submit_next(self) -> Future[bytes] | None:
         """Start to decompress the next piece, and return a future for its data.
 
         Returns ``None`` at the end of the file. If the file can't be read, the error is stored in the future
@@ -125,19 +125,23 @@ def _pieces(file: BinaryIO) -> Iterator[_Piece]:
     while start := file.read(1):
         magic = start + _read_exactly(file, len(MAGIC) - 1)
         if magic[1:] == _SKIPPABLE and start[0] >> 4 == 5:
-            left = int.from_bytes(_read_exactly(file, 4), "little")
-            while left:
-                left -= len(_read_exactly(file, min(left, _BLOCK_BYTES)))
+            remaining = int.from_bytes(_read_exactly(file, 4), "little")
+            while remaining:
+                remaining -= len(_read_exactly(file, min(remaining, _BLOCK_BYTES)))
             continue
         if magic != MAGIC:
             raise zstandard.ZstdError("the data after a frame is not a frame")
         descriptor = _read_exactly(file, 1)
         flags = descriptor[0]
-        in_one = flags >> 5 & 1
-        sizes = _SIZE_BYTES[flags >> 6] or in_one
-        parts = [magic, descriptor, _read_exactly(file, 1 - in_one + _DICTIONARY_BYTES[flags & 3] + sizes)]
+        single_segment = flags >> 5 & 1
+        size_field_bytes = _SIZE_BYTES[flags >> 6] or single_segment
+        parts = [
+            magic,
+            descriptor,
+            _read_exactly(file, 1 - single_segment + _DICTIONARY_BYTES[flags & 3] + size_field_bytes),
+        ]
         is_short = 0 <= zstandard.frame_content_size(b"".join(parts)) <= _MAX_BYTES
-        first, last, count, held = True, False, 0, 0
+        first, last, block_count, frame_bytes = True, False, 0, 0
         while not last:
             head = _read_exactly(file, 3)
             fields = int.from_bytes(head, "little")
@@ -145,13 +149,13 @@ def _pieces(file: BinaryIO) -> Iterator[_Piece]:
             if size > _BLOCK_BYTES:
                 raise zstandard.ZstdError("a block is too large")
             parts += [head, _read_exactly(file, 1 if kind == _RLE_BLOCK else size)]
-            count, held = count + 1, held + len(head) + size
+            block_count, frame_bytes = block_count + 1, frame_bytes + len(head) + size
             if last:
                 parts.append(_read_exactly(file, 4 * (flags >> 2 & 1)))
-            if last or (count == _MAX_BLOCKS and not is_short):
+            if last or (block_count == _MAX_BLOCKS and not is_short):
                 yield _Piece(b"".join(parts), first, last)
-                parts, first, count = [], False, 0
-            elif is_short and held > _MAX_BYTES:
+                parts, first, block_count = [], False, 0
+            elif is_short and frame_bytes > _MAX_BYTES:
                 raise zstandard.ZstdError("a frame is larger than its header says")
 
 
@@ -192,37 +196,39 @@ def frame_starts(file: BinaryIO) -> array[int] | None:
 
 def unpack_frame(frame: bytes) -> bytes:
     """Decompress a whole frame. Raises ``ZstdError``."""
-    unpacker = zstandard.ZstdDecompressor()
-    is_known = zstandard.frame_content_size(frame) > 0
-    data: bytes = unpacker.decompress(frame) if is_known else unpacker.decompressobj().decompress(frame)
+    decompressor = zstandard.ZstdDecompressor()
+    has_size = zstandard.frame_content_size(frame) > 0
+    data: bytes = (
+        decompressor.decompress(frame) if has_size else decompressor.decompressobj().decompress(frame)
+    )
     return data
 
 
 class ZstdWriter:
     """Writes each part of an archive as a separate frame. The threads of ``pool`` compress the frames."""
 
-    def __init__(self, file: BinaryIO, pool: ThreadPoolExecutor, most: int) -> None:
+    def __init__(self, file: BinaryIO, pool: ThreadPoolExecutor, max_pending: int) -> None:
         self._file = file
         self._pool = pool
-        self._max_pending = most
-        self._waiting: deque[tuple[int, Future[bytes]]] = deque()
+        self._max_pending = max_pending
+        self._pending: deque[tuple[int, Future[bytes]]] = deque()
         self._table = SeekTable()
 
     def write(self, part: bytes, /) -> None:
         """Compress a part in the background. Waits while too many parts are in progress."""
-        self._waiting.append((len(part), self._pool.submit(_pack, part)))
-        while len(self._waiting) > self._max_pending:
+        self._pending.append((len(part), self._pool.submit(_pack, part)))
+        while len(self._pending) > self._max_pending:
             self._write_next()
 
     def finish(self) -> None:
         """Wait until the remaining parts are compressed, write them, and append the seek table."""
-        while self._waiting:
+        while self._pending:
             self._write_next()
         self._file.write(self._table.render())
 
     def _write_next(self) -> None:
-        size, work = self._waiting.popleft()
-        packed = work.result()
+        size, future = self._pending.popleft()
+        packed = future.result()
         self._file.write(packed)
         self._table.add(len(packed), size)
 

@@ -11,31 +11,33 @@ from kvorum.tasks.schedule import OFF, enabled
 
 
 def covered(
-    jobs: Iterable[Section], owners: Mapping[int, str], users: str, *, always: bool = False
+    jobs: Iterable[Section], owners: Mapping[int, str], user_cfg: str, *, include_disabled: bool = False
 ) -> set[int]:
-    """Returns the ids of the guests that the enabled jobs select. With ``always``, disabled jobs count too.
+    """Returns the ids of the guests that the enabled jobs select.
 
-    ``owners`` maps each guest id to its node. ``users`` is the text of user.cfg, which defines the pools.
+    With ``include_disabled``, disabled jobs count too.
+
+    ``owners`` maps each guest id to its node. ``user_cfg`` is the text of user.cfg, which defines the pools.
     """
-    found: set[int] = set()
+    vmids: set[int] = set()
     for job in jobs:
         options = job.options
-        if not always and not enabled(job):
+        if not include_disabled and not enabled(job):
             continue
         if _selects_all(options):
             node = options.get("node")
-            wanted = {
+            candidates = {
                 vmid for vmid, owner in owners.items() if node in (None, owner) and not is_test_vm(vmid)
             }
-            found |= wanted - _ids(options.get("exclude", ""))
+            vmids |= candidates - _parse_vmids(options.get("exclude", ""))
         elif "pool" in options:
-            found |= _pool(users, options["pool"])
+            vmids |= _pool_members(user_cfg, options["pool"])
         else:
-            found |= _ids(options.get("vmid", ""))
-    return found
+            vmids |= _parse_vmids(options.get("vmid", ""))
+    return vmids
 
 
-def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], users: str) -> set[int]:
+def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], user_cfg: str) -> set[int]:
     """Returns the ids of the guests that the enabled jobs actually back up.
 
     Unlike ``covered``, this takes into account where a job runs. Suppose that a job runs only on node A, and
@@ -45,7 +47,7 @@ def actually_backed_up(jobs: Iterable[Section], owners: Mapping[int, str], users
     return {
         vmid
         for job in jobs
-        for vmid in covered([job], owners, users)
+        for vmid in covered([job], owners, user_cfg)
         if job.options.get("node") in (None, owners.get(vmid))
     }
 
@@ -62,17 +64,17 @@ def _selects_all(options: Mapping[str, str]) -> bool:
     return "exclude" in options or options.get("all", "0") not in OFF
 
 
-def _ids(text: str) -> set[int]:
+def _parse_vmids(text: str) -> set[int]:
     return {int(word) for word in re.split(r"[,;\s]+", text) if word.isdigit()}
 
 
-def _pool(users: str, pool: str) -> set[int]:
+def _pool_members(user_cfg: str, pool: str) -> set[int]:
     """Returns the ids of a pool's guests.
 
-    ``users`` is the text of user.cfg, in which a pool is a line ``pool:ID:comment:vmids:storages:``.
+    ``user_cfg`` is the text of user.cfg, in which a pool is a line ``pool:ID:comment:vmids:storages:``.
     """
-    for line in users.splitlines():
+    for line in user_cfg.splitlines():
         parts = line.split(":")
         if len(parts) > 3 and parts[0] == "pool" and parts[1] == pool:
-            return _ids(parts[3])
+            return _parse_vmids(parts[3])
     return set()

@@ -50,61 +50,61 @@ def decode(data: bytes) -> dict[int, BackupState]:
         return {}
 
 
-def encode(saved: Mapping[int, BackupState]) -> bytes:
+def encode(states: Mapping[int, BackupState]) -> bytes:
     """Encodes the guests' states as the content of backup-state.json."""
-    return msgspec.json.encode({str(vmid): saved[vmid] for vmid in sorted(saved)})
+    return msgspec.json.encode({str(vmid): states[vmid] for vmid in sorted(states)})
 
 
 def updated_states(
-    saved: Mapping[int, BackupState], covered: Collection[int], exist: Iterable[int], now: float
+    states: Mapping[int, BackupState], covered: Collection[int], existing: Iterable[int], now: float
 ) -> dict[int, BackupState]:
-    """Returns a copy of ``saved`` that is updated to the current guests and jobs.
+    """Returns a copy of ``states`` that is updated to the current guests and jobs.
 
-    ``exist`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
+    ``existing`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
     longer exist are dropped. A guest's ``since`` is set to ``now`` if the guest is newly covered, and to 0 if
     no job covers it.
     """
-    found = {}
-    for vmid in exist:
-        before = saved.get(vmid, BackupState())
-        each = BackupState((before.since or now) if vmid in covered else 0.0, before.good)
-        if each != BackupState():
-            found[vmid] = each
-    return found
+    updated = {}
+    for vmid in existing:
+        before = states.get(vmid, BackupState())
+        state = BackupState((before.since or now) if vmid in covered else 0.0, before.good)
+        if state != BackupState():
+            updated[vmid] = state
+    return updated
 
 
 def overdue(
     jobs: Iterable[Section],
     owners: Mapping[int, str],
-    users: str,
-    saved: Mapping[int, BackupState],
+    user_cfg: str,
+    states: Mapping[int, BackupState],
     now: float,
 ) -> set[int]:
     """Returns the ids of the guests whose backup is overdue.
 
-    ``users`` is the text of user.cfg, which defines the pools.
+    ``user_cfg`` is the text of user.cfg, which defines the pools.
     """
-    found: set[int] = set()
+    vmids: set[int] = set()
     for job in jobs:
         try:
             event = CalendarEvent.parse(job.options.get("schedule", ""))
         except ValueError:
             continue
         if enabled(job):
-            guests = covered([job], owners, users) & owners.keys() & saved.keys()
-            found |= {vmid for vmid in guests if _is_overdue(event, saved[vmid], now)}
-    return found
+            guests = covered([job], owners, user_cfg) & owners.keys() & states.keys()
+            vmids |= {vmid for vmid in guests if _is_overdue(event, states[vmid], now)}
+    return vmids
 
 
-def _is_overdue(event: CalendarEvent, saved: BackupState, now: float) -> bool:
-    last = max(saved.good, saved.since)
-    run = event.next_after(datetime.datetime.fromtimestamp(last))
-    following = event.next_after(run) if run is not None else None
-    if run is None or following is None:
+def _is_overdue(event: CalendarEvent, state: BackupState, now: float) -> bool:
+    reference = max(state.good, state.since)
+    run = event.next_after(datetime.datetime.fromtimestamp(reference))
+    next_run = event.next_after(run) if run is not None else None
+    if run is None or next_run is None:
         return run is not None and now > run.timestamp() + LONGEST_RUN_S
-    interval = (following - run).total_seconds()
-    late = now > run.timestamp() + min(interval / 2, LONGEST_RUN_S)
-    return late and now > last + _shortest_interval(event, run)
+    interval = (next_run - run).total_seconds()
+    past_grace = now > run.timestamp() + min(interval / 2, LONGEST_RUN_S)
+    return past_grace and now > reference + _shortest_interval(event, run)
 
 
 def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:
@@ -113,6 +113,6 @@ def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:
     The schedule must have at least one run after ``run``.
     """
     runs = [run]
-    while len(runs) < _RUNS_COMPARED and (following := event.next_after(runs[-1])) is not None:
-        runs.append(following)
+    while len(runs) < _RUNS_COMPARED and (next_run := event.next_after(runs[-1])) is not None:
+        runs.append(next_run)
     return min(later - earlier for earlier, later in itertools.pairwise(runs)).total_seconds()

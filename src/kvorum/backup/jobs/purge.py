@@ -26,8 +26,8 @@ class JobsOfGuests(GuestBackupJobs):
             file = self._store.read(FILE)
             before = after = SectionFile.parse(file.text if file is not None else "")
             for job in before.sections:
-                if job.type == JOB_TYPE and (left := _without(job, vmid)) is not job:
-                    after = after.without(job) if left is None else after.replaced(job, left)
+                if job.type == JOB_TYPE and (updated := _without(job, vmid)) is not job:
+                    after = after.without(job) if updated is None else after.replaced(job, updated)
             writes = [] if after is before else [Write.of(FILE, after.render())]
             return writes, [Expect.as_read(FILE, file)], None
 
@@ -39,15 +39,15 @@ def _without(job: Section, vmid: int) -> Section | None:
 
     Returns ``None`` if that guest was the only one that the job selected.
     """
-    left = job
+    updated = job
     for key in ("vmid", "exclude"):
-        named = re.findall(r"[^,;\s]+", job.options.get(key, ""))
-        if str(vmid) not in named:
+        vmids = re.findall(r"[^,;\s]+", job.options.get(key, ""))
+        if str(vmid) not in vmids:
             continue
-        if others := [each for each in named if each != str(vmid)]:
-            left = left.changed({key: ",".join(others)})
+        if others := [other for other in vmids if other != str(vmid)]:
+            updated = updated.changed({key: ",".join(others)})
         else:
             # ``exclude`` implies ``all``. When ``exclude`` is removed, set ``all`` so that the job still
             # selects all guests.
-            left = left.changed({"all": "1"} if key == "exclude" else {}, {key})
-    return left if selections(left.options) or left is job else None
+            updated = updated.changed({"all": "1"} if key == "exclude" else {}, {key})
+    return updated if selections(updated.options) or updated is job else None

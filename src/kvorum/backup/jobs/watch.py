@@ -37,11 +37,11 @@ def covers_local_guests(store: Store, job: Section) -> bool:
 def register(conditions: Conditions, store: Store) -> None:
     """Register the periodic check that sends notifications about overdue backups."""
 
-    async def look(told: Collection[str], now: float) -> Collection[str]:
+    async def check(notified: Collection[str], now: float) -> Collection[str]:
         await _update(store, now)
         return {str(vmid) for vmid in overdue_now(store, now)}
 
-    conditions.add("backup-overdue", look, lambda vmids: _event(store, vmids))
+    conditions.add("backup-overdue", check, lambda vmids: _event(store, vmids))
 
 
 async def _update(store: Store, now: float) -> None:
@@ -49,16 +49,16 @@ async def _update(store: Store, now: float) -> None:
     owner_of, users, file = owners(store.guests()), store.read("user.cfg"), store.read(FILE)
     covered = coverage.covered(backup_jobs(store).values(), owner_of, users.text if users else "")
     before = decode(file.data) if file is not None else {}
-    if (found := updated_states(before, covered, owner_of, now)) != before:
-        await store.transact([Write(FILE, encode(found))], [Expect.as_read(FILE, file)], who="root@pam")
+    if (updated := updated_states(before, covered, owner_of, now)) != before:
+        await store.transact([Write(FILE, encode(updated))], [Expect.as_read(FILE, file)], who="root@pam")
 
 
 def _event(store: Store, vmids: Sequence[str]) -> Event:
-    saved, owner_of = last_backups(store), owners(store.guests())
+    states, owner_of = last_backups(store), owners(store.guests())
     names = {guest.vmid: guest.name for guests in read_records(store).values() for guest in guests}
     guests = []
     for vmid in map(int, vmids):
-        good = saved.get(vmid, BackupState()).good
-        last = time.strftime("%Y-%m-%d %H:%M", time.localtime(good)) if good else ""
+        last_good = states.get(vmid, BackupState()).good
+        last = time.strftime("%Y-%m-%d %H:%M", time.localtime(last_good)) if last_good else ""
         guests.append({"vmid": vmid, "name": names.get(vmid) or "", "node": owner_of.get(vmid), "last": last})
     return Event("backup-overdue", "warning", {}, {"guests": guests})

@@ -31,7 +31,7 @@ _SELECTIONS = ("vmid", "all", "exclude", "pool")
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
                     "stdexcludes", "stop"})  # fmt: skip
-_FOR_ROOT = ("dumpdir", "script", "tmpdir")
+_ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 
 
 class JobId(Parameters):
@@ -60,14 +60,14 @@ class JobParameters(BackupParameters):
 
         The old options ``starttime`` and ``dow`` are converted to ``schedule``.
         """
-        given = self.given()
-        start, days = given.pop("starttime", None), given.pop("dow", None)
-        given.pop("id", None)
+        options = self.given()
+        start, days = options.pop("starttime", None), options.pop("dow", None)
+        options.pop("id", None)
         if days and start is None:
             raise ParameterError({"dow": f"'{days}' needs 'starttime'; set both, or use 'schedule'"})
         if start is not None:
-            given.setdefault("schedule", f"{days} {start}" if days else start)
-        return {name: _format_value(value) for name, value in given.items()}
+            options.setdefault("schedule", f"{days} {start}" if days else start)
+        return {name: _format_value(value) for name, value in options.items()}
 
 
 class CreateParameters(JobParameters):
@@ -99,7 +99,7 @@ async def backup_job(ctx: Context, p: JobId) -> Row:
 async def create(ctx: Context, p: CreateParameters) -> None:
     """Create new vzdump backup job."""
     settings = p.settings()
-    _check(ctx, settings)
+    _check_settings(ctx, settings)
     if "schedule" not in settings:
         raise ParameterError({"schedule": "is missing; set when the job runs, such as 'sat 02:00'"})
     id = p.id or f"backup-{secrets.token_hex(4)}-{secrets.token_hex(2)}"
@@ -117,18 +117,20 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     settings = p.settings()
     for name in ("delete", "digest"):
         settings.pop(name, None)
-    _check(ctx, settings)
-    job, gone = _job(ctx, p.id), set(p.delete)
-    if wrong := [name for name in _FOR_ROOT if name in gone and name in job.options and not is_root(ctx)]:
-        raise PermissionDenied(f"only root can delete '{wrong[0]}' of a backup job")
+    _check_settings(ctx, settings)
+    job, deleted = _job(ctx, p.id), set(p.delete)
+    if forbidden := [
+        name for name in _ROOT_ONLY if name in deleted and name in job.options and not is_root(ctx)
+    ]:
+        raise PermissionDenied(f"only root can delete '{forbidden[0]}' of a backup job")
     if coverage.selections(settings):
         # A new selection of guests replaces the former one.
-        gone |= {name for name in _SELECTIONS if name not in settings}
-    if both := gone & settings.keys():
-        raise ParameterError(dict.fromkeys(both, "can't be set and deleted at the same time"))
-    if "schedule" in gone:
+        deleted |= {name for name in _SELECTIONS if name not in settings}
+    if conflicts := deleted & settings.keys():
+        raise ParameterError(dict.fromkeys(conflicts, "can't be set and deleted at the same time"))
+    if "schedule" in deleted:
         raise ParameterError({"schedule": "can't be deleted; to switch the job off, set 'enabled' to 0"})
-    changed = job.changed(settings, gone)
+    changed = job.changed(settings, deleted)
     _check_selection(changed.options)
     await change_jobs(
         ctx.store, lambda file: file.replaced(job, changed), who=ctx.identity.name, digest=p.digest
@@ -147,7 +149,9 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
     """Returns included guests and the backup status of their disks."""
     owner_of = owners(ctx.store.guests())
     users = ctx.store.read("user.cfg")
-    covered = coverage.covered([_job(ctx, p.id)], owner_of, users.text if users else "", always=True)
+    covered = coverage.covered(
+        [_job(ctx, p.id)], owner_of, users.text if users else "", include_disabled=True
+    )
     children = []
     for vmid in sorted(covered & owner_of.keys()):
         if (file := ctx.store.read(config_path(owner_of[vmid], vmid))) is not None:
@@ -209,11 +213,11 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
             row[key] = int(text) if key in _NUMBERS and text.isdigit() else text
     row |= {"id": job.id, "type": "vzdump", "enabled": enabled(job)}
     try:
-        following = CalendarEvent.parse(job.options.get("schedule", "")).next_after(datetime.datetime.now())
+        next_run = CalendarEvent.parse(job.options.get("schedule", "")).next_after(datetime.datetime.now())
     except ValueError:
-        following = None
-    if following is not None:
-        row["next-run"] = int(following.timestamp())
+        next_run = None
+    if next_run is not None:
+        row["next-run"] = int(next_run.timestamp())
     return row
 
 
@@ -223,9 +227,9 @@ def _job(ctx: Context, id: str) -> Section:
     return job
 
 
-def _check(ctx: Context, settings: Mapping[str, str]) -> None:
-    if wrong := [name for name in _FOR_ROOT if name in settings and not is_root(ctx)]:
-        raise PermissionDenied(f"only root can set '{wrong[0]}' of a backup job")
+def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
+    if forbidden := [name for name in _ROOT_ONLY if name in settings and not is_root(ctx)]:
+        raise PermissionDenied(f"only root can set '{forbidden[0]}' of a backup job")
     if (pool := settings.get("pool")) and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 

@@ -14,21 +14,21 @@ from kvorum.interface.formats import TextList
 from kvorum.storage import prune
 
 
-def _vmids(texts: tuple[str, ...]) -> tuple[str, ...]:
+def _check_vmids(texts: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(str(vmid(text)) for text in texts)
 
 
-def _template(text: str) -> str:
+def _check_template(text: str) -> str:
     check_template(text)
     return text
 
 
-def _rules(text: str) -> str:
+def _check_prune_rules(text: str) -> str:
     prune.parse(text)
     return text
 
 
-Vmids = Annotated[TextList, AfterValidator(_vmids), SchemaPattern(list_of(ids.VMID))]
+Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: it applies only to containers."
 
 
@@ -74,13 +74,15 @@ class BackupParameters(Parameters):
         None, ge=0, description="How long to wait for a guest to shut down in mode 'stop', in minutes."
     )
     script: str | None = Field(None, description="Hook script; only for root.")
-    notes_template: Annotated[str, AfterValidator(_template)] | None = Field(
+    notes_template: Annotated[str, AfterValidator(_check_template)] | None = Field(
         None, alias="notes-template", max_length=1024,
         description="The backups' notes. {{cluster}}, {{guestname}}, {{node}} and {{vmid}} are filled in.",
     )  # fmt: skip
     protected: Boolean | None = Field(None, description="Protect the backups from being removed.")
-    prune_backups: Annotated[str, AfterValidator(_rules), SchemaPattern(prune.FORM)] | None = Field(
-        None, alias="prune-backups", description="Use these retention options instead of the storage's."
+    prune_backups: Annotated[str, AfterValidator(_check_prune_rules), SchemaPattern(prune.FORM)] | None = (
+        Field(
+            None, alias="prune-backups", description="Use these retention options instead of the storage's."
+        )
     )
     remove: Boolean | None = Field(None, description="Remove older backups according to 'prune-backups'.")
     restore_test: Boolean | None = Field(

@@ -15,15 +15,15 @@ Row = dict[str, object]
 @method("GET", "/kvorum/cluster/backups", permission=LoggedIn())
 async def backups(ctx: Context, p: NoParameters) -> list[Row]:
     """List when the last good backup of each guest began, and whether a newer one is overdue."""
-    saved, late = last_backups(ctx.store), overdue_now(ctx.store, time.time())
+    states, overdue = last_backups(ctx.store), overdue_now(ctx.store, time.time())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     rows = []
     for vmid, node in sorted(owners(ctx.store.guests()).items()):
         if is_test_vm(vmid) or not ctx.allowed(f"/vms/{vmid}", "VM.Audit"):
             continue
-        row: Row = {"vmid": vmid, "node": node, "overdue": vmid in late}
+        row: Row = {"vmid": vmid, "node": node, "overdue": vmid in overdue}
         row |= {"name": names[vmid]} if names.get(vmid) else {}
-        if vmid in saved and saved[vmid].good:
-            row["last"] = int(saved[vmid].good)
+        if vmid in states and states[vmid].good:
+            row["last"] = int(states[vmid].good)
         rows.append(row)
     return rows

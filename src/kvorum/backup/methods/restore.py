@@ -92,8 +92,8 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
     and ``KvorumError``.
     """
     if archive == "-":
-        why = "a backup can't be read from standard input; save it as a file, and enter its path"
-        raise ParameterError({"archive": why})
+        message = "a backup can't be read from standard input; save it as a file, and enter its path"
+        raise ParameterError({"archive": message})
     if archive.startswith("/"):
         if not is_root(ctx):
             raise PermissionDenied(f"only root can use the path '{archive}'")
@@ -104,12 +104,12 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
         raise ParameterError({"archive": str(error)}) from None
     if content(volume) != "backup":
         raise ParameterError({"archive": f"'{volume}' is not a backup; write STORAGE:backup/FILE"})
-    place, owner = f"/storage/{volume.storage}", parse_backup_name(str(volume))
-    if not ctx.allowed(place, "Datastore.Allocate"):
-        ctx.require(place, "Datastore.AllocateSpace")
-        if owner is None or not ctx.allowed(f"/vms/{owner[1]}", "VM.Backup"):
-            whose = f"/vms/{owner[1]}, VM.Backup" if owner else f"{place}, Datastore.Allocate"
-            raise PermissionDenied(f"Permission check failed ({whose}): '{volume}'")
+    acl_path, parsed = f"/storage/{volume.storage}", parse_backup_name(str(volume))
+    if not ctx.allowed(acl_path, "Datastore.Allocate"):
+        ctx.require(acl_path, "Datastore.AllocateSpace")
+        if parsed is None or not ctx.allowed(f"/vms/{parsed[1]}", "VM.Backup"):
+            required = f"/vms/{parsed[1]}, VM.Backup" if parsed else f"{acl_path}, Datastore.Allocate"
+            raise PermissionDenied(f"Permission check failed ({required}): '{volume}'")
     kind = ctx.service(Storages).of(volume)
     if isinstance(kind, ResticStorage):
         return await kind.snapshot_of(volume)
@@ -125,15 +125,15 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
     privileges as well.
     """
     registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
-    there = registry.exists(options.vmid)
-    if there and not options.pool and ctx.allowed(path, "VM.Backup"):
+    exists = registry.exists(options.vmid)
+    if exists and not options.pool and ctx.allowed(path, "VM.Backup"):
         if options.changes and not ctx.allowed(path, "VM.Allocate"):
             check_change(ctx, options.changes, (), registry.config(options.vmid))
         if options.start and not (ctx.allowed(path, "VM.Allocate") or ctx.allowed(path, "VM.PowerMgmt")):
             raise PermissionDenied(f"Permission check failed ({path}, VM.PowerMgmt)")
     else:
         check_may_create(ctx, options.vmid, options.pool or None)
-        if there and options.force:
+        if exists and options.force:
             check_may_create(ctx, options.vmid, None)  # a privilege on the pool allows only new VMs
 
 
@@ -145,8 +145,8 @@ def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
     Raises ``PermissionDenied``.
     """
     registry = ctx.service(GuestManager).registry
-    present = registry.config(vmid) if registry.exists(vmid) else None
-    check_host_resources(ctx, prepared.plan.settings, present)
-    check_drive_rights(ctx, vmid, prepared.plan.settings, present)
+    existing = registry.config(vmid) if registry.exists(vmid) else None
+    check_host_resources(ctx, prepared.plan.settings, existing)
+    check_drive_rights(ctx, vmid, prepared.plan.settings, existing)
     for storage in sorted(prepared.storages):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")

@@ -49,8 +49,8 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
     archive = await find_archive(ctx, p.volume)
     volume, tests = VolumeId.parse(p.volume), ctx.service(RestoreTests)
     prepared = await tests.prepare(archive, p.storage or "")
-    told = parse_backup_name(str(volume))
-    vmid = told[1] if told is not None else prepared.options.vmid
+    parsed = parse_backup_name(str(volume))
+    vmid = parsed[1] if parsed is not None else prepared.options.vmid
     check_content(ctx, prepared, vmid)
     rate = rate_kib_s(ctx, "restore", None, prepared.storages)
 

@@ -48,8 +48,8 @@ from kvorum.tasks import TaskRunner
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
-_FOR_ROOT = ("dumpdir", "script", "tmpdir", "job-id")
-_FOR_ADMINS = ("bwlimit", "ionice", "performance")
+_ROOT_ONLY = ("dumpdir", "script", "tmpdir", "job-id")
+_ADMIN_ONLY = ("bwlimit", "ionice", "performance")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
 """The default options that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
@@ -85,29 +85,31 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     """Create a backup of virtual machines. Returns 'OK' when none of them is on this node."""
     if p.stop:
         return await _stop(ctx)
-    given = p.given()
-    _check_options(ctx, given)
-    merged = await merged_options(ctx, given)
+    requested = p.given()
+    _check_options(ctx, requested)
+    merged = await merged_options(ctx, requested)
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
-        if "prune-backups" in given:
+        if "prune-backups" in requested:
             ctx.require(f"/storage/{options.storage}", "Datastore.Allocate")
         backup_storage(ctx.service(Storages), options.storage)
-    vmids = _selected(ctx, p)
+    vmids = _selected_vmids(ctx, p)
     if not vmids:
         return "OK"
-    told = " ".join(
-        f"--{name} {_format_value(value)}" for name, value in given.items() if name not in _UNLOGGED_OPTIONS
+    arguments = " ".join(
+        f"--{name} {_format_value(value)}"
+        for name, value in requested.items()
+        if name not in _UNLOGGED_OPTIONS
     )
-    job = BackupJob(vmids, options, told, Recipients.of(merged))
+    job = BackupJob(vmids, options, arguments, Recipients.of(merged))
     jobs = ctx.service(BackupJobs)
     if p.restore_test and not options.storage:
         raise ParameterError({"restore-test": "needs 'storage'; it can't be used with 'dumpdir'"})
 
     async def run(log: TaskLog) -> None:
-        for sentence in await asyncio.to_thread(ctx.service(DefaultsFile).ignored):
-            log.line(f"INFO: {sentence}")
+        for message in await asyncio.to_thread(ctx.service(DefaultsFile).ignored):
+            log.line(f"INFO: {message}")
         try:
             await jobs.run(job, log, ctx.identity.name)
         except BackupError:
@@ -122,8 +124,8 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
 
 async def start_job(services: Services, store: Store, job: Section) -> None:
     """Start a backup job for its guests on this node. Raises ``KvorumError``."""
-    known = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
-    options = {key: value for key, value in job.options.items() if key in known}
+    field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
+    options = {key: value for key, value in job.options.items() if key in field_names}
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
     parameters = VzdumpParameters.model_validate({**options, "node": store.node, "job-id": job.id})
     work = await vzdump(ctx, parameters)
@@ -134,12 +136,12 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
 @method("GET", "/nodes/{node}/vzdump/defaults", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
     """Get the currently configured vzdump defaults."""
-    found = await merged_options(ctx, {"storage": p.storage} if p.storage else {})
-    place = f"/storage/{found['storage']}"
-    ctx.require(place, "Datastore.Audit", "Datastore.AllocateSpace")
+    options = await merged_options(ctx, {"storage": p.storage} if p.storage else {})
+    acl_path = f"/storage/{options['storage']}"
+    ctx.require(acl_path, "Datastore.Audit", "Datastore.AllocateSpace")
     if not ctx.allowed(f"/nodes/{p.node}", "Sys.Audit"):
-        found = {name: value for name, value in found.items() if name not in _SENSITIVE_DEFAULTS}
-    return cast(BackupDefaults, found)
+        options = {name: value for name, value in options.items() if name not in _SENSITIVE_DEFAULTS}
+    return cast(BackupDefaults, options)
 
 
 @method("GET", "/nodes/{node}/vzdump/extractconfig", permission=LoggedIn(), where=Where.NODE, protected=True,
@@ -150,35 +152,37 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     return content.configs.get(CONFIG, "")
 
 
-async def merged_options(ctx: Context, given: Mapping[str, object]) -> dict[str, object]:
+async def merged_options(ctx: Context, requested: Mapping[str, object]) -> dict[str, object]:
     """Returns the given options, completed with defaults.
 
     A default comes from the first of these sources that has one: the storage (only for ``prune-backups``),
     vzdump.conf, and ``BUILT_IN``.
 
-    Raises ``KvorumError`` if ``given`` names a storage that does not exist. A missing default storage is not
-    an error, because the backup may not need it.
+    Raises ``KvorumError`` if ``requested`` names a storage that does not exist. A missing default storage is
+    not an error, because the backup may not need it.
     """
     configured = await asyncio.to_thread(ctx.service(DefaultsFile).read)
-    found = {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
-    storage = str(given.get("storage", found["storage"]))
+    options = {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
+    storage = str(requested.get("storage", options["storage"]))
     storages = ctx.service(Storages).config()
-    if "storage" in given or any(entry.id == storage for entry in storages.entries):
-        found["prune-backups"] = storages.get(storage).options.get("prune-backups") or found["prune-backups"]
-    if "storage" in given:
-        found.pop("dumpdir", None)
-    return {**found, **given}
+    if "storage" in requested or any(entry.id == storage for entry in storages.entries):
+        options["prune-backups"] = (
+            storages.get(storage).options.get("prune-backups") or options["prune-backups"]
+        )
+    if "storage" in requested:
+        options.pop("dumpdir", None)
+    return {**options, **requested}
 
 
-def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
+def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     """Returns the ids of the guests that the request selects on this node.
 
     If the request lists an id that exists on no node, that id is included too, so that its backup is reported
     as failed.
     """
-    owner_of, here = owners(ctx.store.guests()), ctx.store.node
-    chosen = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]
-    if sum(chosen) != 1:
+    owner_of, node = owners(ctx.store.guests()), ctx.store.node
+    selectors = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]
+    if sum(selectors) != 1:
         raise ParameterError(
             {
                 "vmid": (
@@ -190,21 +194,21 @@ def _selected(ctx: Context, p: VzdumpParameters) -> list[int]:
     if p.vmid is not None:
         for vmid in p.vmid:
             ctx.require(f"/vms/{vmid}", "VM.Backup")
-        return [int(vmid) for vmid in p.vmid if owner_of.get(int(vmid), here) == here]
-    local = [vmid for vmid, owner in owner_of.items() if owner == here and not is_test_vm(vmid)]
+        return [int(vmid) for vmid in p.vmid if owner_of.get(int(vmid), node) == node]
+    local = [vmid for vmid, owner in owner_of.items() if owner == node and not is_test_vm(vmid)]
     if p.pool is not None:
         if (pool := read_users(ctx.store).pools.get(p.pool)) is None:
             raise ParameterError({"pool": f"pool '{p.pool}' does not exist"})
         local = [vmid for vmid in local if vmid in pool.vms]
-    left_out = {int(vmid) for vmid in p.exclude or ()}
-    return [vmid for vmid in local if vmid not in left_out and ctx.allowed(f"/vms/{vmid}", "VM.Backup")]
+    excluded = {int(vmid) for vmid in p.exclude or ()}
+    return [vmid for vmid in local if vmid not in excluded and ctx.allowed(f"/vms/{vmid}", "VM.Backup")]
 
 
-def _check_options(ctx: Context, given: Mapping[str, object]) -> None:
+def _check_options(ctx: Context, requested: Mapping[str, object]) -> None:
     """Raise ``PermissionDenied`` for options that the caller may not use."""
-    if wrong := [name for name in _FOR_ROOT if name in given and not is_root(ctx)]:
-        raise PermissionDenied(f"only root can use '{wrong[0]}'")
-    if any(name in given for name in _FOR_ADMINS):
+    if forbidden := [name for name in _ROOT_ONLY if name in requested and not is_root(ctx)]:
+        raise PermissionDenied(f"only root can use '{forbidden[0]}'")
+    if any(name in requested for name in _ADMIN_ONLY):
         ctx.require("/", "Sys.Modify")
 
 

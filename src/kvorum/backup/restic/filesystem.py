@@ -32,7 +32,7 @@ def _inode(kind: int, disk: int, number: int) -> InodeT:
     return InodeT(kind << 48 | disk << 32 | number)
 
 
-def _parts(inode: int) -> tuple[int, int, int]:
+def _split_inode(inode: int) -> tuple[int, int, int]:
     return inode >> 48, inode >> 32 & 0xFFFF, inode & 0xFFFFFFFF
 
 
@@ -51,7 +51,7 @@ class BackupFiles(pyfuse3.Operations):
         self._devices = list(manifest.disks)
         configs = [(name, text.encode()) for name, text in manifest.configs.items()]
         self._texts = [(FILE, msgspec.json.encode(manifest)), *configs]
-        self._open: dict[int, bytes] = {}
+        self._open_files: dict[int, bytes] = {}
         self._children = functools.lru_cache(maxsize=8)(self._list)
         self.failure: asyncio.Future[KvorumError] = asyncio.get_running_loop().create_future()
 
@@ -61,7 +61,7 @@ class BackupFiles(pyfuse3.Operations):
             self.failure.set_result(error)
 
     async def getattr(self, inode: InodeT, ctx: RequestContext | None = None) -> EntryAttributes:
-        kind, disk, number = _parts(inode)
+        kind, disk, number = _split_inode(inode)
         mode, size, generation = stat.S_IFDIR | 0o700, 0, 0
         if kind == _TEXT:
             mode, size, generation = (
@@ -72,10 +72,10 @@ class BackupFiles(pyfuse3.Operations):
         elif kind == _PIECE:
             piece = self._manifest.piece(self._devices[disk], number)
             mode, size, generation = stat.S_IFREG | 0o600, piece.size, piece.generation
-        found = EntryAttributes()
-        found.st_ino, found.st_mode, found.st_size = inode, pyfuse3.ModeT(mode), size
-        found.st_mtime_ns = generation * 10**9
-        return found
+        attributes = EntryAttributes()
+        attributes.st_ino, attributes.st_mode, attributes.st_size = inode, pyfuse3.ModeT(mode), size
+        attributes.st_mtime_ns = generation * 10**9
+        return attributes
 
     async def lookup(self, parent_inode: InodeT, name: FileNameT, ctx: RequestContext) -> EntryAttributes:
         if (inode := self._children(parent_inode).get(name.decode(errors="replace"))) is None:
@@ -86,25 +86,23 @@ class BackupFiles(pyfuse3.Operations):
         return FileHandleT(inode)
 
     async def readdir(self, fh: FileHandleT, start_id: int, token: pyfuse3.ReaddirToken) -> None:
-        for following, (name, inode) in enumerate([*self._children(fh).items()][start_id:], start_id + 1):
-            if not pyfuse3.readdir_reply(
-                token, FileNameT(name.encode()), await self.getattr(inode), following
-            ):
+        for next_id, (name, inode) in enumerate([*self._children(fh).items()][start_id:], start_id + 1):
+            if not pyfuse3.readdir_reply(token, FileNameT(name.encode()), await self.getattr(inode), next_id):
                 return
 
     async def open(self, inode: InodeT, flags: int, ctx: RequestContext) -> FileInfo:
         return FileInfo(fh=FileHandleT(inode), direct_io=True)  # each byte is read once, so cache nothing
 
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
-        if fh not in self._open:
-            self._open[fh] = self._content(fh)
-        return self._open[fh][off : off + size]
+        if fh not in self._open_files:
+            self._open_files[fh] = self._content(fh)
+        return self._open_files[fh][off : off + size]
 
     async def release(self, fh: FileHandleT) -> None:
-        self._open.pop(fh, None)
+        self._open_files.pop(fh, None)
 
     def _content(self, inode: int) -> bytes:
-        kind, disk, number = _parts(inode)
+        kind, disk, number = _split_inode(inode)
         if kind == _TEXT:
             return self._texts[number][1]
         try:
@@ -114,34 +112,40 @@ class BackupFiles(pyfuse3.Operations):
             raise FUSEError(errno.EIO) from None
 
     def _list(self, inode: int) -> dict[str, InodeT]:
-        kind, disk, number = _parts(inode)
+        kind, disk, number = _split_inode(inode)
         if kind == _ROOT:
-            texts = {name: _inode(_TEXT, 0, at) for at, (name, _) in enumerate(self._texts)}
-            return texts | {name: _inode(_DISK, at, 0) for at, name in enumerate(self._devices)}
+            texts = {name: _inode(_TEXT, 0, index) for index, (name, _) in enumerate(self._texts)}
+            return texts | {name: _inode(_DISK, index, 0) for index, name in enumerate(self._devices)}
         generations = self._manifest.disks[self._devices[disk]].generations
         if kind == _DISK:
-            folders = {at // PIECES_PER_FOLDER for at, each in enumerate(generations) if each != EMPTY}
-            return {str(at): _inode(_FOLDER, disk, at) for at in sorted(folders)}
+            folders = {
+                index // PIECES_PER_FOLDER
+                for index, generation in enumerate(generations)
+                if generation != EMPTY
+            }
+            return {str(index): _inode(_FOLDER, disk, index) for index in sorted(folders)}
         first = number * PIECES_PER_FOLDER
         pieces = enumerate(generations[first : first + PIECES_PER_FOLDER], first)
-        return {str(at): _inode(_PIECE, disk, at) for at, each in pieces if each != EMPTY}
+        return {
+            str(index): _inode(_PIECE, disk, index) for index, generation in pieces if generation != EMPTY
+        }
 
 
 @contextlib.asynccontextmanager
-async def mounted(files: BackupFiles, place: Path) -> AsyncIterator[None]:
+async def mounted(files: BackupFiles, mount_point: Path) -> AsyncIterator[None]:
     """Mount the files while the context is open. A process can have only one such mount.
 
     Raises ``BackupError``.
     """
     pyfuse3.asyncio.enable()
     try:
-        pyfuse3.init(files, str(place), {"fsname=kvorum-backup", "ro"})
+        pyfuse3.init(files, str(mount_point), {"fsname=kvorum-backup", "ro"})
     except RuntimeError as error:
-        raise BackupError(f"can't mount '{place}': {error}; check that /dev/fuse exists") from None
-    serving = asyncio.create_task(pyfuse3.main())
+        raise BackupError(f"can't mount '{mount_point}': {error}; check that /dev/fuse exists") from None
+    server = asyncio.create_task(pyfuse3.main())
     try:
         yield
     finally:
         pyfuse3.terminate()
-        await serving
+        await server
         pyfuse3.close(unmount=True)

@@ -1,5 +1,6 @@
-"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again. Does no
-I/O.
+"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again.
+
+This module does no I/O.
 
 **The manifest and the file paths are a stored format.** Any change to them needs a new ``VERSION``.
 """
@@ -91,7 +92,11 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     def pieces(self) -> Iterator[Piece]:
         """Yields the non-empty pieces of all disks. Only these are stored as files."""
         for device, disk in self.disks.items():
-            yield from (self.piece(device, at) for at, each in enumerate(disk.generations) if each != EMPTY)
+            yield from (
+                self.piece(device, number)
+                for number, generation in enumerate(disk.generations)
+                if generation != EMPTY
+            )
 
     def to_read_back(self) -> Iterator[Piece]:
         """Yields the pieces to verify after the backup: all new ones, and some of the unchanged ones.
@@ -130,15 +135,19 @@ def next_manifest(
     the new backup's generation, or ``EMPTY`` if they have no data.
     """
     generation = base.generation + 1 if base is not None else 1
-    found = {}
+    new_disks = {}
     for device, state in disks.items():
-        generations = [generation if data else EMPTY for data in _touched(state.allocated, state.size)]
+        generations = [
+            generation if has_data else EMPTY for has_data in _overlapped_pieces(state.allocated, state.size)
+        ]
         before = base.disks.get(device) if base is not None else None
         if before is not None and before.size == state.size and state.changed is not None:
-            pieces = zip(_touched(state.changed, state.size), generations, before.generations, strict=True)
+            pieces = zip(
+                _overlapped_pieces(state.changed, state.size), generations, before.generations, strict=True
+            )
             generations = [new if changed else old for changed, new, old in pieces]
-        found[device] = Disk(size=state.size, generations=generations)
-    return Manifest(generation=generation, created=created, configs=dict(configs), disks=found)
+        new_disks[device] = Disk(size=state.size, generations=generations)
+    return Manifest(generation=generation, created=created, configs=dict(configs), disks=new_disks)
 
 
 def parse(text: bytes | str, name: str) -> Manifest:
@@ -150,20 +159,20 @@ def parse(text: bytes | str, name: str) -> Manifest:
     except msgspec.MsgspecError as error:
         raise DamagedArchive(f"'{name}' has an invalid {FILE}: {error}; use another backup") from None
     for device, disk in manifest.disks.items():
-        if len(disk.generations) != _count(disk.size):
+        if len(disk.generations) != _piece_count(disk.size):
             raise DamagedArchive(f"'{name}' describes only a part of '{device}'; use another backup")
     return manifest
 
 
-def _touched(extents: Iterable[Extent], size: int) -> bytearray:
+def _overlapped_pieces(extents: Iterable[Extent], size: int) -> bytearray:
     """Returns a flag for each piece of a disk: 1 if the piece overlaps an extent with data, else 0."""
-    found = bytearray(_count(size))
+    flags = bytearray(_piece_count(size))
     for extent in extents:
         if extent.data:
-            first, end = extent.offset // PIECE_BYTES, _count(extent.offset + extent.length)
-            found[first:end] = b"\1" * (end - first)
-    return found
+            first, end = extent.offset // PIECE_BYTES, _piece_count(extent.offset + extent.length)
+            flags[first:end] = b"\1" * (end - first)
+    return flags
 
 
-def _count(size: int) -> int:
+def _piece_count(size: int) -> int:
     return -(-size // PIECE_BYTES)

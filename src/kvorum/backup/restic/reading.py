@@ -1,4 +1,4 @@
-"""Provides random access to a backup in a repository, through ``restic mount``. This call blocks.
+"""Provides random access to a backup in a repository, through ``restic mount``. The functions block.
 
 restic checks the hash of all data that it returns.
 """
@@ -41,28 +41,30 @@ _ZEROS = bytes(CLUSTER_BYTES)
 
 def inspect_backup(snapshot: Snapshot) -> Content:
     """Read the configuration of a backup, and the sizes of its disks. Raises ``KvorumError``."""
-    found = manifest_of(snapshot)
-    devices = {name: disk.size for name, disk in found.disks.items()}
-    return Content(configs=found.configs, devices=devices, created=found.created, random_access=True)
+    backup = manifest_of(snapshot)
+    devices = {name: disk.size for name, disk in backup.disks.items()}
+    return Content(configs=backup.configs, devices=devices, created=backup.created, random_access=True)
 
 
-def extract(job: Extract, snapshot: Snapshot, say: SendReport) -> Extracted:
+def extract(job: Extract, snapshot: Snapshot, report: SendReport) -> Extracted:
     """Restore the disks of a backup to the target disks in ``job``. Raises ``KvorumError``."""
-    with opened(snapshot, say) as backup, new_disks(job) as disks:
-        pace = Pace(backup.manifest.size, job.rate_bytes_s, say)
+    with opened(snapshot, report) as backup, new_disks(job) as disks:
+        pace = Pace(backup.manifest.size, job.rate_bytes_s, report)
         pace.skip(zero=backup.manifest.empty_bytes)
-        for piece, data in backup.read_all(each for each in backup.manifest.pieces() if each.device in disks):
-            runs = list(_runs(data))
-            for first, end in runs:
-                disks[piece.device].write(piece.offset + first, memoryview(data)[first:end])
-            pace.step(piece.size, piece.size - sum(end - first for first, end in runs))
+        for piece, data in backup.read_all(
+            piece for piece in backup.manifest.pieces() if piece.device in disks
+        ):
+            runs = list(_data_ranges(data))
+            for start, end in runs:
+                disks[piece.device].write(piece.offset + start, memoryview(data)[start:end])
+            pace.step(piece.size, piece.size - sum(end - start for start, end in runs))
     return Extracted(total=pace.total, zero=pace.zero, missing={})
 
 
-def serve(job: Serve, snapshot: Snapshot, say: SendReport) -> Serving:
+def serve(job: Serve, snapshot: Snapshot, report: SendReport) -> Serving:
     """Serve the disks of a backup until the process is ended. Raises ``KvorumError``."""
-    with opened(snapshot, say) as backup:
-        return serve_disks(job, {name: _ServedDisk(backup, name) for name in backup.manifest.disks}, say)
+    with opened(snapshot, report) as backup:
+        return serve_disks(job, {name: _ServedDisk(backup, name) for name in backup.manifest.disks}, report)
 
 
 def manifest_of(snapshot: Snapshot) -> Manifest:
@@ -77,24 +79,24 @@ class MountedBackup:
     def __init__(self, snapshot: Snapshot, folder: Path) -> None:
         self._snapshot = snapshot
         self._folder = folder
-        self.manifest = manifest.parse(self._file(manifest.FILE), str(snapshot))
+        self.manifest = manifest.parse(self._read_file(manifest.FILE), str(snapshot))
 
     def read(self, piece: Piece) -> bytes:
         """Returns the content of a piece."""
-        data = bytes(piece.size) if piece.generation == EMPTY else self._file(piece.path, piece.size + 1)
+        data = bytes(piece.size) if piece.generation == EMPTY else self._read_file(piece.path, piece.size + 1)
         if len(data) != piece.size:
             raise self.damaged(piece.path, "it has a wrong size")
         return data
 
     def read_all(self, pieces: Iterable[Piece]) -> Iterator[tuple[Piece, bytes]]:
         """Yields each piece with its content, in order. The next pieces are prefetched in threads."""
-        ahead = deque[Future[tuple[Piece, bytes]]]()
+        pending = deque[Future[tuple[Piece, bytes]]]()
         with ThreadPoolExecutor(READERS) as threads:
             for piece in pieces:
-                ahead.append(threads.submit(lambda each: (each, self.read(each)), piece))
-                if len(ahead) > READERS:
-                    yield ahead.popleft().result()
-            yield from (each.result() for each in ahead)
+                pending.append(threads.submit(lambda piece: (piece, self.read(piece)), piece))
+                if len(pending) > READERS:
+                    yield pending.popleft().result()
+            yield from (future.result() for future in pending)
 
     def damaged(self, path: str, cause: str) -> DamagedArchive:
         """Returns the error to raise if a file of the backup is unreadable or has the wrong content."""
@@ -103,37 +105,37 @@ class MountedBackup:
             "'restic check --read-data'"
         )
 
-    def _file(self, path: str, most: int = -1) -> bytes:
+    def _read_file(self, path: str, max_bytes: int = -1) -> bytes:
         file = self._folder / path
         try:
             # Follow no symbolic links, because somebody else may have written the snapshot.
             if file.resolve() != file:
                 raise self.damaged(path, "it is a link")
             with file.open("rb") as content:
-                return content.read(most)
+                return content.read(max_bytes)
         except OSError as error:
             raise self.damaged(path, str(error.strerror)) from None
 
 
 @contextlib.contextmanager
-def opened(snapshot: Snapshot, say: SendReport) -> Iterator[MountedBackup]:
+def opened(snapshot: Snapshot, report: SendReport) -> Iterator[MountedBackup]:
     """Mount a backup while the context is open. Raises ``KvorumError``."""
     repository = snapshot.repository
-    place, waiting = mount_point(repository), LockWait(repository, say)
+    mount_dir, lock_wait = mount_point(repository), LockWait(repository, report)
     # Without --no-lock, restic would try for minutes to lock a repository in a read-only directory.
     is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
     options = ("--no-lock",) if is_read_only else ()
     with contextlib.ExitStack() as stack:
         while True:
             try:
-                stack.enter_context(_mounted(repository, place, *options))
+                stack.enter_context(_mounted(repository, mount_dir, *options))
             except RepositoryLocked as error:
-                waiting.wait(error)
+                lock_wait.wait(error)
                 continue
             except ResticError:  # a full repository has no space for a lock file
-                stack.enter_context(_mounted(repository, place, "--no-lock"))
+                stack.enter_context(_mounted(repository, mount_dir, "--no-lock"))
             break
-        yield MountedBackup(snapshot, place / "ids" / snapshot.id[:8])
+        yield MountedBackup(snapshot, mount_dir / "ids" / snapshot.id[:8])
 
 
 def mount_point(repository: Repository) -> Path:
@@ -141,20 +143,20 @@ def mount_point(repository: Repository) -> Path:
 
     All workers can use the same directory, because each worker has its own mount namespace.
     """
-    place = Path(repository.folder, "mount")
+    mount_dir = Path(repository.folder, "mount")
     try:
-        place.mkdir(0o700, parents=True, exist_ok=True)
+        mount_dir.mkdir(0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise BackupError(f"can't create '{place}': {error.strerror}") from None
-    return place.resolve()
+        raise BackupError(f"can't create '{mount_dir}': {error.strerror}") from None
+    return mount_dir.resolve()
 
 
 class LockWait:
     """Waits between the retries of a restic command while the repository is locked."""
 
-    def __init__(self, repository: Repository, say: SendReport) -> None:
+    def __init__(self, repository: Repository, report: SendReport) -> None:
         self._repository = repository
-        self._report = say
+        self._report = report
         self._deadline = time.monotonic() + LOCK_WAIT_S
         self._tries = 0
 
@@ -175,10 +177,10 @@ class LockWait:
 
 
 @contextlib.contextmanager
-def _mounted(repository: Repository, place: Path, *options: str) -> Iterator[None]:
+def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator[None]:
     with tempfile.TemporaryFile() as errors:
         restic = subprocess.Popen(
-            ["restic", "mount", *options, place], env=repository.environment(),
+            ["restic", "mount", *options, mount_dir], env=repository.environment(),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors,
         )  # fmt: skip
         assert restic.stdout is not None
@@ -202,10 +204,10 @@ class _ServedDisk(nbd_server.ReadOnlyDisk):
         self.size = backup.manifest.disks[device].size
 
     def read(self, offset: int, length: int) -> bytes:
-        return b"".join(self._read(piece)[first:end] for piece, first, end in self._parts(offset, length))
+        return b"".join(self._read(piece)[start:end] for piece, start, end in self._parts(offset, length))
 
     def ranges(self, offset: int, length: int) -> Iterator[tuple[int, bool]]:
-        return ((end - first, piece.generation != EMPTY) for piece, first, end in self._parts(offset, length))
+        return ((end - start, piece.generation != EMPTY) for piece, start, end in self._parts(offset, length))
 
     def _parts(self, offset: int, length: int) -> Iterator[tuple[Piece, int, int]]:
         """Yields (piece, start, end) for each piece that overlaps a range of the disk.
@@ -216,16 +218,16 @@ class _ServedDisk(nbd_server.ReadOnlyDisk):
             yield piece, max(offset - piece.offset, 0), min(offset + length - piece.offset, piece.size)
 
 
-def _runs(data: bytes) -> Iterator[tuple[int, int]]:
+def _data_ranges(data: bytes) -> Iterator[tuple[int, int]]:
     """Yields (start, end) for each range of non-zero clusters in ``data``.
 
     A restore writes only these ranges, so that the new disk stays sparse.
     """
-    first = 0
-    for at in range(0, len(data), CLUSTER_BYTES):
-        if data.startswith(_ZEROS, at):
-            if first < at:
-                yield first, at
-            first = at + CLUSTER_BYTES
-    if first < len(data):
-        yield first, len(data)
+    start = 0
+    for offset in range(0, len(data), CLUSTER_BYTES):
+        if data.startswith(_ZEROS, offset):
+            if start < offset:
+                yield start, offset
+            start = offset + CLUSTER_BYTES
+    if start < len(data):
+        yield start, len(data)

@@ -1,5 +1,6 @@
-"""Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it. This call
-blocks.
+"""Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it.
+
+The functions block.
 
 restic keeps a snapshot even if it could not read some files. So the snapshot alone does not count as a
 backup. After the check, the daemon adds a *record* to the repository, which marks the backup as complete
@@ -39,7 +40,7 @@ from kvorum.storage.restic.repository import (
 )
 
 _UNREAD = -1
-_WARNED = 3
+_EXIT_WARNINGS = 3
 """restic's exit status for a backup that ended with warnings.
 
 A warning can mean that restic skipped a file. But restic also warns in a harmless case: the repository had
@@ -58,12 +59,13 @@ class _Summary(msgspec.Struct):
     restic reports it since version 0.17.
     """
     warned: bool = False
+    """Whether restic exited with warnings. Kvorum sets this field from the exit status."""
 
 
-def save(job: Save, say: SendReport) -> Packed:
+def save(job: Save, report: SendReport) -> Packed:
     """Back up the disks as a restic snapshot, and read it back to check it. Raises ``KvorumError``."""
     yield_to_guests(job.ionice)
-    base = _base(job, say)
+    base = _base_manifest(job, report)
     with contextlib.ExitStack() as stack:
         clients, states = {}, {}
         for disk in job.disks:
@@ -75,13 +77,13 @@ def save(job: Save, say: SendReport) -> Packed:
         manifest = next_manifest(base, states, job.configs, int(time.time()))
         zero = manifest.empty_bytes
         reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)
-        pace = Pace(manifest.size, job.rate_bytes_s, say)
+        pace = Pace(manifest.size, job.rate_bytes_s, report)
         pace.skip(zero=zero, reused=reused)
         source = _Source(manifest, clients, pace)
-        summary = asyncio.run(_upload(job, source, job.base if base is not None else "", say))
+        summary = asyncio.run(_upload(job, source, job.base if base is not None else "", report))
         for client in clients.values():
             client.forget(0, client.size)
-    _read_back(job, summary, source, say)
+    _read_back(job, summary, source, report)
     added = summary.data_added_packed or summary.data_added
     return Packed(total=manifest.size, zero=zero, file_bytes=added, reused=reused)
 
@@ -104,12 +106,12 @@ class _Source:
         self._pace = pace
         self._checksums: dict[str, array.array[int]] = {}
         for device, disk in manifest.disks.items():
-            self._checksums[device], first = array.array("q", [_UNREAD]) * len(disk.generations), 0
-            for is_empty, run in itertools.groupby(disk.generations, lambda each: each == EMPTY):
-                end = min(first + sum(PIECE_BYTES for _ in run), disk.size)
+            self._checksums[device], start = array.array("q", [_UNREAD]) * len(disk.generations), 0
+            for is_empty, run in itertools.groupby(disk.generations, lambda generation: generation == EMPTY):
+                end = min(start + sum(PIECE_BYTES for _ in run), disk.size)
                 if is_empty:
-                    clients[device].forget(first, end - first)
-                first = end
+                    clients[device].forget(start, end - start)
+                start = end
 
     def fetch(self, piece: Piece) -> bytes:
         """Read a piece, and tell QEMU that the backup no longer needs it. Raises ``NbdError``.
@@ -128,7 +130,7 @@ class _Source:
         return self._checksums[piece.device][piece.number] == zlib.crc32(data)
 
 
-def _base(job: Save, say: SendReport) -> Manifest | None:
+def _base_manifest(job: Save, report: SendReport) -> Manifest | None:
     """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
 
     The base backup is the guest's previous backup. The dirty bitmaps show what has changed since that backup.
@@ -138,49 +140,49 @@ def _base(job: Save, say: SendReport) -> Manifest | None:
     try:
         return reading.manifest_of(Snapshot(repository=job.repository, id=job.base, volume=job.base[:8]))
     except KvorumError as error:
-        say(Notice(text=f"reading the whole disks, because the last backup can't be used: {error}"))
+        report(Notice(text=f"reading the whole disks, because the last backup can't be used: {error}"))
         return None
 
 
-async def _upload(job: Save, source: _Source, parent: str, say: SendReport) -> _Summary:
-    files, place = BackupFiles(source.manifest, source.fetch), reading.mount_point(job.repository)
-    waiting = reading.LockWait(job.repository, say)
-    async with mounted(files, place):
+async def _upload(job: Save, source: _Source, parent: str, report: SendReport) -> _Summary:
+    files, mount_dir = BackupFiles(source.manifest, source.fetch), reading.mount_point(job.repository)
+    lock_wait = reading.LockWait(job.repository, report)
+    async with mounted(files, mount_dir):
         while True:
             try:
-                return await _run_restic(job, files, place, parent)
+                return await _run_restic(job, files, mount_dir, parent)
             except RepositoryLocked as error:
-                waiting.wait(error)
+                lock_wait.wait(error)
 
 
-async def _run_restic(job: Save, files: BackupFiles, place: Path, parent: str) -> _Summary:
+async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: str) -> _Summary:
     # A full backup needs --force. Otherwise restic would choose a parent snapshot itself. That snapshot's
     # modification times are unrelated to these disks, so restic could skip files that have changed.
-    since = ("--parent", parent) if parent else ("--force",)
+    parent_options = ("--parent", parent) if parent else ("--force",)
     restic = await asyncio.create_subprocess_exec(
         # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is
         # done, and so could not answer the FUSE requests of that chdir.
-        "env", f"--chdir={place}",
-        "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *since,
+        "env", f"--chdir={mount_dir}",
+        "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *parent_options,
         "--tag", ",".join(job.tags), ".",
         env={**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))},
         stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
-    ending = asyncio.create_task(_outputs(restic, job.repository, files))
-    await asyncio.wait((ending, files.failure), return_when=asyncio.FIRST_COMPLETED)
+    outputs = asyncio.create_task(_outputs(restic, job.repository, files))
+    await asyncio.wait((outputs, files.failure), return_when=asyncio.FIRST_COMPLETED)
     if files.failure.done():
         with contextlib.suppress(ProcessLookupError):
             restic.send_signal(signal.SIGINT)
-        await asyncio.wait((ending,), timeout=EXIT_TIMEOUT_S)
+        await asyncio.wait((outputs,), timeout=EXIT_TIMEOUT_S)
         raise files.failure.result()
-    output, errors = ending.result()
-    if restic.returncode not in (0, _WARNED):
+    output, errors = outputs.result()
+    if restic.returncode not in (0, _EXIT_WARNINGS):
         raise job.repository.error(errors)
     try:
         summary = msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=_Summary)
     except msgspec.MsgspecError as error:
         raise BackupError(f"restic did not report the snapshot of '{job.volume}': {error}") from None
-    return msgspec.structs.replace(summary, warned=restic.returncode == _WARNED)
+    return msgspec.structs.replace(summary, warned=restic.returncode == _EXIT_WARNINGS)
 
 
 async def _outputs(
@@ -197,13 +199,13 @@ async def _outputs(
     return await output, "".join(errors)
 
 
-def _read_back(job: Save, summary: _Summary, source: _Source, say: SendReport) -> None:
+def _read_back(job: Save, summary: _Summary, source: _Source, report: SendReport) -> None:
     snapshot = Snapshot(repository=job.repository, id=summary.snapshot_id, volume=job.volume)
     manifest = source.manifest
     pieces = manifest.pieces if summary.warned else manifest.to_read_back
     size = sum(piece.size for piece in pieces())
-    say(Notice(text=f"reading {size >> 20} MiB back from the repository"))
-    with reading.opened(snapshot, say) as backup:
+    report(Notice(text=f"reading {size >> 20} MiB back from the repository"))
+    with reading.opened(snapshot, report) as backup:
         if backup.manifest != manifest:
             raise backup.damaged(FILE, "it differs from what was written")
         for piece, data in backup.read_all(pieces()):

@@ -54,22 +54,22 @@ class LiveRestore:
         self._log = log
         self._socket = manager.starter.files.path(config.vmid, "archive")
 
-    async def run(self, archive: Archive, places: Sequence[ArchiveDisk], rate_kib_s: int, who: str) -> None:
+    async def run(self, archive: Archive, disks: Sequence[ArchiveDisk], rate_kib_s: int, who: str) -> None:
         """Start the VM, and return when it no longer needs the archive. Raises ``KvorumError``.
 
         After an error, the caller removes the VM.
         """
         await asyncio.to_thread(self._scratch.mkdir, 0o700, True, True)
         async with self._served(archive):
-            live = [place for place in places if _can_be_mirrored(self._config, place.key)]
-            for place in places:
-                if place not in live:
-                    await self._copy(place)
-            guest = await self._start(live)
-            for place in live:
-                disk = self._config.disks[place.key]
-                await mirror_to(self._manager.starter, guest, place.key, disk, self._log, rate_kib_s)
-            await run_to_completion(self._complete(guest, live, who))
+            mirrored = [archived for archived in disks if _can_be_mirrored(self._config, archived.key)]
+            for archived in disks:
+                if archived not in mirrored:
+                    await self._copy(archived)
+            guest = await self._start(mirrored)
+            for archived in mirrored:
+                disk = self._config.disks[archived.key]
+                await mirror_to(self._manager.starter, guest, archived.key, disk, self._log, rate_kib_s)
+            await run_to_completion(self._complete(guest, mirrored, who))
         await hooks.run_or_warn(self._storages, self._config, Phase.POST_START, self._log.line)
 
     @contextlib.asynccontextmanager
@@ -85,52 +85,52 @@ class LiveRestore:
         finally:
             self._socket.unlink(missing_ok=True)
 
-    async def _copy(self, place: ArchiveDisk) -> None:
+    async def _copy(self, archived: ArchiveDisk) -> None:
         """Restore a disk completely before the VM starts. This is for disks that QEMU can't mirror.
 
         QEMU can't mirror read-only disks, or the small disks with the EFI variables and the TPM's state.
         """
-        volume = self._config.disks[place.key].volume
+        volume = self._config.disks[archived.key].volume
         assert volume is not None
         kind = self._storages.of(volume)
         with tempfile.NamedTemporaryFile(dir=self._scratch) as file:
-            await asyncio.to_thread(_read, self._socket, place.device, Path(file.name))
+            await asyncio.to_thread(_download, self._socket, archived.device, Path(file.name))
             target = ("-n", "--target-is-zero", "-O", kind.format(volume), str(kind.path(volume)))
             await convert(Path(file.name), "raw", target)
         await asyncio.to_thread(make_durable, kind.path(volume))
 
-    async def _start(self, places: Sequence[ArchiveDisk]) -> RunningGuest:
-        registry, say = self._manager.registry, self._log.line
-        config = await next_start.applied(registry, self._storages, self._config, say)
-        await hooks.run(self._storages, config, Phase.PRE_START, say)
+    async def _start(self, disks: Sequence[ArchiveDisk]) -> RunningGuest:
+        registry, log_line = self._manager.registry, self._log.line
+        config = await next_start.applied(registry, self._storages, self._config, log_line)
+        await hooks.run(self._storages, config, Phase.PRE_START, log_line)
         self._config = config = await next_start.with_cloudinit(registry, self._storages, config)
         # The overlays' files are deleted once QEMU has opened them, so their space is freed when QEMU closes
         # them.
         with tempfile.TemporaryDirectory(dir=self._scratch) as folder:
-            over = {}
-            for place in places:
-                path = Path(folder, f"{place.key}.qcow2")
-                url = f"nbd+unix:///{quote(place.device)}?socket={quote(str(self._socket))}"
+            overlays = {}
+            for archived in disks:
+                path = Path(folder, f"{archived.key}.qcow2")
+                url = f"nbd+unix:///{quote(archived.device)}?socket={quote(str(self._socket))}"
                 await images.overlay(path, url, "raw")
                 # The VM's writes need not be durable yet, because the VM is removed after a power failure.
-                options = {**config.disks[place.key].options, "format": "qcow2", "cache": "unsafe"}
-                over[place.key] = str(Disk(str(path), options))
-            guest = await self._manager.starter.start(config.edit(over))
+                options = {**config.disks[archived.key].options, "format": "qcow2", "cache": "unsafe"}
+                overlays[archived.key] = str(Disk(str(path), options))
+            guest = await self._manager.starter.start(config.edit(overlays))
         guest.config = config
         self._manager.adopt(guest)
         # If the VM shuts itself down, its QEMU must keep running until the disks are restored.
         await guest.monitor.execute("set-action", {"shutdown": "pause"})
         await guest.resume()
-        say(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")
+        log_line(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")
         return guest
 
-    async def _complete(self, guest: RunningGuest, places: Sequence[ArchiveDisk], who: str) -> None:
+    async def _complete(self, guest: RunningGuest, disks: Sequence[ArchiveDisk], who: str) -> None:
         """Remove the lock ``create`` from the configuration, and switch QEMU over to the new volumes."""
         unlocked = self._config.edit({}, frozenset({"lock"}))
         await self._manager.registry.replace(self._config, unlocked, who=who)
         self._config = guest.config = unlocked
-        for place in places:
-            await mirror.complete(guest.monitor, place.key)
+        for archived in disks:
+            await mirror.complete(guest.monitor, archived.key)
         await guest.monitor.execute("set-action", {"shutdown": "poweroff"})
         if await guest.refresh() == "shutdown":
             await self._manager.end(guest.vmid, "the guest has shut down")
@@ -140,12 +140,12 @@ def _can_be_mirrored(config: GuestConfig, key: str) -> bool:
     return key in config.bus_disks and not config.disks[key].flag("ro")
 
 
-def _read(socket: Path, device: str, target: Path) -> None:
+def _download(socket: Path, device: str, target: Path) -> None:
     """Copy a served disk into an empty file. This call blocks."""
     with NbdClient(socket, device) as source, target.open("r+b") as file:
         file.truncate(source.size)
         for extent in source.extents():
             end = extent.offset + extent.length
-            for at in range(extent.offset, end, _COPY_BYTES) if extent.data else ():
-                file.seek(at)
-                file.write(source.read(at, min(_COPY_BYTES, end - at)))
+            for offset in range(extent.offset, end, _COPY_BYTES) if extent.data else ():
+                file.seek(offset)
+                file.write(source.read(offset, min(_COPY_BYTES, end - offset)))

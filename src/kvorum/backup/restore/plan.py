@@ -21,7 +21,7 @@ from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 CONFIG, FIREWALL = "qemu-server.conf", "qemu-server.fw"
 _MAP = re.compile(r"qmdump#map:([a-z]+\d+):([^:\s]+):([^:\s]*):([^:\s]*):")
 _DEVICE = re.compile(r"drive-([a-z]+\d+?)(?:-backup)?")
-_LEFT_OUT = frozenset({
+_OMITTED_KEYS = frozenset({
     "lock", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
     "template", "vmstate",
 })  # fmt: skip
@@ -47,11 +47,11 @@ class Plan:
 
     settings: Mapping[str, str]
     """The guest's settings, without the drives for which the restore allocates new volumes."""
-    places: tuple[ArchiveDisk, ...]
+    disks: tuple[ArchiveDisk, ...]
     cloudinit: Mapping[str, Disk]
     """The cloud-init drives. A restore generates them instead of reading them from the archive."""
     firewall: str = ""
-    remarks: tuple[str, ...] = field(default=())
+    warnings: tuple[str, ...] = field(default=())
     """Warnings for the user, such as a missing bridge. They are logged before anything is written."""
 
 
@@ -67,7 +67,7 @@ def plan_of(
     vmid: int,
     configs: Mapping[str, str],
     devices: Mapping[str, int],
-    here: NodeResources,
+    resources: NodeResources,
     *,
     unique: bool = False,
     mac_prefix: str = MAC_PREFIX,
@@ -82,26 +82,26 @@ def plan_of(
     if CONFIG not in configs:
         raise BackupError(f"the archive has no '{CONFIG}', so it is not the backup of a VM")
     config = GuestConfig.parse(vmid, configs[CONFIG], CONFIG)
-    remarks = [f"in the backup, {fault}" for fault in map(str, config.faults)]
-    places = _archive_disks(config, devices)
-    keys = {place.key for place in places}
+    warnings = [f"in the backup, {fault}" for fault in map(str, config.faults)]
+    disks = _archive_disks(config, devices)
+    keys = {archived.key for archived in disks}
     settings, cloudinit = {}, {}
     for key, value in config.settings.items():
-        if key in _LEFT_OUT or key in keys or re.fullmatch(r"unused\d+", key):
+        if key in _OMITTED_KEYS or key in keys or re.fullmatch(r"unused\d+", key):
             continue
         if is_disk_key(key):
             disk = Disk.parse(value)
             if is_cloudinit(disk):
                 cloudinit[key] = disk
                 continue
-            kept, remark = _without_data(key, disk, here)
-            remarks += [remark] if remark else []
-            if not kept:
+            setting, warning = _drive_without_data(key, disk, resources)
+            warnings += [warning] if warning else []
+            if not setting:
                 continue
-            value = kept
+            value = setting
         settings[key] = value
     if config.template:
-        remarks.append(
+        warnings.append(
             f"the backup is of a template; run 'qm template {vmid}' to convert the restored VM to a template"
         )
     if len(settings.get("vmgenid", "")) > 1:
@@ -109,9 +109,9 @@ def plan_of(
     if notes := _notes(config):
         settings["description"] = notes
     settings |= changes or {}
-    settings |= _cards(config, settings, unique, mac_prefix)
-    remarks += _bridges(vmid, GuestConfig.parse(vmid, "").edit(settings), here)
-    return Plan(settings, places, cloudinit, configs.get(FIREWALL, ""), tuple(remarks))
+    settings |= _renewed_nics(config, settings, unique, mac_prefix)
+    warnings += _bridge_warnings(vmid, GuestConfig.parse(vmid, "").edit(settings), resources)
+    return Plan(settings, disks, cloudinit, configs.get(FIREWALL, ""), tuple(warnings))
 
 
 def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[ArchiveDisk, ...]:
@@ -121,13 +121,13 @@ def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Arc
     comment, its drive is derived from its device name: ``drive-scsi0`` gives ``scsi0``.
     """
     mapped = {match[2]: match for match in _MAP.finditer(config.document.description)}
-    found = []
+    disks = []
     for device, size in devices.items():
-        named = _DEVICE.fullmatch(device)
+        name_match = _DEVICE.fullmatch(device)
         if device in mapped:
             key, _, storage, format = mapped[device].groups()
-        elif named:
-            key, storage, format = named[1], "", ""
+        elif name_match:
+            key, storage, format = name_match[1], "", ""
         else:
             raise BackupError(f"the configuration in the backup does not name the disk '{device}'")
         disk = config.disks.get(key, Disk("none", {}))
@@ -135,11 +135,11 @@ def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Arc
         storage = storage or (volume.storage if volume is not None else "")
         format = format or (volume.name.rpartition(".")[2] if volume is not None else "")
         if not is_cloudinit(disk):
-            found.append(ArchiveDisk(key, device, guest_visible_bytes(key, size), storage, format, disk))
-    return tuple(found)
+            disks.append(ArchiveDisk(key, device, guest_visible_bytes(key, size), storage, format, disk))
+    return tuple(disks)
 
 
-def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
+def _drive_without_data(key: str, disk: Disk, resources: NodeResources) -> tuple[str, str]:
     """Decide how to restore a drive whose data is not in the archive, such as a CD drive.
 
     Returns (the drive's new setting, a warning for the user). The setting is empty if the drive is left out.
@@ -149,17 +149,20 @@ def _without_data(key: str, disk: Disk, here: NodeResources) -> tuple[str, str]:
     if disk.file == "none":
         return str(disk), ""
     if disk.is_cdrom:
-        if volume is None or here.has_storage(volume.storage):
+        if volume is None or resources.has_storage(volume.storage):
             return str(disk), ""
         return "none,media=cdrom", (
             f"{key}: the storage of '{volume}' does not exist here, so the CD drive is empty"
         )
-    why = (
+    reason = (
         "it is excluded by backup=0"
         if disk.options.get("backup") in ("0", "no", "off")
         else "it was excluded"
     )
-    return "", f"{key}: '{disk.file}' is not in the backup ({why}), so the VM is restored without this disk"
+    return (
+        "",
+        f"{key}: '{disk.file}' is not in the backup ({reason}), so the VM is restored without this disk",
+    )
 
 
 def _notes(config: GuestConfig) -> str:
@@ -167,20 +170,22 @@ def _notes(config: GuestConfig) -> str:
     return "".join(line for line in lines if not _MAP.match(line))
 
 
-def _cards(config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
+def _renewed_nics(
+    config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str
+) -> dict[str, str]:
     """Returns the settings of the backup's network cards, each with a new MAC address.
 
     The result is empty if ``unique`` is false. Cards that the restore request overrides are left out.
     """
     cards = {key: nic for key, nic in config.nics.items() if settings.get(key) == config.settings[key]}
-    fresh = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}
-    return with_generated_values(config.vmid, fresh, prefix)
+    renewed = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}
+    return with_generated_values(config.vmid, renewed, prefix)
 
 
-def _bridges(vmid: int, config: GuestConfig, here: NodeResources) -> list[str]:
+def _bridge_warnings(vmid: int, config: GuestConfig, resources: NodeResources) -> list[str]:
     return [
         f"{key}: bridge '{nic.bridge}' does not exist here; create it, or choose another with 'qm set "
         f"{vmid} --{key} …', before you start the VM"
         for key, nic in config.nics.items()
-        if nic.bridge and not here.has_bridge(nic.bridge)
+        if nic.bridge and not resources.has_bridge(nic.bridge)
     ]

@@ -64,10 +64,7 @@ class Restores:
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, scratch: Path
     ) -> None:
-        """Set up restores.
-
-        During a live restore, the guest's writes are kept in the directory ``scratch``.
-        """
+        """``scratch`` is the directory that holds a guest's writes during a live restore."""
         self._manager = manager
         self._scratch = scratch
         self._registry = manager.registry
@@ -105,30 +102,30 @@ class Restores:
         of these fails, the guest stays restored. Raises ``KvorumError``.
         """
         options, vmid = prepared.options, prepared.options.vmid
-        for remark in prepared.plan.remarks:
-            log.warn(remark)
+        for warning in prepared.plan.warnings:
+            log.warn(warning)
         async with self._manager.exclusive(vmid, "restore"):
-            present = await self._check_target_vmid(options)
-            doomed = own_volumes(present) if present is not None else []
+            existing = await self._check_target_vmid(options)
+            old_volumes = own_volumes(existing) if existing is not None else []
             async with self._unfinished.operation(
-                vmid, "restore", volumes=doomed, created=present is None, log=log
-            ) as under_way:
-                before = present
+                vmid, "restore", volumes=old_volumes, created=existing is None, log=log
+            ) as operation:
+                before = existing
                 if before is None:
                     empty = GuestConfig.parse(vmid, "", self._registry.path(vmid))
                     before = empty.edit({"lock": CREATE_LOCK})
                     await self._registry.create(before, who)
-                made = await self._allocate(prepared, under_way, log)
-                after = _restored(prepared.plan, made, before)
+                new_disks = await self._allocate(prepared, operation, log)
+                after = _restored_config(prepared.plan, new_disks, before)
                 if options.live:
-                    await self._live(prepared, before, after, rate_kib_s, who, log)
+                    await self._restore_live(prepared, before, after, rate_kib_s, who, log)
                 else:
-                    await self._extract(prepared, made, rate_kib_s, log)
+                    await self._extract(prepared, new_disks, rate_kib_s, log)
                     await self._registry.replace(before, after, who=who)
             store, rules = self._registry.store, f"firewall/{vmid}.fw"
             if prepared.plan.firewall:
                 await store.transact([Write.of(rules, prepared.plan.firewall)], who=who)
-            elif present is not None and store.read(rules) is not None:
+            elif existing is not None and store.read(rules) is not None:
                 await store.transact([Delete(rules)], who=who)
                 log.line(f"removed '{rules}', because the backup has no firewall rules")
         pool = read_users(self._registry.store).pools.get(options.pool)
@@ -167,7 +164,7 @@ class Restores:
             )
         return await Removal(self._manager, self._storages, self._unfinished).check(vmid)
 
-    def _source(self, archive: Archive) -> StorageKind | None:
+    def _source_storage(self, archive: Archive) -> StorageKind | None:
         """Returns the storage that holds a backup, or ``None`` for a file outside all storages."""
         if isinstance(archive, str):
             return self._storages.find_by_path(Path(archive))
@@ -185,52 +182,55 @@ class Restores:
 
         Raises a ``ParameterError`` that lists all disks for which there is no usable storage.
         """
-        found, lacking = {}, []
-        for place in plan.places:
+        targets, errors = {}, []
+        for archived in plan.disks:
             try:
-                if not (name := options.storage or place.storage):
+                if not (name := options.storage or archived.storage):
                     raise StorageError("it was not on a storage")
                 kind = self._storages.get(name)
-                known = place.format if place.format in kind.capabilities.formats else None
-                found[place.key] = (kind, kind.check_new("raw" if place.key == "tpmstate0" else known))
+                format = archived.format if archived.format in kind.capabilities.formats else None
+                targets[archived.key] = (
+                    kind,
+                    kind.check_new("raw" if archived.key == "tpmstate0" else format),
+                )
             except StorageError as error:
-                lacking.append(f"{place.key}: {error}")
-        if lacking:
-            raise ParameterError({"storage": f"{'; '.join(lacking)}; choose a storage with --storage"})
-        return found
+                errors.append(f"{archived.key}: {error}")
+        if errors:
+            raise ParameterError({"storage": f"{'; '.join(errors)}; choose a storage with --storage"})
+        return targets
 
     async def _allocate(
-        self, prepared: Prepared, under_way: VolumeOperation, log: TaskLog
+        self, prepared: Prepared, operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Allocate the new volumes, and return a mapping from drive key to the new drive.
 
         The volumes are still empty, except for cloud-init drives.
         """
-        made = {}
-        for place in prepared.plan.places:
-            kind, format = prepared.targets[place.key]
+        new_disks = {}
+        for archived in prepared.plan.disks:
+            kind, format = prepared.targets[archived.key]
             volume = await kind.allocate(
-                prepared.options.vmid, place.size_bytes, format, reserving=under_way.reserving
+                prepared.options.vmid, archived.size_bytes, format, reserving=operation.reserving
             )
             log.line(f"new volume ID is '{volume}'")
-            made[place.key] = _disk(place, volume)
+            new_disks[archived.key] = _disk(archived, volume)
         for key, disk in prepared.plan.cloudinit.items():
             storage = _cloudinit_storage(prepared.options, disk)
             drive = await CloudInit(self._storages).allocate(
-                prepared.options.vmid, storage, under_way.reserving
+                prepared.options.vmid, storage, operation.reserving
             )
-            made[key] = Disk(str(drive), disk.options)
-        return made
+            new_disks[key] = Disk(str(drive), disk.options)
+        return new_disks
 
-    async def _live(
+    async def _restore_live(
         self, prepared: Prepared, before: GuestConfig, after: GuestConfig, rate: int, who: str, log: TaskLog
     ) -> None:
         """Start the guest from the archive, and restore its disks. Raises ``KvorumError``."""
         locked = after.edit({"lock": CREATE_LOCK})
         await self._registry.replace(before, locked, who=who)
         restore = LiveRestore(self._manager, self._storages, locked, self._scratch, log)
-        work = restore.run(prepared.archive, prepared.plan.places, rate, who)
-        source = self._source(prepared.archive)
+        work = restore.run(prepared.archive, prepared.plan.disks, rate, who)
+        source = self._source_storage(prepared.archive)
         try:
             await (source.run_with_watchdog(work) if source is not None else work)
         except KvorumError as error:
@@ -240,48 +240,51 @@ class Restores:
             ) from error
 
     async def _extract(
-        self, prepared: Prepared, made: Mapping[str, Disk], rate_kib_s: int, log: TaskLog
+        self, prepared: Prepared, new_disks: Mapping[str, Disk], rate_kib_s: int, log: TaskLog
     ) -> None:
         """Write the archive's disks to the new volumes."""
         images, paths = {}, []
         disks: list[ArchivedDisk | RawDisk] = []
-        for place in prepared.plan.places:
-            volume = made[place.key].volume
+        for archived in prepared.plan.disks:
+            volume = new_disks[archived.key].volume
             assert volume is not None
             kind = self._storages.of(volume)
             if kind.format(volume) == "raw":
-                disks.append(RawDisk(device=place.device, path=str(kind.path(volume))))
+                disks.append(RawDisk(device=archived.device, path=str(kind.path(volume))))
             else:
-                images[place.key] = Source(kind.path(volume), kind.format(volume))
+                images[archived.key] = Source(kind.path(volume), kind.format(volume))
             paths.append(kind.path(volume))
-        began, told = time.monotonic(), -1
+        started_at, last_percent = time.monotonic(), -1
 
-        def said(progress: Progress | Notice) -> None:
-            nonlocal told
+        def on_report(progress: Progress | Notice) -> None:
+            nonlocal last_percent
             if isinstance(progress, Notice):
                 log.line(progress.text)
                 return
             log.progress(progress.done / (progress.total or 1))
-            if (percent := 100 * progress.done // (progress.total or 1)) != told:
-                told, seconds = percent, round(time.monotonic() - began)
+            if (percent := 100 * progress.done // (progress.total or 1)) != last_percent:
+                last_percent, seconds = percent, round(time.monotonic() - started_at)
                 log.line(f"progress {percent}% (read {progress.done} bytes, duration {seconds} sec)")
 
         archive = prepared.archive
         async with _served(images) as server:
             disks += [
                 ArchivedDisk(
-                    device=place.device, socket=server, export=place.key, image=str(images[place.key].path)
+                    device=archived.device,
+                    socket=server,
+                    export=archived.key,
+                    image=str(images[archived.key].path),
                 )
-                for place in prepared.plan.places
-                if place.key in images
+                for archived in prepared.plan.disks
+                if archived.key in images
             ]
             job = Extract(archive=archive, disks=disks, rate_bytes_s=rate_kib_s * 1024)
-            source = self._source(archive)
-            reading = client.extract(job, said)
-            done = await (source.run_with_watchdog(reading) if source is not None else reading)
-        share = 100 * done.zero / (done.total or 1)
-        log.line(f"total bytes read {done.total}, sparse bytes {done.zero} ({share:.3g}%)")
-        for device, size in done.missing.items():
+            source = self._source_storage(archive)
+            reading = client.extract(job, on_report)
+            result = await (source.run_with_watchdog(reading) if source is not None else reading)
+        zero_percent = 100 * result.zero / (result.total or 1)
+        log.line(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)")
+        for device, size in result.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
         for path in paths:
             await asyncio.to_thread(make_durable, path)
@@ -295,30 +298,30 @@ async def _served(images: Mapping[str, Source]) -> AsyncIterator[str]:
         return
     nodes = {key: storage_daemon.node(image, read_only=False) for key, image in images.items()}
     with tempfile.TemporaryDirectory(prefix="kvorum-restore-") as folder:
-        place = Path(folder, "nbd")
-        with storage_daemon.listening(place) as server:
+        socket_path = Path(folder, "nbd")
+        with storage_daemon.listening(socket_path) as server:
             async with storage_daemon.serving(server, nodes):
-                yield str(place)
+                yield str(socket_path)
 
 
 def _cloudinit_storage(options: RestoreOptions, disk: Disk) -> str:
-    assert disk.volume is not None, "cloud-init's drive is known by its volume"
+    assert disk.volume is not None, "a cloud-init drive always has a volume"
     return options.storage or disk.volume.storage
 
 
-def _disk(place: ArchiveDisk, volume: VolumeId) -> Disk:
-    return place.disk.with_volume(volume, place.size_bytes)
+def _disk(archived: ArchiveDisk, volume: VolumeId) -> Disk:
+    return archived.disk.with_volume(volume, archived.size_bytes)
 
 
-def _restored(plan: Plan, made: Mapping[str, Disk], before: GuestConfig) -> GuestConfig:
+def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: GuestConfig) -> GuestConfig:
     """Returns the restored guest's configuration.
 
     If the restore overwrites a guest, that guest may have disks for which the backup has no replacement.
     These disks are kept as unused disks.
     """
-    settings = {**plan.settings, **{key: str(disk) for key, disk in made.items()}}
+    settings = {**plan.settings, **{key: str(disk) for key, disk in new_disks.items()}}
     for key, disk in {**before.disks, **before.unused}.items():
         volume = disk.volume
-        if key not in made and volume is not None and is_own(before.vmid, volume) and not disk.is_cdrom:
+        if key not in new_disks and volume is not None and is_own(before.vmid, volume) and not disk.is_cdrom:
             settings[free_key("unused", settings)] = disk.file
     return GuestConfig.parse(before.vmid, "", before.document.file).edit(settings)

@@ -60,8 +60,8 @@ class TestVms:
         self._intents = IntentLog(folder, Record)
         self.left = self._intents.left
 
-    async def boot(self, vmid: int, name: str, make: Callable[[], Awaitable[None]], log: TaskLog) -> str:
-        """Create a VM by calling ``make``, start the VM, and wait until it has booted.
+    async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
+        """Create a VM by calling ``create``, start the VM, and wait until it has booted.
 
         Returns a message that says how the boot was detected. The VM is always removed afterwards, even after
         an error.
@@ -70,7 +70,7 @@ class TestVms:
             record = Record(vmid=vmid, name=name)
             await durable.in_thread(intent.write, record)
             try:
-                await make()
+                await create()
                 await self._manager.start(vmid, say=log.line)
                 return await wait_for_boot(self._manager, vmid)
             finally:
@@ -93,55 +93,55 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
 
     Raises ``BackupError`` if the VM does not boot.
     """
-    began = time.monotonic()
+    started_at = time.monotonic()
     if manager.need_running(vmid).config.agent.enabled:
         while not await _agent_answers(manager, vmid):
             if await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
-                _check_reads(manager, vmid, began)
-            if _check(manager, vmid, began) > AGENT_DEADLINE_S:
+                _check_reads(manager, vmid, started_at)
+            if _check_running(manager, vmid, started_at) > AGENT_DEADLINE_S:
                 raise BackupError(
                     f"the VM started, but its guest agent did not answer within {AGENT_DEADLINE_S:g} s; "
                     "if the VM has no agent, set agent to 0"
                 )
             await asyncio.sleep(_POLL_EVERY_S)
-        return f"the guest agent answered {time.monotonic() - began:.0f} s after the start"
+        return f"the guest agent answered {time.monotonic() - started_at:.0f} s after the start"
     while await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
-        _check_reads(manager, vmid, began)
+        _check_reads(manager, vmid, started_at)
         await asyncio.sleep(_POLL_EVERY_S)
-    settled = time.monotonic() + SETTLE_S
-    while time.monotonic() < settled:
-        _check(manager, vmid, began)
+    settled_at = time.monotonic() + SETTLE_S
+    while time.monotonic() < settled_at:
+        _check_running(manager, vmid, started_at)
         await asyncio.sleep(min(_POLL_EVERY_S, SETTLE_S))
-    read, passed = await _read_bytes(manager, vmid), _check(manager, vmid, began)
+    read_bytes, elapsed = await _read_bytes(manager, vmid), _check_running(manager, vmid, started_at)
     return (
-        f"the VM read {read >> 20} MiB from its disks and was still running after {passed:.0f} s; it has "
-        "no guest agent that could confirm more"
+        f"the VM read {read_bytes >> 20} MiB from its disks and was still running after {elapsed:.0f} s; "
+        "it has no guest agent that could confirm more"
     )
 
 
-def _check_reads(manager: GuestManager, vmid: int, began: float) -> None:
+def _check_reads(manager: GuestManager, vmid: int, started_at: float) -> None:
     """Raise ``BackupError`` if the VM has stopped, or has taken too long to read an operating system.
 
     The time limit is ``READ_DEADLINE_S`` from the VM's start. Call this only as long as the VM has read less
     than ``LEAST_READ_BYTES`` from its disks.
     """
-    if _check(manager, vmid, began) > READ_DEADLINE_S:
+    if _check_running(manager, vmid, started_at) > READ_DEADLINE_S:
         raise BackupError(
             f"the VM started, but read less than {LEAST_READ_BYTES >> 20} MiB from its disks within "
             f"{READ_DEADLINE_S:g} s, so it probably found no operating system"
         )
 
 
-def _check(manager: GuestManager, vmid: int, began: float) -> float:
-    """Returns the seconds since ``began``. Raises ``BackupError`` if the VM is no longer running."""
-    passed = time.monotonic() - began
+def _check_running(manager: GuestManager, vmid: int, started_at: float) -> float:
+    """Returns the seconds since ``started_at``. Raises ``BackupError`` if the VM is no longer running."""
+    elapsed = time.monotonic() - started_at
     guest = manager.running(vmid)
     if guest is None or guest.process.ended.is_set():
-        raise BackupError(f"the VM stopped by itself {passed:.0f} s after its start")
+        raise BackupError(f"the VM stopped by itself {elapsed:.0f} s after its start")
     if guest.status != "running":
-        why = guest.io_error_message or guest.status
-        raise BackupError(f"the VM did not keep running: {why}")
-    return passed
+        reason = guest.io_error_message or guest.status
+        raise BackupError(f"the VM did not keep running: {reason}")
+    return elapsed
 
 
 async def _agent_answers(manager: GuestManager, vmid: int) -> bool:

@@ -22,7 +22,7 @@ RESERVE_BYTES = 1 << 30
 _EXTERNAL_KEYS = re.compile(
     r"(net|hostpci|usb|parallel|virtiofs)\d+|args|hookscript|ivshmem|onboot|protection|startup|tags"
 )
-_LEFT_OUT = frozenset({"bootdisk", "hugepages", "keephugepages"})
+_OMITTED_KEYS = frozenset({"bootdisk", "hugepages", "keephugepages"})
 _EMPTY_DRIVE = "none,media=cdrom"
 
 
@@ -43,19 +43,19 @@ def isolated(plan: Plan, name: str) -> Plan:
     settings = {
         key: value
         for key, value in plan.settings.items()
-        if not (key in _LEFT_OUT or has_external_effects(key, value))
+        if not (key in _OMITTED_KEYS or has_external_effects(key, value))
     }
     for key, value in settings.items():
         if re.fullmatch(r"(ide|sata|scsi)\d+", key) and "media=cdrom" in value:
             settings[key] = _EMPTY_DRIVE
-    drives = {*settings, *plan.cloudinit, *(place.key for place in plan.places)}
+    drives = {*settings, *plan.cloudinit, *(disk.key for disk in plan.disks)}
     order = boot_order(settings["boot"]) if "boot" in settings else ()
     if any(len(device) > 1 for device in order):
         settings["boot"] = f"order={';'.join(device for device in order if device in drives)}"
         if settings["boot"] == "order=":
             del settings["boot"]
-    remarks = tuple(remark for remark in plan.remarks if not re.match(r"net\d+:", remark))
-    return replace(plan, settings={**settings, "name": name}, firewall="", remarks=remarks)
+    warnings = tuple(warning for warning in plan.warnings if not re.match(r"net\d+:", warning))
+    return replace(plan, settings={**settings, "name": name}, firewall="", warnings=warnings)
 
 
 def is_test_vm(vmid: int) -> bool:
@@ -82,12 +82,12 @@ def resource_shortage(plan: Plan, storages: Mapping[str, str], free: Mapping[str
     ``storages`` maps each drive key to its storage, and ``free`` maps each storage to its free bytes.
     ``memory`` is the node's free memory in bytes.
     """
-    if why := memory_shortage(GuestConfig.parse(100, "").edit(plan.settings), memory):
-        return why
+    if message := memory_shortage(GuestConfig.parse(100, "").edit(plan.settings), memory):
+        return message
     sizes: dict[str, int] = {}
-    for place in plan.places:
-        storage = storages[place.key]
-        sizes[storage] = sizes.get(storage, 0) + place.size_bytes
+    for disk in plan.disks:
+        storage = storages[disk.key]
+        sizes[storage] = sizes.get(storage, 0) + disk.size_bytes
     for storage, size in sizes.items():
         if free.get(storage, 0) < size + RESERVE_BYTES:
             return (
@@ -105,10 +105,10 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
     newest: dict[int, Volume] = {}
     tested: dict[int, int] = {}
     for volume in volumes:
-        told = prune.parse_backup_name(volume.volid)
-        if told is None or told[0] != "qemu" or told[1] not in vmids:
+        parsed = prune.parse_backup_name(volume.volid)
+        if parsed is None or parsed[0] != "qemu" or parsed[1] not in vmids:
             continue
-        vmid = told[1]
+        vmid = parsed[1]
         if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):
             newest[vmid] = volume
         if volume.verification is not None:

@@ -86,13 +86,13 @@ class RestoreTests:
             if entry.id in storages.values():
                 state = await self._storages.state(entry)
                 free[entry.id] = state.status.avail if state.status is not None else 0
-        if why := resource_shortage(prepared.plan, storages, free, self._free_memory()):
-            raise BackupError(f"not enough resources for a restore test: {why}")
+        if reason := resource_shortage(prepared.plan, storages, free, self._free_memory()):
+            raise BackupError(f"not enough resources for a restore test: {reason}")
 
     async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
         """Restore, boot and remove the test VM. Returns a message that says how the boot was detected."""
 
-        async def make() -> None:
+        async def create() -> None:
             try:
                 await self._restores.make(prepared, rate_kib_s=rate_kib_s, who=who, log=log)
             except GuestError as error:
@@ -101,4 +101,4 @@ class RestoreTests:
                     f"can't create the test VM, so the backup was not tested: {error}"
                 ) from error
 
-        return await self._vms.boot(prepared.options.vmid, prepared.plan.settings["name"], make, log)
+        return await self._vms.boot(prepared.options.vmid, prepared.plan.settings["name"], create, log)

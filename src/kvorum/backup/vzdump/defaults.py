@@ -86,17 +86,17 @@ class DefaultsFile:
 
 def ignored_lines(text: str) -> list[str]:
     """Returns a message for each ignored line in vzdump.conf, such as a line with a misspelled option."""
-    file, known = OptionsFile.parse(text), BackupDefaults.__annotations__
-    found = [str(problem) for problem in file.problems]
+    file, valid_names = OptionsFile.parse(text), BackupDefaults.__annotations__
+    messages = [str(problem) for problem in file.problems]
     for name in file.values:
         if name in _NO_DEFAULTS:
-            found.append(f"line {file.line_of(name)}: '{name}' is ignored here; pass it to vzdump instead")
-        elif name not in known:
-            near = difflib.get_close_matches(name, known, 1)
-            hint = f"; did you mean '{near[0]}'?" if near else ""
+            messages.append(f"line {file.line_of(name)}: '{name}' is ignored here; pass it to vzdump instead")
+        elif name not in valid_names:
+            similar = difflib.get_close_matches(name, valid_names, 1)
+            hint = f"; did you mean '{similar[0]}'?" if similar else ""
             hint = "; use 'prune-backups: keep-last=N'" if name == "maxfiles" else hint
-            found.append(f"line {file.line_of(name)}: '{visible(name)}' is unknown and ignored{hint}")
-    return [f"/etc/{FILE} {each}" for each in found]
+            messages.append(f"line {file.line_of(name)}: '{visible(name)}' is unknown and ignored{hint}")
+    return [f"/etc/{FILE} {message}" for message in messages]
 
 
 def read_defaults(text: str) -> dict[str, object]:
@@ -104,19 +104,19 @@ def read_defaults(text: str) -> dict[str, object]:
 
     Raises ``KvorumError`` for a value of the wrong type.
     """
-    found: dict[str, object] = {}
+    options: dict[str, object] = {}
     for name, value in OptionsFile.parse(text).values.items():
         if name in _FLAGS:
             try:
-                found[name] = property_string.boolean(value)
+                options[name] = property_string.boolean(value)
             except ValueError as error:
                 raise KvorumError(f"/etc/{FILE}: {name}: {error}") from None
         elif name in _NUMBERS:
             if not (value.isascii() and value.isdigit()):
                 raise KvorumError(f"/etc/{FILE}: {name}: '{value}' is not a whole number")
-            found[name] = int(value)
+            options[name] = int(value)
         elif name == "exclude-path":
-            found[name] = value.split()
+            options[name] = value.split()
         elif name in BackupDefaults.__annotations__:
-            found[name] = value
-    return found
+            options[name] = value
+    return options

@@ -28,7 +28,7 @@ from kvorum.storage import Storages, prune
 
 log = logging.getLogger(__name__)
 
-_NOT_KEPT = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
+_OMITTED_KEYS = frozenset({"lock", "parent", "runningcpu", "runningmachine", "vmstate"})
 _LOW_PRIORITY = 7
 """The ``ionice`` value at which throttling begins.
 
@@ -63,17 +63,17 @@ class GuestBackups:
         _log_disks(config, log)
         log.line(f"backup mode: {options.mode if running else 'stop'}")
         log.line(f"ionice priority: {options.ionice}")
-        words = options.mode, str(vmid)
+        hook_args = options.mode, str(vmid)
         async with self._holds.hold(vmid, target.unfinished, options.storage, who) as hold:
-            await hook.run("pre-stop", *words)
-            began = time.monotonic()
+            await hook.run("pre-stop", *hook_args)
+            started_at = time.monotonic()
             stopped = running and options.mode == "stop"
             if stopped:
                 log.line("stopping virtual guest")
                 await hold.set_needs_start(True)
                 await self._manager.shutdown(vmid, timeout=options.stopwait_s, skiplock=True, say=log.line)
             log.line(f"creating vzdump archive '{target.name}'")
-            await hook.run("pre-restart", *words)
+            await hook.run("pre-restart", *hook_args)
             if stopped:
                 await self._manager.start(vmid, skiplock=True, paused=True, say=log.line)
             async with self._points.take(
@@ -84,13 +84,15 @@ class GuestBackups:
                     await self._resume_guest(vmid, hold)
                 if running:
                     pause = (
-                        f" after {time.monotonic() - began:.0f} seconds" if options.mode != "snapshot" else ""
+                        f" after {time.monotonic() - started_at:.0f} seconds"
+                        if options.mode != "snapshot"
+                        else ""
                     )
                     log.line(f"resuming VM again{pause}")
-                await hook.run("post-restart", *words)
-                lines = ProgressLines(log)
-                packed = await self._pack(point, target, lines)
-            lines.end(packed)
+                await hook.run("post-restart", *hook_args)
+                progress = ProgressLines(log)
+                packed = await self._pack(point, target, progress)
+            progress.end(packed)
             if options.notes_template:
                 log.line("adding notes to backup")
             await target.complete(point.id, packed, self._notes(config, options))
@@ -100,8 +102,8 @@ class GuestBackups:
         """Remove the guest's backups that the retention rules don't keep."""
         if not options.rules:
             return
-        told = ", ".join(f"{name}={count}" for name, count in options.rules.items())
-        log.line(f"prune older backups with retention: {told}")
+        rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
+        log.line(f"prune older backups with retention: {rules}")
         kind, removed = self._storages.get(options.storage), 0
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
         for backup in prune.mark_backups(volumes, options.rules):
@@ -129,32 +131,34 @@ class GuestBackups:
         }
         return notes(options.notes_template, values)
 
-    async def _pack(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
+    async def _pack(self, point: PointInTime, target: Target, progress: ProgressLines) -> Packed:
         """Write the backup, and abort if its storage stops answering. Raises ``KvorumError``."""
-        storage, packing = target.options.storage, self._run_worker(point, target, lines)
+        storage, packing = target.options.storage, self._run_worker(point, target, progress)
         try:
             return await (self._storages.get(storage).run_with_watchdog(packing) if storage else packing)
         except KvorumError as error:
-            await target.failed(error, lines.log)
+            await target.failed(error, progress.log)
             raise
 
-    async def _run_worker(self, point: PointInTime, target: Target, lines: ProgressLines) -> Packed:
+    async def _run_worker(self, point: PointInTime, target: Target, progress: ProgressLines) -> Packed:
         job = target.job(point.id, *self._content(point))
-        throttle, regulating = Throttle(), list[asyncio.Task[None]]()
+        throttle, throttle_tasks = Throttle(), list[asyncio.Task[None]]()
 
-        async def started(pid: int) -> None:
+        async def on_start(pid: int) -> None:
             await self._lower_priority(pid)
             if job.ionice >= _LOW_PRIORITY and (guest := self._manager.running(point.vmid)) is not None:
-                regulating.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
+                throttle_tasks.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
 
         try:
-            return await client.pack(job, lines.on_report, started)
+            return await client.pack(job, progress.on_report, on_start)
         finally:
-            for task in regulating:
+            for task in throttle_tasks:
                 task.cancel()
             if throttle.paused_s >= 1:
                 paused = duration(throttle.paused_s)
-                lines.log.line(f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this")
+                progress.log.line(
+                    f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this"
+                )
 
     async def _lower_priority(self, pid: int) -> None:
         """Give a worker a lower priority than the guests. A failure is only logged."""
@@ -174,7 +178,7 @@ class GuestBackups:
         """
         firewall = self._manager.store.read(f"firewall/{point.vmid}.fw")
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
-        configs = {CONFIG: self._text(point.config, devices)}
+        configs = {CONFIG: self._config_text(point.config, devices)}
         if firewall is not None:
             configs[FIREWALL] = firewall.text
         return configs, [
@@ -188,17 +192,17 @@ class GuestBackups:
             for key, disk in point.disks.items()
         ]
 
-    def _text(self, config: GuestConfig, devices: dict[str, str]) -> str:
+    def _config_text(self, config: GuestConfig, devices: dict[str, str]) -> str:
         """Returns the configuration, with a ``qmdump#map`` comment for each disk in the archive."""
         comments = config.document.description
         for key, device in devices.items():
             volume = config.disks[key].volume
-            assert volume is not None, "a point in time has volumes alone"
+            assert volume is not None, "a point in time contains only disks that are volumes"
             format = self._storages.of(volume).format(volume)
             comments += f"qmdump#map:{key}:{device}:{volume.storage}:{format}:\n"
-        settings = {key: value for key, value in config.settings.items() if key not in _NOT_KEPT}
-        text = {**settings, "description": comments} if comments else settings
-        return GuestConfig.parse(config.vmid, "").edit(text).document.render()
+        settings = {key: value for key, value in config.settings.items() if key not in _OMITTED_KEYS}
+        values = {**settings, "description": comments} if comments else settings
+        return GuestConfig.parse(config.vmid, "").edit(values).document.render()
 
 
 def _is_included(key: str, disk: Disk) -> bool:

@@ -47,7 +47,7 @@ class Hold:
     async def set_needs_start(self, start: bool) -> None:
         """Record whether the guest has to be started again."""
         record = self._intent.record
-        assert record is not None, "it is written before the guest is held"
+        assert record is not None, "the record is written before the guest is locked"
         await durable.in_thread(self._intent.write, msgspec.structs.replace(record, start=start))
 
 
@@ -110,12 +110,12 @@ class Holds:
 
     async def _unlock(self, vmid: int) -> None:
         registry = self._manager.registry
-        for left in reversed(range(_TRIES)):
+        for tries_left in reversed(range(_TRIES)):
             if not registry.exists(vmid) or registry.lock(vmid) != BACKUP:
                 return
             try:
                 await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
                 return
             except Conflict:
-                if not left:
+                if not tries_left:
                     raise

@@ -20,13 +20,13 @@ DEADLINE_S = 3600.0
 class HookScript:
     """Runs the hook script of a backup job. If the job has no script, ``run`` does nothing."""
 
-    def __init__(self, path: str, say: Callable[[str], None], environment: Mapping[str, str]) -> None:
+    def __init__(self, path: str, log_line: Callable[[str], None], environment: Mapping[str, str]) -> None:
         self._path = path
-        self._log_line = say
+        self._log_line = log_line
         self._environment = environment
 
-    async def run(self, *words: str, **more: str) -> None:
-        """Run the script with ``words`` as its arguments and ``more`` as extra environment variables.
+    async def run(self, *args: str, **extra_env: str) -> None:
+        """Run the script with ``args`` as its arguments and ``extra_env`` as extra environment variables.
 
         Raises ``BackupError`` if the script fails.
         """
@@ -34,8 +34,8 @@ class HookScript:
             return
         try:
             await scripts.run(
-                self._path, *words,
-                say=self._log_line, deadline_s=DEADLINE_S, environment={**self._environment, **more},
+                self._path, *args,
+                say=self._log_line, deadline_s=DEADLINE_S, environment={**self._environment, **extra_env},
             )  # fmt: skip
         except scripts.ScriptFailed as error:
-            raise BackupError(f"hook script '{self._path}' {words[0]}: {error}") from error
+            raise BackupError(f"hook script '{self._path}' {args[0]}: {error}") from error

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
-from kvorum.backup.vzdump.news import BackupReporter
 from kvorum.backup.vzdump.notice import Recipients, Result
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
+from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.backup.vzdump.targets import Target
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
@@ -35,7 +35,7 @@ class BackupJob:
 
     vmids: Sequence[int]
     options: BackupOptions
-    told: str
+    arguments: str
     """The options that the caller gave, formatted as command-line arguments for the log."""
     recipients: Recipients = DEFAULT_RECIPIENTS
 
@@ -44,11 +44,11 @@ class BackupJobs:
     """Runs the backup jobs of this node."""
 
     def __init__(
-        self, manager: GuestManager, backups: GuestBackups, news: BackupReporter | None = None
+        self, manager: GuestManager, backups: GuestBackups, reporter: BackupReporter | None = None
     ) -> None:
         self._manager = manager
         self._backups = backups
-        self._reporter = news
+        self._reporter = reporter
         self._lock = asyncio.Lock()
 
     async def run(self, job: BackupJob, task_log: TaskLog, who: str) -> None:
@@ -56,7 +56,7 @@ class BackupJobs:
 
         Raises ``BackupError`` ("job errors") if any backup failed.
         """
-        command = " ".join(["vzdump", *map(str, job.vmids), job.told]).rstrip()
+        command = " ".join(["vzdump", *map(str, job.vmids), job.arguments]).rstrip()
         results: list[Result] = []
         try:
             await self._back_up_all(job, command, task_log, who, results)
@@ -67,13 +67,15 @@ class BackupJobs:
             await self._notify_ended(job, results, command, str(error))
             raise
         await self._notify_ended(job, results, command)
-        if not all(each.file for each in results):
+        if not all(result.file for result in results):
             raise BackupError("job errors")
 
-    async def _notify_ended(self, job: BackupJob, results: list[Result], command: str, why: str = "") -> None:
+    async def _notify_ended(
+        self, job: BackupJob, results: list[Result], command: str, error: str = ""
+    ) -> None:
         if self._reporter is not None:
             try:
-                await self._reporter.notify_ended(job.recipients, results, command, why)
+                await self._reporter.notify_ended(job.recipients, results, command, error)
             except Exception:
                 logging.getLogger(__name__).exception("the backup's notification")
 
@@ -90,15 +92,15 @@ class BackupJobs:
                 await hook.run("job-start")
                 for vmid in job.vmids:
                     results.append(await self._back_up_one(vmid, options, task_log, who))
-                if any(each.file for each in results):
+                if any(result.file for result in results):
                     await self._backups.reclaim(options, log)
                 await hook.run("job-end")
             except BaseException:
                 with contextlib.suppress(KvorumError):
                     await asyncio.shield(hook.run("job-abort"))
                 raise
-        well = all(each.file for each in results)
-        log.line(f"Backup job finished {'successfully' if well else 'with errors'}")
+        succeeded = all(result.file for result in results)
+        log.line(f"Backup job finished {'successfully' if succeeded else 'with errors'}")
 
     @contextlib.asynccontextmanager
     async def _one_at_a_time(self, options: BackupOptions, log: InfoLog) -> AsyncIterator[None]:
@@ -122,45 +124,44 @@ class BackupJobs:
 
         A ``KvorumError`` is not raised. It is logged, and the result shows that the backup failed.
         """
-        log, began, target = InfoLog(task_log), time.monotonic(), None
-        name, at, well = "", time.time(), False
+        log, started, target = InfoLog(task_log), time.monotonic(), None
+        name, start_time, succeeded = "", time.time(), False
         log.line(f"Starting Backup of VM {vmid} (qemu)")
         log.line(f"Backup started at {_now()}")
         hook = HookScript(options.script, log.line, {"VMTYPE": "qemu"})
-        words = options.mode, str(vmid)
+        hook_args = options.mode, str(vmid)
         try:
             config = self._manager.registry.config(vmid)
             name = config.name
-            place = {**self._backups.hook_environment(options), "HOSTNAME": config.name}
-            hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **place})
-            await hook.run("backup-start", *words)
+            environment = {**self._backups.hook_environment(options), "HOSTNAME": config.name}
+            hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **environment})
+            await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
             size = await self._backups.make(vmid, target, hook, log, who)
             if self._reporter is not None:
-                await self._reporter.record_success(
-                    vmid, at
-                )  # the backup is good, even if a later step fails
+                # The backup is good, even if a later step fails.
+                await self._reporter.record_success(vmid, start_time)
             await self._backups.prune(vmid, options, log)
-            await hook.run("backup-end", *words, TARGET=target.name, TARFILE=target.name)
-            log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - began)})")
+            await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
+            log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})")
             log.line(f"Backup finished at {_now()}")
-            well = True
+            succeeded = True
         except KvorumError as error:
             log.error(f"Backup of VM {vmid} failed - {error}")
             log.line(f"Failed at {_now()}")
             with contextlib.suppress(KvorumError):
-                await hook.run("backup-abort", *words)
+                await hook.run("backup-abort", *hook_args)
         except asyncio.CancelledError:
             log.error(f"Backup of VM {vmid} failed - interrupted by signal")
             with contextlib.suppress(KvorumError):
-                await asyncio.shield(hook.run("backup-abort", *words))
+                await asyncio.shield(hook.run("backup-abort", *hook_args))
             raise
-        await self._keep_log(target, log, hook, words)
-        file, size = (target.name, size) if well and target is not None else ("", 0)
-        return Result(vmid, name, time.monotonic() - began, tuple(log.kept), file, size)
+        await self._save_log(target, log, hook, hook_args)
+        file, size = (target.name, size) if succeeded and target is not None else ("", 0)
+        return Result(vmid, name, time.monotonic() - started, tuple(log.lines), file, size)
 
-    async def _keep_log(
-        self, target: Target | None, log: InfoLog, hook: HookScript, words: tuple[str, str]
+    async def _save_log(
+        self, target: Target | None, log: InfoLog, hook: HookScript, hook_args: tuple[str, str]
     ) -> None:
         """Write the guest's part of the task log to the backup's log file, and run the hook ``log-end``.
 
@@ -168,7 +169,7 @@ class BackupJobs:
         """
         if target is None:
             return
-        text = "".join(f"{line}\n" for line in log.kept)
+        text = "".join(f"{line}\n" for line in log.lines)
         try:
             # Write the file in a separate process, which can be killed if the storage no longer answers.
             await asyncio.to_thread(programs.run, ("tee", "--", str(target.log)), LOG_DEADLINE_S, text)
@@ -176,7 +177,7 @@ class BackupJobs:
             log.warn(f"can't write '{target.log}': {error}")
             return
         try:
-            await hook.run("log-end", *words, LOGFILE=str(target.log))
+            await hook.run("log-end", *hook_args, LOGFILE=str(target.log))
         except KvorumError as error:
             log.warn(str(error))
 

@@ -64,17 +64,18 @@ class Recipients:
 
 def event(results: Sequence[Result], command: str, hostname: str, job_id: str, error: str = "") -> Event:
     """Returns the notification for a job that has ended. ``error`` is set if the job as a whole failed."""
-    failed = bool(error) or any(not each.file for each in results)
-    most = max(20, MAX_LINES // max(1, len(results)))
+    failed = bool(error) or any(not result.file for result in results)
+    max_lines = max(20, MAX_LINES // max(1, len(results)))
     logs = "\n\n".join(
-        "\n".join(f"{each.vmid}: {line}" for line in _shortened(each.lines, most)) for each in results
+        "\n".join(f"{result.vmid}: {line}" for line in _shortened(result.lines, max_lines))
+        for result in results
     )
     guests = [
         {
-            "vmid": each.vmid, "name": each.name, "status": "ok" if each.file else "err",
-            "seconds": each.seconds, "size": each.size, "file": each.file or "null",
+            "vmid": result.vmid, "name": result.name, "status": "ok" if result.file else "err",
+            "seconds": result.seconds, "size": result.size, "file": result.file or "null",
         }
-        for each in results
+        for result in results
     ]  # fmt: skip
     status = "backup failed" if failed else "backup successful"
     return Event(
@@ -86,8 +87,8 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
             "error": error,
             "table": _table(results),
             "guests": guests,
-            "total-time": sum(each.seconds for each in results),
-            "total-size": sum(each.size for each in results),
+            "total-time": sum(result.seconds for result in results),
+            "total-size": sum(result.size for result in results),
             "command": command,
             "logs": logs,
         },
@@ -96,23 +97,23 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
 
 def _table(results: Sequence[Result]) -> str:
     rows = [("VMID", "Name", "Status", "Time", "Size", "Filename")]
-    for each in results:
-        time, size = str(HELPERS["duration"](each.seconds)), str(HELPERS["human-bytes"](each.size))
+    for result in results:
+        time, size = str(HELPERS["duration"](result.seconds)), str(HELPERS["human-bytes"](result.size))
         rows.append(
-            (str(each.vmid), each.name, "ok" if each.file else "err", time, size, each.file or "null")
+            (str(result.vmid), result.name, "ok" if result.file else "err", time, size, result.file or "null")
         )
-    widths = [max(len(row[at]) for row in rows) + 4 for at in range(len(rows[0]))]
+    widths = [max(len(row[column]) for row in rows) + 4 for column in range(len(rows[0]))]
     return "\n".join(
         "".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows
     )
 
 
-def _shortened(lines: Sequence[str], most: int) -> list[str]:
-    """Returns at most ``most`` lines of a log, from its start and its end.
+def _shortened(lines: Sequence[str], max_lines: int) -> list[str]:
+    """Returns at most ``max_lines`` lines of a log, from its start and its end.
 
     If lines are left out, an extra line in the middle says how many.
     """
-    if len(lines) <= most:
+    if len(lines) <= max_lines:
         return list(lines)
-    left_out = len(lines) - most
-    return [*lines[: most // 4], f"({left_out} lines omitted)", *lines[-(most - most // 4) :]]
+    omitted = len(lines) - max_lines
+    return [*lines[: max_lines // 4], f"({omitted} lines omitted)", *lines[-(max_lines - max_lines // 4) :]]

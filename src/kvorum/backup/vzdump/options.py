@@ -1,6 +1,4 @@
-"""Defines the final options of a backup job, which include the node's and the storage's defaults. Does no
-I/O.
-"""
+"""Defines a backup job's final options, which include the node's and the storage's defaults. Does no I/O."""
 
 from __future__ import annotations
 
@@ -75,8 +73,8 @@ def check_template(template: str) -> None:
     """Raise ``ParameterError`` if a notes template has an unknown variable."""
     for name in _VARIABLE.findall(template):
         if name not in NOTES_VARIABLES:
-            known = ", ".join(f"{{{{{each}}}}}" for each in NOTES_VARIABLES)
-            raise ParameterError({"notes-template": f"'{{{{{name}}}}}' is unknown; known: {known}"})
+            valid_names = ", ".join(f"{{{{{variable}}}}}" for variable in NOTES_VARIABLES)
+            raise ParameterError({"notes-template": f"'{{{{{name}}}}}' is unknown; known: {valid_names}"})
 
 
 def notes(template: str, values: Mapping[str, str]) -> str:

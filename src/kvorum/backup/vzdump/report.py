@@ -16,12 +16,12 @@ LOG_EVERY_S = 10.0
 class InfoLog:
     """Wraps a task's log, and prefixes each line with a level such as ``INFO:``.
 
-    ``kept`` collects the lines for the log file that is stored beside the guest's backup.
+    ``lines`` collects the lines for the log file that is stored beside the guest's backup.
     """
 
     def __init__(self, log: TaskLog) -> None:
         self._log = log
-        self.kept: list[str] = []
+        self.lines: list[str] = []
 
     def line(self, text: str) -> None:
         """Append a line of information."""
@@ -33,7 +33,7 @@ class InfoLog:
 
     def warn(self, text: str) -> None:
         """Append a line and count a warning."""
-        self.kept.append(f"{_now()} WARN: {text}")
+        self.lines.append(f"{_now()} WARN: {text}")
         self._log.warn(text)
 
     def progress(self, fraction: float, text: str = "") -> None:
@@ -41,7 +41,7 @@ class InfoLog:
         self._log.progress(fraction, text)
 
     def _append(self, text: str) -> None:
-        self.kept.append(f"{_now()} {text}")
+        self.lines.append(f"{_now()} {text}")
         self._log.line(text)
 
 
@@ -55,13 +55,13 @@ class ProgressLines:
 
     log: InfoLog
     clock: Callable[[], float] = time.monotonic
-    _began: float = 0.0
-    _last: float = 0.0
-    _done: int = 0
-    _data: int = 0
+    _started_at: float = 0.0
+    _logged_at: float = 0.0
+    _logged_done_bytes: int = 0
+    _logged_data_bytes: int = 0
 
     def __post_init__(self) -> None:
-        self._began = self._last = self.clock()
+        self._started_at = self._logged_at = self.clock()
 
     def on_report(self, progress: Progress | Notice) -> None:
         """Handle a report from the worker.
@@ -73,33 +73,41 @@ class ProgressLines:
             self.log.line(progress.text)
             return
         self.log.progress(progress.done / (progress.total or 1))
-        if self.clock() - self._last >= LOG_EVERY_S:
-            self._line(progress)
+        if self.clock() - self._logged_at >= LOG_EVERY_S:
+            self._log_progress(progress)
 
     def end(self, packed: Packed) -> None:
         """Log the result of the backup."""
-        self._line(Progress(done=packed.total, total=packed.total, zero=packed.zero, reused=packed.reused))
-        if share := round(100 * packed.zero / (packed.total or 1)):
-            self.log.line(f"backup is sparse: {size(packed.zero)} ({share}%) total zero data")
+        self._log_progress(
+            Progress(done=packed.total, total=packed.total, zero=packed.zero, reused=packed.reused)
+        )
+        if percent := round(100 * packed.zero / (packed.total or 1)):
+            self.log.line(f"backup is sparse: {size(packed.zero)} ({percent}%) total zero data")
         if packed.reused:
-            share = 100 * packed.reused // packed.total
-            self.log.line(f"backup is incremental: {size(packed.reused)} ({share}%) unchanged data")
-        seconds = max(1, round(self.clock() - self._began))
+            percent = 100 * packed.reused // packed.total
+            self.log.line(f"backup is incremental: {size(packed.reused)} ({percent}%) unchanged data")
+        seconds = max(1, round(self.clock() - self._started_at))
         rate = size(packed.total / seconds)
         self.log.line(f"transferred {packed.total / _GIB:.2f} GiB in {seconds} seconds ({rate}/s)")
         file = packed.file_bytes
-        shown = f"{file / _GIB:.2f}GB" if file >= _GIB else f"{file // _MIB}MB"
-        self.log.line(f"archive file size: {shown}")
+        file_size = f"{file / _GIB:.2f}GB" if file >= _GIB else f"{file // _MIB}MB"
+        self.log.line(f"archive file size: {file_size}")
 
-    def _line(self, progress: Progress) -> None:
+    def _log_progress(self, progress: Progress) -> None:
         now, data = self.clock(), progress.done - progress.zero - progress.reused
-        passed = max(now - self._last, 0.001)
-        read, written = (progress.done - self._done) / passed, max(0, data - self._data) / passed
+        elapsed = max(now - self._logged_at, 0.001)
+        read, written = (
+            (progress.done - self._logged_done_bytes) / elapsed,
+            max(0, data - self._logged_data_bytes) / elapsed,
+        )
         percent = 100 * progress.done // (progress.total or 1) if progress.total else 100
-        done, took = f"{size(progress.done)} of {size(progress.total)}", duration(now - self._began)
+        done, total_time = (
+            f"{size(progress.done)} of {size(progress.total)}",
+            duration(now - self._started_at),
+        )
         rates = f"read: {size(read)}/s, write: {size(written)}/s"
-        self.log.line(f"{percent:3d}% ({done}) in {took}, {rates}")
-        self._last, self._done, self._data = now, progress.done, data
+        self.log.line(f"{percent:3d}% ({done}) in {total_time}, {rates}")
+        self._logged_at, self._logged_done_bytes, self._logged_data_bytes = now, progress.done, data
 
 
 def size(count: float) -> str:
@@ -114,12 +122,12 @@ def size(count: float) -> str:
 def duration(seconds: float) -> str:
     """Returns a duration such as ``1m 12s``."""
     hours, rest = divmod(round(seconds), 3600)
-    minutes, left = divmod(rest, 60)
-    parts = [f"{hours}h"] * bool(hours) + [f"{minutes}m"] * bool(hours or minutes) + [f"{left}s"]
+    minutes, secs = divmod(rest, 60)
+    parts = [f"{hours}h"] * bool(hours) + [f"{minutes}m"] * bool(hours or minutes) + [f"{secs}s"]
     return " ".join(parts)
 
 
 def clock_time(seconds: float) -> str:
     """Returns a duration such as ``00:01:20``."""
-    whole = round(seconds)
-    return f"{whole // 3600:02d}:{whole // 60 % 60:02d}:{whole % 60:02d}"
+    total = round(seconds)
+    return f"{total // 3600:02d}:{total // 60 % 60:02d}:{total % 60:02d}"

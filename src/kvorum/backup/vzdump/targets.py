@@ -144,15 +144,15 @@ def backup_storage(storages: Storages, name: str) -> StorageKind:
 
 
 async def _in_repository(kind: ResticStorage, vmid: int, volume: VolumeId, options: BackupOptions) -> Target:
-    last = (await kind.catalog(create=True)).newest(vmid)
+    previous = (await kind.catalog(create=True)).newest(vmid)
     return _Repository(
         options=options,
         name=str(volume),
         log=Path(kind.repository.folder, f"qemu-{vmid}.log"),
         # A dirty bitmap is named TRACKER.POINT, so the tracker must not contain a dot.
         tracker=f"backup-{kind.id.replace('.', '+')}",
-        base=last.state.key if last is not None else "",
-        base_snapshot=last.snapshot.id if last is not None else "",
+        base=previous.state.key if previous is not None else "",
+        base_snapshot=previous.snapshot.id if previous is not None else "",
         kind=kind,
         volume=volume,
     )

@@ -30,6 +30,7 @@ BUSY = 0.2
 A less busy guest has idle time in which to catch up, so the backup is not paused for it.
 """
 ALLOWED_LOSS = 0.05
+"""The fraction of its write rate that a guest may lose to the backup."""
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
 """The maximum number of work periods in a row without a pause.
@@ -69,28 +70,32 @@ class Throttle:
     def __init__(self) -> None:
         self.paused_s = 0.0
         self._rate_with_backup = self._rate_without_backup = 0.0
-        self._unprobed = PROBE_EVERY
+        self._periods_since_pause = PROBE_EVERY
 
-    def pause_s(self, beside: Writes, scratch_bytes: int) -> float:
+    def pause_s(self, with_backup: Writes, scratch_bytes: int) -> float:
         """Returns how many seconds to pause the worker now, or 0 for no pause.
 
-        ``beside`` describes the guest's writes during the work period that has just ended.
+        ``with_backup`` describes the guest's writes during the work period that has just ended.
         """
         is_urgent = self.paused_s >= MAX_PAUSED_S or scratch_bytes >= MAX_SCRATCH_BYTES
-        if is_urgent or beside.busy_s < BUSY * beside.seconds:
+        if is_urgent or with_backup.busy_s < BUSY * with_backup.seconds:
             return 0.0
         loss = 1 - self._rate_with_backup / self._rate_without_backup if self._rate_without_backup else 0.0
         if loss > ALLOWED_LOSS:
-            return min(beside.seconds * max(loss / ALLOWED_LOSS - 1, 0.25), LONGEST_PAUSE_S)
-        self._unprobed += 1
-        return WORK_S if self._unprobed >= PROBE_EVERY else 0.0
+            return min(with_backup.seconds * max(loss / ALLOWED_LOSS - 1, 0.25), LONGEST_PAUSE_S)
+        self._periods_since_pause += 1
+        return WORK_S if self._periods_since_pause >= PROBE_EVERY else 0.0
 
-    def record_pause(self, beside: Writes, alone: Writes) -> None:
-        """Record the guest's writes while the worker ran (``beside``) and while it was paused (``alone``)."""
-        self.paused_s += alone.seconds
-        self._rate_with_backup = _DECAY_FACTOR * self._rate_with_backup + beside.size / beside.seconds
-        self._rate_without_backup = _DECAY_FACTOR * self._rate_without_backup + alone.size / alone.seconds
-        self._unprobed = 0
+    def record_pause(self, with_backup: Writes, without_backup: Writes) -> None:
+        """Record the guest's writes during a work period, and during the pause that followed it."""
+        self.paused_s += without_backup.seconds
+        self._rate_with_backup = (
+            _DECAY_FACTOR * self._rate_with_backup + with_backup.size / with_backup.seconds
+        )
+        self._rate_without_backup = (
+            _DECAY_FACTOR * self._rate_without_backup + without_backup.size / without_backup.seconds
+        )
+        self._periods_since_pause = 0
 
 
 async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: PointInTime) -> None:
@@ -100,16 +105,16 @@ async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: Poi
     """
     with contextlib.suppress(GuestError, ProcessLookupError):
         while True:
-            beside = await _writes(monitor, WORK_S)
-            if pause_s := throttle.pause_s(beside, point.scratch_bytes):
+            with_backup = await _measure_writes(monitor, WORK_S)
+            if pause_s := throttle.pause_s(with_backup, point.scratch_bytes):
                 os.killpg(worker, signal.SIGSTOP)
                 try:
-                    throttle.record_pause(beside, await _writes(monitor, pause_s))
+                    throttle.record_pause(with_backup, await _measure_writes(monitor, pause_s))
                 finally:
                     os.killpg(worker, signal.SIGCONT)
 
 
-async def _writes(monitor: Monitor, seconds: float) -> Writes:
+async def _measure_writes(monitor: Monitor, seconds: float) -> Writes:
     first = await _counters(monitor)
     await asyncio.sleep(seconds)
     last = await _counters(monitor)

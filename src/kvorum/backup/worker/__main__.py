@@ -25,14 +25,14 @@ def main() -> int:
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=Job)
     threading.Thread(target=_end_with_parent, daemon=True).start()
     try:
-        _send_report(_do(job))
+        _send_report(_run_job(job))
     except KvorumError as error:
         _send_report(Failed(cause=str(error), disk=isinstance(error, NbdError)))
         return 1
     return 0
 
 
-def _do(job: Job) -> Report:
+def _run_job(job: Job) -> Report:
     match job:
         case Inspect(archive=archive):
             return (

@@ -35,12 +35,12 @@ def inspect_backup(path: str) -> Content:
     )
 
 
-def extract(job: Extract, path: str, say: SendReport) -> Extracted:
+def extract(job: Extract, path: str, report: SendReport) -> Extracted:
     """Restore an archive's disks to the target disks in ``job``."""
     with opened(path) as archive, new_disks(job) as clients:
         devices = archive.header.devices
-        targets = {each.number: clients[each.name] for each in devices if each.name in clients}
-        pace = Pace(sum(each.size_bytes for each in devices), job.rate_bytes_s, say)
+        targets = {device.number: clients[device.name] for device in devices if device.name in clients}
+        pace = Pace(sum(device.size_bytes for device in devices), job.rate_bytes_s, report)
         for extent in archive.extents():
             for run in extent.runs:
                 target = targets.get(run.device)
@@ -117,19 +117,19 @@ def named_errors(path: str) -> Iterator[None]:
 class Pace:
     """Limits the data rate of a backup or restore, and reports its progress at intervals."""
 
-    def __init__(self, total: int, rate_bytes_s: int, say: SendReport) -> None:
+    def __init__(self, total: int, rate_bytes_s: int, report: SendReport) -> None:
         self.total = total
         self.zero = 0
-        self._done = 0
-        self._data = 0
+        self._done_bytes = 0
+        self._data_bytes = 0
         self._reused = 0
         self._rate = rate_bytes_s
-        self._report = say
-        self._began = self._last_report_at = time.monotonic()
+        self._report = report
+        self._started_at = self._last_report_at = time.monotonic()
 
     def skip(self, *, zero: int, reused: int = 0) -> None:
         """Count bytes as done without reading them, because they are zeros or unchanged (``reused``)."""
-        self._done += zero + reused
+        self._done_bytes += zero + reused
         self.zero += zero
         self._reused += reused
 
@@ -138,11 +138,15 @@ class Pace:
 
         ``zero`` says how many of these bytes are zeros. Zeros don't count towards the limit.
         """
-        self._done, self.zero, self._data = self._done + size, self.zero + zero, self._data + size - zero
+        self._done_bytes, self.zero, self._data_bytes = (
+            self._done_bytes + size,
+            self.zero + zero,
+            self._data_bytes + size - zero,
+        )
         now = time.monotonic()
-        if self._rate and (ahead := self._data / self._rate - (now - self._began)) > 0:
-            time.sleep(ahead)
+        if self._rate and (ahead_s := self._data_bytes / self._rate - (now - self._started_at)) > 0:
+            time.sleep(ahead_s)
         if now - self._last_report_at >= REPORT_EVERY_S:
             self._last_report_at = now
-            done = min(self._done, self.total)
+            done = min(self._done_bytes, self.total)
             self._report(Progress(done=done, total=self.total, zero=self.zero, reused=self._reused))

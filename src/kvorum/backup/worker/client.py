@@ -58,37 +58,39 @@ async def inspect_backup(archive: Archive) -> Content:
         ) from None
 
 
-async def extract(job: Extract, said: OnReport) -> Extracted:
+async def extract(job: Extract, on_report: OnReport) -> Extracted:
     """Have a worker restore an archive's disks to the target disks in ``job``. Raises ``BackupError``."""
-    return await _run(job, Extracted, said)
+    return await _run(job, Extracted, on_report)
 
 
-async def pack(job: Pack | Save, said: OnReport, started: Callable[[int], Awaitable[None]]) -> Packed:
+async def pack(job: Pack | Save, on_report: OnReport, on_start: Callable[[int], Awaitable[None]]) -> Packed:
     """Have a worker write a backup to an archive or a restic repository.
 
-    ``started`` is called with the worker's pid before the worker gets its job. Raises ``NbdError`` if a disk
+    ``on_start`` is called with the worker's pid before the worker gets its job. Raises ``NbdError`` if a disk
     can't be read, and ``BackupError`` for other failures.
     """
     async with _worker(job) as process:
-        await started(process.pid)
-        return await _ask(process, job, Packed, said)
+        await on_start(process.pid)
+        return await _send_job(process, job, Packed, on_report)
 
 
 @contextlib.asynccontextmanager
 async def served(job: Serve) -> AsyncIterator[None]:
     """Serve an archive's disks while the context is open. Raises ``BackupError``."""
     async with _worker(job) as process:
-        await _ask(process, job, Serving, lambda progress: None)
+        await _send_job(process, job, Serving, lambda progress: None)
         yield
 
 
-async def _run(job: Job, wanted: type[R], said: OnReport) -> R:
+async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
     async with _worker(job) as process:
-        return await _ask(process, job, wanted, said)
+        return await _send_job(process, job, result_type, on_report)
 
 
-async def _ask(process: asyncio.subprocess.Process, job: Job, wanted: type[R], said: OnReport) -> R:
-    """Send a job to a worker, and return its first report of type ``wanted``. Raises ``BackupError``."""
+async def _send_job(
+    process: asyncio.subprocess.Process, job: Job, result_type: type[R], on_report: OnReport
+) -> R:
+    """Send a job to a worker, and return its first report of type ``result_type``. Raises ``BackupError``."""
     assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():
@@ -96,8 +98,8 @@ async def _ask(process: asyncio.subprocess.Process, job: Job, wanted: type[R], s
         if isinstance(report, Failed):
             raise NbdError(report.cause) if report.disk else BackupError(report.cause)
         if isinstance(report, Progress | Notice):
-            said(report)
-        if isinstance(report, wanted):
+            on_report(report)
+        if isinstance(report, result_type):
             return report
     status = await process.wait()
     raise BackupError(f"the process that reads and writes backups ended unexpectedly (status {status})")
@@ -107,7 +109,7 @@ async def _ask(process: asyncio.subprocess.Process, job: Job, wanted: type[R], s
 async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
     """Start a worker, and kill it with its children at the end of the context."""
     process = await asyncio.create_subprocess_exec(
-        *_isolation(job),
+        *_namespace_prefix(job),
         # If the daemon dies while the worker is paused, resume the worker so that it notices and exits.
         *("setpriv", "--pdeathsig=CONT"),
         sys.executable,
@@ -130,7 +132,7 @@ async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
                 await process.wait()
 
 
-def _isolation(job: Job) -> tuple[str, ...]:
+def _namespace_prefix(job: Job) -> tuple[str, ...]:
     """Returns the command prefix that gives a worker its own mount namespace.
 
     Only jobs that use restic need a namespace, so the prefix is empty for other jobs. A restic job mounts the

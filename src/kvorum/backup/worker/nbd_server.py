@@ -49,7 +49,7 @@ class ReadOnlyDisk(ABC):
         """
 
 
-class _Refused(Exception):
+class _ProtocolError(Exception):
     """The client has violated the NBD protocol, or has disconnected."""
 
 
@@ -61,7 +61,7 @@ def serve(server: socket.socket, disks: Mapping[str, ReadOnlyDisk]) -> None:
 
 
 def _serve_one(connection: socket.socket, disks: Mapping[str, ReadOnlyDisk]) -> None:
-    with connection, contextlib.suppress(OSError, _Refused):
+    with connection, contextlib.suppress(OSError, _ProtocolError):
         session = _Session(connection, disks)
         if (disk := session.negotiate()) is not None:
             session.answer_requests(disk)
@@ -83,7 +83,7 @@ class _Session:
         while True:
             magic, option, length = struct.unpack(">QII", self._receive(16))
             if magic != _OPTION_MAGIC or length > _MAX_OPTION_BYTES:
-                raise _Refused
+                raise _ProtocolError
             data = self._receive(length)
             if option == _ABORT:
                 self._reply(option, _ACK)
@@ -92,7 +92,7 @@ class _Session:
                 self._structured = True
                 self._reply(option, _ACK)
             elif option in (_GO, _INFO_OPTION, _SET_META, _LIST_META):
-                disk = self._disks.get(_name(data))
+                disk = self._disks.get(_export_name(data))
                 if disk is None:
                     self._reply(option, _UNKNOWN, b"there is no such disk")
                 elif option in (_GO, _INFO_OPTION):
@@ -136,16 +136,16 @@ class _Session:
         self._connection.sendall(data)
 
     def _send_status(self, cookie: int, ranges: Iterable[tuple[int, bool]], only_one: bool) -> None:
-        found = [struct.pack(">II", length, 0 if data else _HOLE_AND_ZERO) for length, data in ranges]
-        payload = struct.pack(">I", _CONTEXT_ID) + b"".join(found[: 1 if only_one else None])
+        descriptors = [struct.pack(">II", length, 0 if data else _HOLE_AND_ZERO) for length, data in ranges]
+        payload = struct.pack(">I", _CONTEXT_ID) + b"".join(descriptors[: 1 if only_one else None])
         head = struct.pack(">IHHQI", _CHUNK_MAGIC, _DONE, _STATUS, cookie, len(payload))
         self._connection.sendall(head + payload)
 
-    def _fail(self, cookie: int, number: int) -> None:
+    def _fail(self, cookie: int, error_code: int) -> None:
         if self._structured:
-            answer = struct.pack(">IHHQIIH", _CHUNK_MAGIC, _DONE, _ERROR, cookie, 6, number, 0)
+            answer = struct.pack(">IHHQIIH", _CHUNK_MAGIC, _DONE, _ERROR, cookie, 6, error_code, 0)
         else:
-            answer = struct.pack(">IIQ", _SIMPLE_MAGIC, number, cookie)
+            answer = struct.pack(">IIQ", _SIMPLE_MAGIC, error_code, cookie)
         self._connection.sendall(answer)
 
     def _reply(self, option: int, kind: int, data: bytes = b"") -> None:
@@ -155,11 +155,11 @@ class _Session:
     def _receive(self, length: int) -> bytes:
         data = self._connection.recv(length, socket.MSG_WAITALL) if length else b""
         if len(data) < length:
-            raise _Refused
+            raise _ProtocolError
         return data
 
 
-def _name(data: bytes) -> str:
+def _export_name(data: bytes) -> str:
     """Returns the export name from the data of an NBD handshake option. The name is the first field."""
     length = int.from_bytes(data[:4], "big")
     return data[4 : 4 + length].decode(errors="replace")

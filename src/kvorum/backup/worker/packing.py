@@ -1,4 +1,4 @@
-"""Writes an archive from disks that are served over NBD, and reads it back to check it. This call blocks.
+"""Writes an archive from disks that are served over NBD, and reads it back to check it. The functions block.
 
 Until the file is complete, its name ends with ``.part``. Other programs recognize backups by their names, and
 would otherwise mistake the partial file for a backup.
@@ -29,49 +29,49 @@ from kvorum.guests.nbd import NbdClient
 _READ_BYTES = 16 * CLUSTER_BYTES
 
 
-def pack(job: Pack, say: SendReport) -> Packed:
+def pack(job: Pack, report: SendReport) -> Packed:
     """Write the archive, and read it back to check it.
 
     After a failure, this removes the partial file, and raises ``BackupError`` or ``NbdError``.
     """
     yield_to_guests(job.ionice)
-    unfinished, archive = Path(job.unfinished), Path(job.archive)
+    partial, archive = Path(job.unfinished), Path(job.archive)
     try:
         with contextlib.ExitStack() as stack:
-            clients = [stack.enter_context(each.open()) for each in job.disks]
-            with _create_private_file(unfinished) as file:
-                pace = _write(job, clients, file, say)
+            clients = [stack.enter_context(disk.open()) for disk in job.disks]
+            with _create_private_file(partial) as file:
+                pace = _write(job, clients, file, report)
                 file.flush()
                 os.fsync(file.fileno())
                 # Drop the file from the page cache, so that ``_read_back`` reads it from the disk.
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        _read_back(unfinished)
-        size = unfinished.stat().st_size
-        unfinished.rename(archive)
+        _read_back(partial)
+        size = partial.stat().st_size
+        partial.rename(archive)
         durable.sync_folder(archive.parent)
     except OSError as error:
-        unfinished.unlink(missing_ok=True)
+        partial.unlink(missing_ok=True)
         raise BackupError(f"can't write '{archive}': {error.strerror}") from None
     except BaseException:
-        unfinished.unlink(missing_ok=True)
+        partial.unlink(missing_ok=True)
         raise
     return Packed(total=pace.total, zero=min(pace.zero, pace.total), file_bytes=size)
 
 
-def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: SendReport) -> Pace:
+def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, report: SendReport) -> Pace:
     devices = tuple(
         Device(number, disk.device, client.size)
         for number, (disk, client) in enumerate(zip(job.disks, clients, strict=True), 1)
     )
     configs = {name: text.encode() for name, text in job.configs.items()}
     archive = Header(uuid.uuid4().bytes, int(time.time()), configs, devices)
-    pace = Pace(sum(device.size_bytes for device in devices), job.rate_bytes_s, say)
+    pace = Pace(sum(device.size_bytes for device in devices), job.rate_bytes_s, report)
     extents = ExtentWriter(archive.uuid)
     with (
         contextlib.closing(Writeback(job.unfinished)) as writeback,
-        writer_of(job.compress, file, job.threads) as packed,
+        writer_of(job.compress, file, job.threads) as writer,
     ):
-        parts = _Parts(packed, writeback)
+        parts = _Parts(writer, writeback)
         parts.write(header.render(archive))
         for device, client in zip(devices, clients, strict=True):
             _write_disk(device.number, client, extents, parts, pace)
@@ -83,12 +83,12 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, say: SendReport)
 class _Parts:
     """Writes the header and the extents of an archive, and starts their writeback to disk early."""
 
-    def __init__(self, packed: PartWriter, writeback: Writeback) -> None:
-        self._packed = packed
+    def __init__(self, writer: PartWriter, writeback: Writeback) -> None:
+        self._writer = writer
         self._writeback = writeback
 
     def write(self, part: bytes) -> None:
-        self._packed.write(part)
+        self._writer.write(part)
         self._writeback.add(len(part))
 
 
@@ -109,15 +109,15 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     needs. For empty ranges, the call comes before the first read. For a range with data, the call comes right
     after the range has been read.
     """
-    at = 0
-    for first, end in _parts_with_data(client):
-        yield from (None for _ in range(at, first, CLUSTER_BYTES))
-        for at in range(first, end, _READ_BYTES):
-            data = client.read(at, min(_READ_BYTES, end - at))
-            client.forget(at, len(data))
+    offset = 0
+    for start, end in _parts_with_data(client):
+        yield from (None for _ in range(offset, start, CLUSTER_BYTES))
+        for offset in range(start, end, _READ_BYTES):
+            data = client.read(offset, min(_READ_BYTES, end - offset))
+            client.forget(offset, len(data))
             yield from (data[part : part + CLUSTER_BYTES] for part in range(0, len(data), CLUSTER_BYTES))
-        at = end
-    yield from (None for _ in range(at, client.size, CLUSTER_BYTES))
+        offset = end
+    yield from (None for _ in range(offset, client.size, CLUSTER_BYTES))
 
 
 def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
@@ -129,16 +129,16 @@ def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
     for extent in client.extents():
         if not extent.data:
             continue
-        first = extent.offset // CLUSTER_BYTES * CLUSTER_BYTES
+        start = extent.offset // CLUSTER_BYTES * CLUSTER_BYTES
         end = min(-(-(extent.offset + extent.length) // CLUSTER_BYTES) * CLUSTER_BYTES, client.size)
-        if parts and first <= parts[-1][1]:
+        if parts and start <= parts[-1][1]:
             parts[-1] = parts[-1][0], end
         else:
-            parts.append((first, end))
-    at = 0
-    for first, end in (*parts, (client.size, client.size)):
-        client.forget(at, first - at)
-        at = end
+            parts.append((start, end))
+    offset = 0
+    for start, end in (*parts, (client.size, client.size)):
+        client.forget(offset, start - offset)
+        offset = end
     return parts
 
 

@@ -19,7 +19,7 @@ class RawWriter:
             self._file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
             self.size = os.lseek(self._file, 0, os.SEEK_END)
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._write_error(error) from error
 
     def close(self) -> None:
         """Close the disk."""
@@ -32,14 +32,14 @@ class RawWriter:
                 count = os.pwrite(self._file, data, offset)
                 offset, data = offset + count, data[count:]
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._write_error(error) from error
 
     def flush(self) -> None:
         """Make sure that all written data survives a power failure."""
         try:
             os.fsync(self._file)
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._write_error(error) from error
 
-    def _failed(self, error: OSError) -> NbdError:
+    def _write_error(self, error: OSError) -> NbdError:
         return NbdError(f"disk '{self._path}' can't be written: {error.strerror}", self._path)

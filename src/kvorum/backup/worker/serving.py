@@ -1,5 +1,6 @@
-"""Serves an archive's disks over NBD for a live restore, in which the VM runs from the archive. This call
-blocks.
+"""Serves an archive's disks over NBD for a live restore, in which the VM runs from the archive.
+
+The functions block.
 """
 
 from __future__ import annotations
@@ -35,19 +36,19 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
         return self._archive.ranges(self._number, offset, min(length, WINDOW_BYTES))
 
 
-def serve(job: Serve, path: str, say: SendReport) -> Serving:
+def serve(job: Serve, path: str, report: SendReport) -> Serving:
     """Serve the archive's disks until the process is ended. Raises ``BackupError``."""
     with named_errors(path):
         archive = ArchiveWindows(Path(path))
     disks = {device.name: ArchivedDisk(archive, device) for device in archive.header.devices}
-    return serve_disks(job, disks, say)
+    return serve_disks(job, disks, report)
 
 
-def serve_disks(job: Serve, disks: Mapping[str, nbd_server.ReadOnlyDisk], say: SendReport) -> Serving:
+def serve_disks(job: Serve, disks: Mapping[str, nbd_server.ReadOnlyDisk], report: SendReport) -> Serving:
     """Serve disks at the job's socket until the process is ended."""
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(job.socket)
         server.listen()
-        say(Serving())
+        report(Serving())
         nbd_server.serve(server, disks)
     return Serving()

@@ -21,13 +21,13 @@ class Writeback:
     def __init__(self, path: str) -> None:
         """Open the file. Raises ``OSError``."""
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        self._waiting = 0
+        self._pending_bytes = 0
 
     def add(self, size: int) -> None:
         """Record that ``size`` more bytes were written. Raises ``OSError``."""
-        self._waiting += size
-        if self._waiting >= STEP_BYTES:
-            self._waiting = 0
+        self._pending_bytes += size
+        if self._pending_bytes >= STEP_BYTES:
+            self._pending_bytes = 0
             # Linux starts to write back the dirty pages, and drops the clean ones from the page cache.
             os.posix_fadvise(self._file, 0, 0, os.POSIX_FADV_DONTNEED)
 

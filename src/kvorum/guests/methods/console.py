@@ -106,7 +106,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
         secret = password or console["ticket"]
         return await display.relay_vnc(socket, manager, guest, secret, demanded=p.generate_password)
 
-    console = offer(ctx, ConsoleSettings(_path(p.vmid), relay, id=str(p.vmid), greets=False))
+    console = offer(ctx, ConsoleSettings(_path(p.vmid), relay, id=str(p.vmid), handshake=False))
     ca = ctx.store.read(_CA)
     answer = DisplayOffer(
         port=console["port"],

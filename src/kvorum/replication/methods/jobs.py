@@ -139,14 +139,14 @@ async def create(ctx: Context, p: CreateParameters) -> None:
         raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
     if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
         raise ParameterError({"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"})
-    home = owners(store.guests()).get(vmid)
-    if home is None:
+    source = owners(store.guests()).get(vmid)
+    if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
-    if home == p.target:
-        raise ParameterError({"target": f"VM {vmid} is on node '{home}'; choose another target"})
+    if source == p.target:
+        raise ParameterError({"target": f"VM {vmid} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
-    _check_disks(ctx, vmid, home, p.target)
-    settings = {"target": p.target, "source": home, **_settings(p)}
+    _check_disks(ctx, vmid, source, p.target)
+    settings = {"target": p.target, "source": source, **_settings(p)}
     await _write(store, lambda text: changed(text, p.id, settings), ctx.identity.name, "")
 
 
@@ -166,11 +166,11 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     _check_right(ctx, int(p.id.partition("-")[0]))
     job_row(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
-    if wrong := sorted(delete - _REMOVABLE):
-        raise ParameterError({"delete": f"'{wrong[0]}' is not an option that can be removed"})
+    if invalid := sorted(delete - _REMOVABLE):
+        raise ParameterError({"delete": f"'{invalid[0]}' is not an option that can be removed"})
     settings = _settings(p)
-    if both := sorted(delete & settings.keys()):
-        raise ParameterError({both[0]: f"can't delete '{both[0]}' and set it at the same time"})
+    if conflicts := sorted(delete & settings.keys()):
+        raise ParameterError({conflicts[0]: f"can't delete '{conflicts[0]}' and set it at the same time"})
     if p.disable is False:
         delete.add("disable")
     edit = lambda text: changed(text, p.id, settings, tuple(delete))  # noqa: E731
@@ -197,7 +197,7 @@ async def delete(ctx: Context, p: DeleteParameters) -> None:
 
 def rows(store: Store) -> list[Row]:
     """Returns all jobs as rows of the API."""
-    file, found = store.read(FILE), []
+    file, result = store.read(FILE), []
     for section in sections.parse(file.text) if file else ():
         guest, _, number = section.id.partition("-")
         if not (guest.isdigit() and number.isdigit()):
@@ -209,8 +209,8 @@ def rows(store: Store) -> list[Row]:
             row["rate"] = _number(section.options["rate"])
         if "points" in section.options:
             row["points"] = _number(section.options["points"])
-        found.append(row)
-    return found
+        result.append(row)
+    return result
 
 
 def job_row(ctx: Context, id: str) -> Row:
@@ -233,14 +233,14 @@ def _number(text: str) -> float | str:
 
 
 def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
-    given = {
+    values = {
         "schedule": p.schedule,
         "comment": p.comment,
         "source": p.source,
         "remove_job": p.remove_job,
         "boot-test": p.boot_test,
     }
-    settings = {key: value for key, value in given.items() if value}
+    settings = {key: value for key, value in values.items() if value}
     if p.rate is not None:
         settings["rate"] = f"{p.rate:g}"
     if p.points is not None:
@@ -252,9 +252,9 @@ def _check_right(ctx: Context, vmid: int) -> None:
     ctx.require(f"/vms/{vmid}", "VM.Replicate")
 
 
-def _check_disks(ctx: Context, vmid: int, home: str, target: str) -> None:
+def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
     """Raise ``KvorumError`` if the guest has no disk to replicate, or the target can't store one of them."""
-    file, storages = ctx.store.read(config_path(home, vmid)), ctx.service(Storages)
+    file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
     disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
     if not disks:
         raise KvorumError(

@@ -64,8 +64,8 @@ async def points(ctx: Context, p: ReplicationId) -> list[Row]:
     """
     job = _job(ctx, p.id)
     path = f"/kvorum/nodes/{job.target}/replica/{job.id}/points"
-    found = await ctx.service(Peers).call(job.target, "POST", path, timeout=LIST_S)
-    return found if isinstance(found, list) else []
+    rows = await ctx.service(Peers).call(job.target, "POST", path, timeout=LIST_S)
+    return rows if isinstance(rows, list) else []
 
 
 @method(

@@ -35,7 +35,7 @@ class CompleteParameters(ReplicaPath):
     at: float
     config: str
     sent: int = Field(0, ge=0)
-    beside: str = Field("", max_length=16)
+    beside: str = Field("", max_length=16)  # the id of a restore point that must not expire in this run
 
 
 class PointParameters(ReplicaPath):
@@ -54,8 +54,8 @@ async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
     """Return the record of a job's replica on this node, if there is one."""
     receiver = ctx.service(Receiver)
     async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
-        found = await receiver.replicas.current(p.id)
-    return None if found is None else dict(msgspec.to_builtins(found))
+        replica = await receiver.replicas.current(p.id)
+    return None if replica is None else dict(msgspec.to_builtins(replica))
 
 
 @method("POST", f"{_PATH}/points", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -71,12 +71,12 @@ def point_rows(replica: Replica | None) -> list[dict[str, object]]:
     sizes = space(replica)
     return [
         {
-            "point": each.id,
-            "time": int(each.at),
-            "size": sizes[each.id],
-            "disks": " ".join(each.disks),
+            "point": point.id,
+            "time": int(point.at),
+            "size": sizes[point.id],
+            "disks": " ".join(point.disks),
         }
-        for each in reversed(replica.points)
+        for point in reversed(replica.points)
     ]
 
 

@@ -71,13 +71,13 @@ class LogParameters(NodeJob):
 async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
     """List status of all replication jobs on this node."""
     owner_of, runner = owners(ctx.store.guests()), ctx.services.find(Runner)
-    tested = read_results(ctx.store)
+    test_results = read_results(ctx.store)
     return [
         {
             **row,
             "vmtype": "qemu",
             **(runner.status(str(row["id"])) if runner else {}),
-            **_boot_test_fields(tested.get(str(row["id"]))),
+            **_boot_test_fields(test_results.get(str(row["id"]))),
         }
         for row in rows(ctx.store)
         if owner_of.get(int(str(row["guest"]))) == p.node
@@ -151,17 +151,17 @@ async def run(ctx: Context, p: NodeJob) -> Work:
 )
 async def replicas(ctx: Context, p: NodePath) -> list[Row]:
     """List the replicas that this node keeps, with the time of their newest restore point."""
-    found = await asyncio.to_thread(ctx.service(Receiver).replicas.all)
+    records = await asyncio.to_thread(ctx.service(Receiver).replicas.all)
     return [
         {
-            "id": each.job,
-            "guest": each.vmid,
-            "source": each.source,
-            "points": len(each.points),
-            "newest": int(each.newest.at) if each.newest else 0,
+            "id": replica.job,
+            "guest": replica.vmid,
+            "source": replica.source,
+            "points": len(replica.points),
+            "newest": int(replica.newest.at) if replica.newest else 0,
         }
-        for each in found
-        if ctx.allowed(f"/vms/{each.vmid}", "VM.Audit")
+        for replica in records
+        if ctx.allowed(f"/vms/{replica.vmid}", "VM.Audit")
     ]
 
 
@@ -208,8 +208,8 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
     """Test whether the newest restore point on this node boots. The test VM has no network."""
     _check_right(ctx, job_row(ctx, p.id))
     tests = ctx.service(BootTests)
-    if why := await tests.memory_error(p.id):
-        raise ReplicationError(f"not enough resources for a boot test: {why}")
+    if reason := await tests.memory_error(p.id):
+        raise ReplicationError(f"not enough resources for a boot test: {reason}")
 
     async def work(log: TaskLog) -> None:
         result = await tests.test(p.id, log)

@@ -30,46 +30,46 @@ class BackupReporter:
         self._notifier = notifier
         self._defaults = defaults
 
-    async def record_success(self, vmid: int, began: float) -> None:
+    async def record_success(self, vmid: int, start_time: float) -> None:
         """Record a guest's successful backup in backup-state.json.
 
-        ``began`` is the time at which the backup started, in Unix seconds.
+        ``start_time`` is the time at which the backup started, in Unix seconds.
         """
 
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
-            known = decode(file.data) if file is not None else {}
-            known[vmid] = replace(known.get(vmid, BackupState()), good=began)
-            return [Write(FILE, encode(known))], [Expect.as_read(FILE, file)], None
+            states = decode(file.data) if file is not None else {}
+            states[vmid] = replace(states.get(vmid, BackupState()), good=start_time)
+            return [Write(FILE, encode(states))], [Expect.as_read(FILE, file)], None
 
         try:
             await transact_with_retry(self._store, plan, who="root@pam")
         except KvorumError as error:
             log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
 
-    async def notify_not_started(self, job: Section, why: str) -> None:
+    async def notify_not_started(self, job: Section, reason: str) -> None:
         """Notify the recipients of a backup job that the job could not start.
 
-        ``why`` is the error message.
+        ``reason`` is the error message.
         """
         try:
             defaults = await asyncio.to_thread(self._defaults.read)
         except KvorumError:  # an invalid vzdump.conf may be the reason why the job could not start
             defaults = {}
         recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
-        await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", why)
+        await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", reason)
 
     async def notify_ended(
-        self, recipients: Recipients, results: Sequence[Result], command: str, why: str
+        self, recipients: Recipients, results: Sequence[Result], command: str, reason: str
     ) -> None:
         """Notify the recipients that a job has ended.
 
-        ``why`` is the error message if the job as a whole failed, else empty. The failures of individual
+        ``reason`` is the error message if the job as a whole failed, else empty. The failures of individual
         guests are in ``results``.
         """
-        told = event(results, command, self._store.node, recipients.job_id, why)
-        way = recipients.delivery_method(told.severity == "error")
-        if way == "mail":
-            await self._notifier.mail(told, recipients.mailto)
-        elif way == "matchers":
-            await self._notifier.notify(told)
+        notification = event(results, command, self._store.node, recipients.job_id, reason)
+        delivery = recipients.delivery_method(notification.severity == "error")
+        if delivery == "mail":
+            await self._notifier.mail(notification, recipients.mailto)
+        elif delivery == "matchers":
+            await self._notifier.notify(notification)
