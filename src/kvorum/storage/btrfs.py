@@ -38,6 +38,7 @@ class BtrfsStorage(DirectoryStorage):
 
     type = "btrfs"
     keys = (*FOLDER_KEYS, "nocow")
+    boolean_keys = (*DirectoryStorage.boolean_keys, "nocow")
 
     @property
     def capabilities(self) -> Capabilities:

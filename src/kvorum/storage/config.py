@@ -26,13 +26,14 @@ CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "im
 
 _COMMON = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
-BOOLEANS = ("shared", "disable", "mkdir", "create-base-path", "create-subdirs", "nocow", "sparse")
+BOOLEANS = frozenset({"shared", "disable"}).union(*(kind.boolean_keys for kind in KINDS.values()))
 OTHER_BOOLEANS = (
     "fuse", "krbd", "nowritecache", "saferemove", "skip-cert-verification", "snapshot-as-volume-chain",
     "tagged_only",
 )  # fmt: skip
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
-NUMBERS = ("max-protected-backups", "maxfiles", "port", "saferemove-stepsize")
+NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(*(kind.number_keys for kind in KINDS.values()))
+"""The settings that the API returns as integers. The two named here belong to unsupported kinds."""
 _IGNORED_SETTINGS = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",
@@ -53,25 +54,21 @@ Only settings that have the same syntax in every kind of storage are listed.
 
 
 _TYPES = frozenset(KINDS) | {
-    "cephfs", "cifs", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin", "nfs", "pbs", "rbd",
-    "zfs",
+    "cephfs", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin", "pbs", "rbd", "zfs",
 }  # fmt: skip
 """The storage types that may appear in storage.cfg, including those that Kvorum does not support."""
-_KEYS = frozenset({
-    "authsupported", "base", "blocksize", "bwlimit", "comstar_hg", "comstar_tg", "content",
-    "content-dirs", "create-base-path", "create-subdirs", "data-pool", "datastore", "disable", "domain",
-    "encryption-key", "export", "fingerprint", "format", "fs-name", "fuse", "is_mountpoint",
-    "iscsiprovider", "keyring", "krbd", "lio_tpg", "master-pubkey", "max-protected-backups", "maxfiles",
-    "mkdir", "monhost", "mountpoint", "namespace", "nocow", "nodes", "nowritecache", "options",
-    "password", "path", "pool", "port", "portal", "preallocation", "prune-backups", "repository",
-    "saferemove", "saferemove-stepsize", "saferemove_throughput", "server", "share", "shared",
-    "skip-cert-verification", "smbversion", "snapshot-as-volume-chain", "sparse", "subdir",
-    "tagged_only", "target", "thinpool", "username", "vgname", "zfs-base-path",
+_FOREIGN_KEYS = frozenset({
+    "authsupported", "base", "comstar_hg", "comstar_tg", "data-pool", "datastore", "encryption-key",
+    "fingerprint", "fs-name", "fuse", "iscsiprovider", "keyring", "krbd", "lio_tpg", "master-pubkey",
+    "monhost", "namespace", "nowritecache", "password", "port", "portal", "saferemove",
+    "saferemove-stepsize", "saferemove_throughput", "skip-cert-verification", "tagged_only", "target",
+    "thinpool", "vgname", "zfs-base-path",
 })  # fmt: skip
+"""The settings that other products write to storage.cfg, and that no supported kind has."""
+_KEYS = _FOREIGN_KEYS.union(_COMMON, *(kind.keys for kind in KINDS.values()))
 """The names of all known storage settings, including those of unsupported storage types.
 
-The names are the parameters of `POST /storage`. A line that begins with one of them is never read as a
-section header.
+A line that begins with one of these names is never read as a section header.
 """
 
 

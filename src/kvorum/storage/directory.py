@@ -73,6 +73,8 @@ class DirectoryStorage(DiskStorage):
     type = "dir"
     keys: ClassVar[tuple[str, ...]] = (*FOLDER_KEYS, "shared", "snapshot-as-volume-chain")
     holds = ("images", "rootdir", *_FOLDERS)
+    boolean_keys: ClassVar[tuple[str, ...]] = ("mkdir", "create-base-path", "create-subdirs")
+    number_keys = ("maxfiles", "max-protected-backups")
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

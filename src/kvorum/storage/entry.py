@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import builtins
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from kvorum.core import property_string
 from kvorum.core.sections import Section
 
-NETWORK_TYPES = frozenset(("cifs", "nfs"))
-"""The storage types on file servers. They are always shared, and by default mounted below ``MOUNTS``."""
-MOUNTS = "/mnt/pve"
+if TYPE_CHECKING:
+    from kvorum.storage.kind import StorageKind
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +36,18 @@ class StorageEntry:
     """
 
     @property
+    def kind(self) -> builtins.type[StorageKind]:
+        """The class that declares the facts about this type of storage, such as its default content.
+
+        For an unsupported type, this is the abstract ``StorageKind``, which has the defaults.
+        """
+        # These modules import this one, so they can't be imported at the top.
+        from kvorum.storage.kind import StorageKind
+        from kvorum.storage.kinds import KINDS
+
+        return KINDS.get(self.type, StorageKind)
+
+    @property
     def line(self) -> int:
         """The line in storage.cfg where the section begins, or 0 if the storage is not in the file yet."""
         return self.section.line if self.section else 0
@@ -42,13 +55,12 @@ class StorageEntry:
     @property
     def path(self) -> str:
         """The storage's directory or mount point, or "" if it has none."""
-        return self.options.get("path", f"{MOUNTS}/{self.id}" if self.type in NETWORK_TYPES else "")
+        return self.options.get("path", self.kind.default_path(self))
 
     @property
     def content(self) -> tuple[str, ...]:
-        """The allowed types of content, sorted. The default is ``images,rootdir``; for restic, ``backup``."""
-        default = "backup" if self.type == "restic" else "images,rootdir"
-        return tuple(sorted(words(self.options.get("content", default))))
+        """The allowed types of content, sorted. The default depends on the kind."""
+        return tuple(sorted(words(self.options.get("content", self.kind.default_content))))
 
     @property
     def nodes(self) -> frozenset[str]:
@@ -58,8 +70,7 @@ class StorageEntry:
     @property
     def shared(self) -> bool:
         """Whether all nodes with this storage see the same data."""
-        on_server = self.type in NETWORK_TYPES or not self.options.get("repository", "/").startswith("/")
-        return on_server or is_on(self.options.get("shared"))
+        return self.kind.is_on_server(self) or is_on(self.options.get("shared"))
 
     @property
     def disabled(self) -> bool:

@@ -11,12 +11,12 @@ import asyncio
 import os
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
-from typing import Any, ClassVar, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -25,6 +25,9 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
 from kvorum.storage.ova import Part
+
+if TYPE_CHECKING:
+    from kvorum.storage.network.mounts import Mounts
 
 T = TypeVar("T")
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]
@@ -169,8 +172,28 @@ class InvalidSetting(NamedTuple):
     allowed: str
 
 
+@dataclass(frozen=True, slots=True)
+class NodeResources:
+    """The things that this node provides to its storages when it opens them."""
+
+    password: Callable[[str, str], str]
+    """Returns a stored secret, or "" if it is not set. The arguments are the storage's id and the setting."""
+    state_dir: Path
+    """The local directory in which this node keeps its own state."""
+    mounts: Mounts
+    cache: dict[str, object] = field(default_factory=dict)
+    """Maps a storage's id to an object that its kind reuses between calls, such as a connection.
+
+    When a kind replaces this object, the node forgets the storage's last known status.
+    """
+
+
 class StorageKind(ABC):
-    """One storage on this node."""
+    """One storage on this node.
+
+    The class attributes and class methods declare the facts about a kind, so that no other module has to know
+    the kind's name.
+    """
 
     type: ClassVar[str]
     """The name of the kind in storage.cfg."""
@@ -178,11 +201,51 @@ class StorageKind(ABC):
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     holds: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
+    default_content: ClassVar[str] = "images,rootdir"
+    """The value of the setting ``content`` if storage.cfg has none."""
+    boolean_keys: ClassVar[tuple[str, ...]] = ()
+    """The settings in ``keys`` that are booleans."""
+    number_keys: ClassVar[tuple[str, ...]] = ()
+    """The settings in ``keys`` that the API returns as integers."""
+    fixed_keys: ClassVar[tuple[str, ...]] = ()
+    """The settings in ``keys`` that can't be changed later, because they identify the storage's data."""
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
+    """Maps each secret that the kind takes (see ``passwords.SECRETS``) to the settings that the secret needs.
+
+    For example, ``{"password": ("username",)}`` allows a password only together with a user name.
+    """
+    encrypted: ClassVar[bool] = False
+    """Whether the secret ``password`` encrypts the storage's backups. Such a storage must have a password."""
+
+    @classmethod
+    def default_path(cls, entry: StorageEntry) -> str:
+        """Returns the value of the setting ``path`` if storage.cfg has none, or "" if there is no default."""
+        return ""
+
+    @classmethod
+    def is_on_server(cls, entry: StorageEntry) -> bool:
+        """Returns whether the data is on a server. Such a storage is shared, even without ``shared 1``."""
+        return False
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         """Checks the settings specific to this kind; returns the first error or ``None``. Does no I/O."""
         return None
+
+    @classmethod
+    def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
+        """Returns the storage for a valid entry, without accessing the storage. Raises ``StorageError``."""
+        return cls(entry)
+
+    @classmethod
+    async def try_secrets(
+        cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
+    ) -> None:
+        """Check that new secrets open the storage, before they are saved. Raises ``StorageError``.
+
+        ``is_new`` means that the storage is being added. By default, nothing is checked.
+        """
+        return
 
     def __init__(self, entry: StorageEntry) -> None:
         self.entry = entry

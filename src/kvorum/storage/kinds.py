@@ -1,7 +1,7 @@
 """Lists the supported kinds of storage, by their names in storage.cfg.
 
 Each class describes its own capabilities, settings and types of content. To add a kind, add its class to
-``KINDS`` and its new settings to ``storage.config``. "How to add" in CONTRIBUTING.md lists all steps.
+``KINDS``. "How to add" in CONTRIBUTING.md lists all steps.
 """
 
 from __future__ import annotations

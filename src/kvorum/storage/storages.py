@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from kvorum.core.errors import Conflict
@@ -15,16 +16,12 @@ from kvorum.storage import ova
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.kind import StorageKind, StorageStatus, Volume
+from kvorum.storage.kind import NodeResources, StorageKind, StorageStatus, Volume
 from kvorum.storage.kinds import KINDS
-from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mounts
 from kvorum.storage.ova import Part
-from kvorum.storage.passwords import SECRETS, password_of
+from kvorum.storage.passwords import password_of
 from kvorum.storage.probe import Probe, ProbeResult
-from kvorum.storage.restic.reader import CatalogReader
-from kvorum.storage.restic.repository import Repository
-from kvorum.storage.restic.storage import ResticStorage
 from kvorum.store import Expect, Operation, Store, Write, expect_digest
 
 STATUS_DEADLINE_S = 2.0
@@ -51,7 +48,7 @@ class Storages:
         self._probes: dict[StorageEntryKey, Probe[StorageStatus]] = {}
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         self._mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
-        self._readers: dict[str, CatalogReader] = {}
+        self._resources = NodeResources(partial(password_of, store), paths.state, self._mounts)
         self._releasing = Probe("the mounts", self._release)
 
     @property
@@ -98,35 +95,19 @@ class Storages:
                 f"{FILE}{f' line {entry.line}' if entry.line else ''}: storage '{entry.id}' has the type "
                 f"'{entry.type}', which is not supported here; supported: {', '.join(sorted(KINDS))}"
             )
-        if kind is ResticStorage:
-            repository = self._repository(entry, {})
-            if entry.id not in self._readers or self._readers[entry.id].repository != repository:
-                self._readers[entry.id] = CatalogReader(repository)
-                self._probes = {key: probe for key, probe in self._probes.items() if key[0] != entry.id}
-            return ResticStorage(entry, self._readers[entry.id])
-        return kind(entry, self._mounts) if issubclass(kind, NetworkStorage) else kind(entry)
+        cached = self._resources.cache.get(entry.id)
+        storage = kind.open(entry, self._resources)
+        if self._resources.cache.get(entry.id) is not cached:  # the probes still use the replaced object
+            self._probes = {key: probe for key, probe in self._probes.items() if key[0] != entry.id}
+        return storage
 
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
-        """Check that new passwords open a restic repository, before they replace the stored ones.
+        """Check that new passwords open a storage, before they replace the stored ones.
 
-        With ``is_new``, creates the repository if it is missing. Does nothing for other kinds of storage.
-        Raises ``StorageError``.
+        Does nothing if this node does not use the storage. See ``StorageKind.try_secrets``.
         """
-        if entry.type == ResticStorage.type and secrets and entry.available_on(self._store.node):
-            await ResticStorage(entry, CatalogReader(self._repository(entry, secrets))).connect(create=is_new)
-
-    def _repository(self, entry: StorageEntry, new: Mapping[str, str]) -> Repository:
-        secrets = {each: new.get(each) or password_of(self._store, entry.id, each) for each in SECRETS}
-        if not secrets["password"]:
-            raise StorageError(f"storage '{entry.id}' has no password; run 'pvesm set {entry.id} --password'")
-        return Repository(
-            storage=entry.id,
-            address=entry.options["repository"],
-            password=secrets["password"],
-            username=entry.options.get("username", ""),
-            server_password=secrets["server-password"],
-            folder=str(self._paths.state / "restic"),
-        )
+        if secrets and entry.available_on(self._store.node):
+            await entry.kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
 
     def kinds(self) -> tuple[str, ...]:
         """Returns the supported kinds of storage."""

@@ -66,6 +66,7 @@ class ZfsPoolStorage(DiskStorage):
     type = "zfspool"
     keys = ("pool", "sparse", "blocksize", "mountpoint")
     holds = ("images", "rootdir")
+    boolean_keys = ("sparse",)
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

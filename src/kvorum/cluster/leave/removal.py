@@ -150,7 +150,7 @@ def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) ->
         if entry.id in kept:
             continue
         secrets = list(SECRETS)
-        if entry.type == "restic" and password_of(store, entry.id):
+        if entry.kind.encrypted and password_of(store, entry.id):
             secrets.remove("password")
             notes.append(
                 f"the password of storage '{entry.id}' stays in /etc/pve/priv/storage, because its backups "

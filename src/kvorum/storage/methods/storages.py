@@ -29,6 +29,7 @@ from kvorum.interface import (
 from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds import KINDS
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,
@@ -42,9 +43,8 @@ from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
-_FIXED = frozenset({"path", "repository", "type"})
-"""The settings that can't be changed later, because they identify the storage's data."""
-_UNENCRYPTED = "a restic storage needs a password, which encrypts its backups; keep a copy in a safe place"
+_FIXED = frozenset({"path", "type"})
+"""The settings that can't be changed later on any storage. A kind can add more in ``fixed_keys``."""
 
 
 class IndexParameters(Parameters):
@@ -154,8 +154,8 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
         options.setdefault("path", path)
     entry, old = StorageEntry(p.type, p.storage, options), storages.config()
     changed, also = old.add(entry), _secret_operations(entry, p.secrets())
-    if entry.type == "restic" and not p.password:
-        raise ParameterError({"password": _UNENCRYPTED})
+    if entry.kind.encrypted and not p.password:
+        raise _missing_password_error(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
     await storages.change(changed, old, who=ctx.identity.name, also=also)
     return {"storage": p.storage, "type": p.type}
@@ -186,14 +186,14 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     given = p.options(frozenset({"delete", "digest"}))
     changes = {key: value for key, value in given.items() if value}
     delete = (*split_list(p.delete or ""), *(key for key in given if not given[key]))
-    if fixed := sorted(_FIXED & {*changes, *delete}):
+    if fixed := sorted(_FIXED.union(old.get(p.storage).kind.fixed_keys) & {*changes, *delete}):
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if both := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
     changed = old.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
     entry = changed.get(p.storage)
-    if entry.type == "restic" and ("password" in delete or p.password == ""):
-        raise ParameterError({"password": _UNENCRYPTED})
+    if entry.kind.encrypted and ("password" in delete or p.password == ""):
+        raise _missing_password_error(entry)
     also = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
     also += _secret_operations(entry, p.secrets())
     await storages.try_secrets(entry, p.secrets(), is_new=False)
@@ -256,16 +256,30 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
 
 def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
     """Returns the store operations that save new secrets. Raises ``ParameterError``."""
-    has_user = bool(entry.options.get("username"))
-    if "password" in secrets and not (entry.type == "restic" or (entry.type == "cifs" and has_user)):
-        raise ParameterError(
-            {"password": "only a cifs storage with a 'username' and a restic storage can have a password"}
-        )
-    if "server-password" in secrets and not (entry.type == "restic" and has_user):
-        raise ParameterError({"server-password": "only a restic storage with a 'username' can have one"})
+    for name in secrets:
+        required_keys = entry.kind.secrets.get(name)
+        if required_keys is None or not all(entry.options.get(key) for key in required_keys):
+            raise _unexpected_secret_error(name)
     if wrong := [name for name, text in secrets.items() if not text.isprintable()]:
         raise ParameterError(dict.fromkeys(wrong, "it contains a control character"))
     return [each for name, text in secrets.items() for each in put_password(entry.id, text, name)]
+
+
+def _unexpected_secret_error(name: str) -> ParameterError:
+    """Returns the error for a secret that a storage does not take. The message lists the kinds that do."""
+    storages = [
+        " with ".join((f"a {kind.type} storage", *(f"a '{key}'" for key in kind.secrets[name])))
+        for kind in KINDS.values()
+        if name in kind.secrets
+    ]
+    return ParameterError({name: f"only {' and '.join(storages)} can have a {name}"})
+
+
+def _missing_password_error(entry: StorageEntry) -> ParameterError:
+    hint = "keep a copy in a safe place"
+    return ParameterError(
+        {"password": f"a {entry.type} storage needs a password, which encrypts its backups; {hint}"}
+    )
 
 
 def _formats(storages: Storages, entry: StorageEntry) -> Row:
@@ -286,9 +300,13 @@ def _formats(storages: Storages, entry: StorageEntry) -> Row:
 def _row(ctx: Context, entry: StorageEntry) -> Row:
     file = ctx.store.read(FILE)
     row: Row = {"storage": entry.id, "type": entry.type, **entry.options}
-    row |= {key: is_on(entry.options[key]) for key in (*BOOLEANS, *OTHER_BOOLEANS) if key in entry.options}
     row |= {
-        key: int(text) for key in NUMBERS if re.fullmatch(r"-?[0-9]+", text := entry.options.get(key, ""))
+        key: is_on(entry.options[key]) for key in entry.options if key in BOOLEANS or key in OTHER_BOOLEANS
+    }
+    row |= {
+        key: int(text)
+        for key, text in entry.options.items()
+        if key in NUMBERS and re.fullmatch(r"-?[0-9]+", text)
     }
     row["content"] = ",".join(entry.content)
     return {**row, "digest": file.digest} if file else row

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import ClassVar
 
@@ -35,6 +36,7 @@ class CifsStorage(NetworkStorage):
         "server", "share", "username", "domain", "smbversion", "subdir", "options", *FOLDER_KEYS, "shared",
         "snapshot-as-volume-chain",
     )  # fmt: skip
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": ("username",)}
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

@@ -14,7 +14,7 @@ from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import silence
@@ -22,13 +22,23 @@ from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import OnReserve, Source, StorageStatus, Verification, Volume, ignore_reservation
+from kvorum.storage.kind import (
+    NodeResources,
+    OnReserve,
+    Source,
+    StorageStatus,
+    Verification,
+    Volume,
+    ignore_reservation,
+)
 from kvorum.storage.network import client
 from kvorum.storage.network.mounts import Mount, Mounts
 from kvorum.storage.network.worker import Call
 from kvorum.storage.ova import Part
 from kvorum.storage.probe import Probe
 
+MOUNTS = "/mnt/pve"
+"""The directory below which network storages are mounted by default."""
 CHECK_DEADLINE_S = 12.0
 """How long a storage operation waits for the storage to be mounted and for its server to answer.
 
@@ -42,6 +52,18 @@ T = TypeVar("T")
 
 class NetworkStorage(DirectoryStorage):
     """A storage in a directory on a file server."""
+
+    @classmethod
+    def default_path(cls, entry: StorageEntry) -> str:
+        return f"{MOUNTS}/{entry.id}"
+
+    @classmethod
+    def is_on_server(cls, entry: StorageEntry) -> bool:
+        return True
+
+    @classmethod
+    def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
+        return cls(entry, resources.mounts)
 
     def __init__(self, entry: StorageEntry, mounts: Mounts | None = None) -> None:
         super().__init__(entry)

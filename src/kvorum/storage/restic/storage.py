@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 import msgspec
 
@@ -18,6 +18,7 @@ from kvorum.storage.images import Progress
 from kvorum.storage.kind import (
     Capabilities,
     InvalidSetting,
+    NodeResources,
     OnReserve,
     StorageKind,
     StorageStatus,
@@ -32,6 +33,7 @@ from kvorum.storage.restic.reader import CatalogReader
 from kvorum.storage.restic.repository import (
     LOCK_RETRY_S,
     LOCK_WAIT_S,
+    Repository,
     RepositoryLocked,
     RepositoryMissing,
     Snapshot,
@@ -60,6 +62,14 @@ class ResticStorage(StorageKind):
     type = "restic"
     keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
     holds = ("backup",)
+    default_content = "backup"
+    fixed_keys = ("repository",)
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": (), "server-password": ("username",)}
+    encrypted = True
+
+    @classmethod
+    def is_on_server(cls, entry: StorageEntry) -> bool:
+        return not entry.options.get("repository", "/").startswith("/")
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
@@ -75,6 +85,21 @@ class ResticStorage(StorageKind):
         except ValueError as error:
             return InvalidSetting("prune-backups", str(error), "rules such as keep-daily=7,keep-weekly=4")
         return None
+
+    @classmethod
+    def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
+        repository = _repository(entry, resources, {})
+        reader = resources.cache.get(entry.id)
+        if not isinstance(reader, CatalogReader) or reader.repository != repository:
+            reader = resources.cache[entry.id] = CatalogReader(repository)
+        return cls(entry, reader)
+
+    @classmethod
+    async def try_secrets(
+        cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
+    ) -> None:
+        """Check that new passwords open the repository. With ``is_new``, create a missing repository."""
+        await cls(entry, CatalogReader(_repository(entry, resources, secrets))).connect(create=is_new)
 
     def __init__(self, entry: StorageEntry, reader: CatalogReader) -> None:
         super().__init__(entry)
@@ -300,6 +325,23 @@ class ResticStorage(StorageKind):
             except StorageError:
                 failed += 1
         return self.timeout_message
+
+
+def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapping[str, str]) -> Repository:
+    """Returns a storage's repository. The passwords in ``new_secrets`` override the stored ones."""
+    secrets = {
+        name: new_secrets.get(name) or resources.password(entry.id, name) for name in ResticStorage.secrets
+    }
+    if not secrets["password"]:
+        raise StorageError(f"storage '{entry.id}' has no password; run 'pvesm set {entry.id} --password'")
+    return Repository(
+        storage=entry.id,
+        address=entry.options["repository"],
+        password=secrets["password"],
+        username=entry.options.get("username", ""),
+        server_password=secrets["server-password"],
+        folder=str(resources.state_dir / "restic"),
+    )
 
 
 def _change(backup: Backup, **fields: object) -> Record:
