@@ -180,7 +180,8 @@ def _check_addresses(file: Interfaces, name: str) -> None:
     """
     for family, suffix in (("inet", ""), ("inet6", "6")):
         stanzas = [block for block in file.stanzas(name) if block.family == family]
-        addresses = [address for block in stanzas for address in _addresses(block)]
+        by_stanza = [_addresses(block) for block in stanzas]
+        addresses = [address for stanza_addresses in by_stanza for address in stanza_addresses]
         for address in addresses:
             network = address.network
             if not _is_point_to_point(address) and (
@@ -190,9 +191,9 @@ def _check_addresses(file: Interfaces, name: str) -> None:
                 raise ParameterError(
                     {f"cidr{suffix}": f"'{address}' is not a host address in its network {network}"}
                 )
-        for block in stanzas:
+        for block, stanza_addresses in zip(stanzas, by_stanza, strict=True):
             gateway = {key_of(key): value for key, value in block.options}.get("gateway")
-            if gateway and _addresses(block):
+            if gateway and stanza_addresses:
                 _check_gateway(gateway, addresses, f"gateway{suffix}")
 
 
