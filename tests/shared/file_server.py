@@ -6,7 +6,7 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
 
 class FileServer:
@@ -30,13 +30,13 @@ class FileServer:
         self,
         command: Sequence[str],
         deadline_s: float,
-        given: str = "",
-        settings: Mapping[str, str] | None = None,
+        stdin: str = "",
+        environment: Mapping[str, str] | None = None,
     ) -> str:
         self.calls.append(tuple(command))
-        if given:
-            assert settings == {"PASSWD_FD": "0"}
-            self.given.append(given)
+        if stdin:
+            assert environment == {"PASSWD_FD": "0"}
+            self.given.append(stdin)
         program = command[0]
         if program == "umount":
             if self.in_use and "--lazy" not in command:
@@ -46,7 +46,7 @@ class FileServer:
             self.stale = False
             return ""
         if not self.answers:
-            raise ProgramSilent(f"'{program}' did not end")
+            raise ProgramTimedOut(f"'{program}' did not end")
         if program == "stat":
             if said := self.says or ("Stale file handle" if self.stale else ""):
                 raise ProgramFailed(f"stat: cannot read '{command[-1]}': {said}")

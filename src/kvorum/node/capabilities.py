@@ -26,6 +26,6 @@ _MACHINE = re.compile(r"pc-(?P<type>q35|i440fx)-(?P<version>\d+(?:\.\d+)+)")
 
 def machine_rows(types: Iterable[str]) -> list[dict[str, object]]:
     """Returns the versioned machine types, newest first."""
-    found = [match for name in types if (match := _MACHINE.fullmatch(name))]
-    found.sort(key=lambda match: tuple(map(int, match["version"].split("."))), reverse=True)
-    return [{"id": match[0], "type": match["type"], "version": match["version"]} for match in found]
+    matches = [match for name in types if (match := _MACHINE.fullmatch(name))]
+    matches.sort(key=lambda match: tuple(map(int, match["version"].split("."))), reverse=True)
+    return [{"id": match[0], "type": match["type"], "version": match["version"]} for match in matches]

@@ -31,7 +31,7 @@ def row(filename: str, pem: bytes) -> dict[str, object]:
         "issuer": _name(certificate.issuer),
         "notbefore": int(certificate.not_valid_before_utc.timestamp()),
         "notafter": int(certificate.not_valid_after_utc.timestamp()),
-        "public-key-type": _kind(key),
+        "public-key-type": _key_type(key),
         "public-key-bits": getattr(key, "key_size", 0),
     }
 
@@ -43,11 +43,13 @@ def check_pair(chain: bytes, key: bytes) -> None:
     except ValueError:
         raise ParameterError({"certificates": "contains no certificate in PEM form"}) from None
     try:
-        private = serialization.load_pem_private_key(key, None)
+        private_key = serialization.load_pem_private_key(key, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise ParameterError({"key": "is not a private key in PEM form without a passphrase"}) from None
-    form = (serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-    if certificates[0].public_key().public_bytes(*form) != private.public_key().public_bytes(*form):
+    key_format = (serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    if certificates[0].public_key().public_bytes(*key_format) != private_key.public_key().public_bytes(
+        *key_format
+    ):
         raise ParameterError({"key": "does not belong to the first certificate"})
 
 
@@ -56,6 +58,6 @@ def _name(name: x509.Name) -> str:
     return "".join(parts)
 
 
-def _kind(key: object) -> str:
+def _key_type(key: object) -> str:
     name = type(key).__name__.removesuffix("PublicKey")
     return {"RSA": "rsaEncryption", "EllipticCurve": "id-ecPublicKey", "EC": "id-ecPublicKey"}.get(name, name)

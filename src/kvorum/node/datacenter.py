@@ -126,21 +126,21 @@ def value_pattern(key: str) -> str:
 def problems(text: str) -> tuple[Problem, ...]:
     """Returns the errors in a datacenter.cfg. An invalid option does not affect the others."""
     file = OptionsFile.parse(text)
-    found = list(file.problems)
-    known = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
+    errors = list(file.problems)
+    known_keys = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
     for key, value in file.values.items():
         cause = ""
-        if key not in known:
-            near = difflib.get_close_matches(key, known, 1)
-            cause = f"'{key}' is not an option" + (f"; write '{near[0]}'" if near else "")
+        if key not in known_keys:
+            similar = difflib.get_close_matches(key, known_keys, 1)
+            cause = f"'{key}' is not an option" + (f"; write '{similar[0]}'" if similar else "")
         elif key not in _FREE_FORM and value:
             try:
                 check(key, value)
             except ValueError as error:
                 cause = str(error) if key in str(error) else f"{key}: {error}"
         if cause:
-            found.append(Problem(file.line_of(key), visible(cause)))
-    return tuple(sorted(found, key=lambda problem: problem.line))
+            errors.append(Problem(file.line_of(key), visible(cause)))
+    return tuple(sorted(errors, key=lambda problem: problem.line))
 
 
 def next_id_range(text: str) -> tuple[int, int]:
@@ -198,18 +198,18 @@ def api_options(file: OptionsFile) -> dict[str, object]:
     return result
 
 
-def _check_value(what: str, text: str, allowed: str) -> None:
+def _check_value(label: str, text: str, allowed: str) -> None:
     if allowed == "boolean":
         property_string.boolean(text)
     elif allowed == "number":
         if not re.fullmatch(r"\d+(\.\d+)?", text):
-            raise ValueError(f"{what}: '{text}' is not a number")
+            raise ValueError(f"{label}: '{text}' is not a number")
     elif allowed == "CIDR":
         try:
             ipaddress.ip_network(text, strict=False)
         except ValueError:
             raise ValueError(
-                f"{what}: '{text}' is not a network; write for example 198.51.100.0/24"
+                f"{label}: '{text}' is not a network; write for example 198.51.100.0/24"
             ) from None
     elif allowed and text not in allowed.split("|"):
-        raise ValueError(f"{what}: '{text}' is not one of {', '.join(allowed.split('|'))}")
+        raise ValueError(f"{label}: '{text}' is not one of {', '.join(allowed.split('|'))}")

@@ -33,57 +33,61 @@ def disks(
         if folder.name.startswith(_IGNORED_PREFIXES):
             continue
         parts = [part for part in sorted(folder.glob(f"{folder.name}*")) if (part / "partition").exists()]
-        row = _row(folder, udev, mounted)
+        row = _common_fields(folder, udev, mounted)
         if parts:
             row["used"] = row.get("used") or "partitions"
         if unused and "used" in row:
             continue
-        rows.append(_disk(folder, udev) | row)
+        rows.append(_disk_fields(folder, udev) | row)
         if partitions:
-            rows += [_row(part, udev, mounted) | {"parent": f"/dev/{folder.name}"} for part in parts]
+            rows += [
+                _common_fields(part, udev, mounted) | {"parent": f"/dev/{folder.name}"} for part in parts
+            ]
     return rows
 
 
-def _row(folder: Path, udev: Path, mounted: set[str]) -> Row:
+def _common_fields(folder: Path, udev: Path, mounted: set[str]) -> Row:
     """Returns the fields that both disks and partitions have, such as path and size."""
-    number = _text(folder / "dev")
-    known = _properties(udev, number)
-    held = sorted(holder.name for holder in (folder / "holders").glob("*"))
+    device_number = _text(folder / "dev")
+    properties = _properties(udev, device_number)
+    holders = sorted(holder.name for holder in (folder / "holders").glob("*"))
     row: Row = {
         "devpath": f"/dev/{folder.name}",
         "size": int(_text(folder / "size") or 0) * SECTOR_BYTES,
-        "gpt": int(known.get("ID_PART_TABLE_TYPE") == "gpt"),
-        "mounted": int(number in mounted),
+        "gpt": int(properties.get("ID_PART_TABLE_TYPE") == "gpt"),
+        "mounted": int(device_number in mounted),
         "osdid": -1,
         "osdid-list": [],
     }
-    if number in mounted:
+    if device_number in mounted:
         row["used"] = "mounted"
-    elif used := known.get("ID_FS_TYPE") or ("device mapper" if held else ""):
+    elif used := properties.get("ID_FS_TYPE") or ("device mapper" if holders else ""):
         row["used"] = {"LVM2_member": "LVM", "zfs_member": "ZFS"}.get(used, used)
     return row
 
 
-def _disk(folder: Path, udev: Path) -> Row:
+def _disk_fields(folder: Path, udev: Path) -> Row:
     """Returns the fields that only whole disks have, such as model and serial number."""
-    known = _properties(udev, _text(folder / "dev"))
-    spins = _text(folder / "queue/rotational") == "1"
+    properties = _properties(udev, _text(folder / "dev"))
+    is_rotational = _text(folder / "queue/rotational") == "1"
     row: Row = {
-        "type": "nvme" if folder.name.startswith("nvme") else "hdd" if spins else "ssd",
+        "type": "nvme" if folder.name.startswith("nvme") else "hdd" if is_rotational else "ssd",
         "health": "UNKNOWN",
     }
-    named = {
+    identifiers = {
         "vendor": _text(folder / "device/vendor"),
-        "model": _text(folder / "device/model") or known.get("ID_MODEL", ""),
-        "serial": known.get("ID_SERIAL_SHORT") or _text(folder / "device/serial") or _text(folder / "serial"),
-        "wwn": known.get("ID_WWN") or _text(folder / "wwid"),
+        "model": _text(folder / "device/model") or properties.get("ID_MODEL", ""),
+        "serial": properties.get("ID_SERIAL_SHORT")
+        or _text(folder / "device/serial")
+        or _text(folder / "serial"),
+        "wwn": properties.get("ID_WWN") or _text(folder / "wwid"),
     }
-    return row | {name: text for name, text in named.items() if text}
+    return row | {name: text for name, text in identifiers.items() if text}
 
 
-def _properties(udev: Path, number: str) -> dict[str, str]:
+def _properties(udev: Path, device_number: str) -> dict[str, str]:
     """Returns udev's properties of a block device, by its ``major:minor``."""
-    lines = _text(udev / f"b{number}").splitlines()
+    lines = _text(udev / f"b{device_number}").splitlines()
     return dict(line[2:].partition("=")[::2] for line in lines if line.startswith("E:"))
 
 

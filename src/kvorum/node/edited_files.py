@@ -27,9 +27,9 @@ from kvorum.store import File, Store
 log = logging.getLogger(__name__)
 
 
-def _storages(text: str) -> Iterable[object]:
+def _storage_problems(text: str) -> Iterable[object]:
     try:
-        return [sentence.removeprefix("storage.cfg ") for sentence in StorageConfig.parse(text).problems]
+        return [message.removeprefix("storage.cfg ") for message in StorageConfig.parse(text).problems]
     except StorageError as error:
         return [
             (f"{str(error).removeprefix('storage.cfg ')}; no storage can be used until the file is corrected")
@@ -37,7 +37,7 @@ def _storages(text: str) -> Iterable[object]:
 
 
 _CHECKS: Mapping[str, Callable[[str], Iterable[object]]] = {
-    "storage.cfg": _storages,
+    "storage.cfg": _storage_problems,
     user_cfg.FILE: lambda text: UserConfig.parse(text).problems,
     datacenter.FILE: datacenter.problems,
     "notifications.cfg": matching.problems,
@@ -50,40 +50,42 @@ def problems(path: str, text: str) -> tuple[str, ...]:
     """Returns a message for each error in a file. Each message names the file and the line."""
     check = _CHECKS.get(path)
     if check is None and path.startswith("nodes/") and path == node_config.path(path.split("/")[1]):
-        check = _options
+        check = _option_problems
     if check is None:
         return ()
-    returns = (n for n, line in enumerate(lines(text), 1) if "\r" in stripped(line))
-    found = [f"line {n}: a carriage return does not end a line; save the file with newlines" for n in returns]
-    return tuple(readable(f"{path} {problem}") for problem in (*found, *check(text)))
+    line_numbers = (n for n, line in enumerate(lines(text), 1) if "\r" in stripped(line))
+    line_errors = [
+        f"line {n}: a carriage return does not end a line; save the file with newlines" for n in line_numbers
+    ]
+    return tuple(readable(f"{path} {problem}") for problem in (*line_errors, *check(text)))
 
 
-async def watch(store: Store, tell: Callable[[str], None]) -> None:
+async def watch(store: Store, on_new_error: Callable[[str], None]) -> None:
     """Log the errors in the cluster's files, now and after each change.
 
-    If a change introduces a new error, ``tell`` is also called with its message. To avoid duplicates, only
-    the online node with the lowest id calls ``tell``.
+    If a change introduces a new error, ``on_new_error`` is also called with its message. To avoid duplicates,
+    only the online node with the lowest id calls ``on_new_error``.
     """
-    known = {path: _file_problems(path, store.read(path)) for path in _CHECKS}
-    for sentences in known.values():
-        for sentence in sentences:
-            log.warning("%s", sentence)
+    last_problems = {path: _file_problems(path, store.read(path)) for path in _CHECKS}
+    for messages in last_problems.values():
+        for message in messages:
+            log.warning("%s", message)
     async for change in store.watch():
         if change.directory:
             continue
-        before, now = known.get(change.path, ()), _file_problems(change.path, change.file)
-        if now or before:
-            known[change.path] = now
-        for sentence in now:
-            if sentence not in before:
-                log.warning("%s", sentence)
+        old, new = last_problems.get(change.path, ()), _file_problems(change.path, change.file)
+        if new or old:
+            last_problems[change.path] = new
+        for message in new:
+            if message not in old:
+                log.warning("%s", message)
                 if is_reporter(store.membership, store.node):
-                    tell(sentence)
+                    on_new_error(message)
 
 
 def _file_problems(path: str, file: File | None) -> tuple[str, ...]:
     return problems(path, file.text) if file is not None else ()
 
 
-def _options(text: str) -> Iterable[object]:
+def _option_problems(text: str) -> Iterable[object]:
     return OptionsFile.parse(text).problems

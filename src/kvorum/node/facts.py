@@ -88,15 +88,15 @@ def status(record: NodeRecord) -> dict[str, object]:
             "version": uname.version,
             "machine": uname.machine,
         },
-        "boot-info": _boot(),
+        "boot-info": _boot_info(),
         "cpuinfo": {
             "cpus": threads,
             "cores": psutil.cpu_count(logical=False) or threads,
             "sockets": _sockets(),
             "model": _cpu_model(),
-            "mhz": _first("cpu MHz"),
-            "flags": _first("flags"),
-            "hvm": "1" if {"vmx", "svm"} & set(_first("flags").split()) else "0",
+            "mhz": _first_cpuinfo("cpu MHz"),
+            "flags": _first_cpuinfo("flags"),
+            "hvm": "1" if {"vmx", "svm"} & set(_first_cpuinfo("flags").split()) else "0",
             "user_hz": os.sysconf("SC_CLK_TCK"),
         },
         "memory": {
@@ -136,12 +136,12 @@ def _cpuinfo(key: str) -> list[str]:
     return [value.strip() for name, _, value in lines if name.strip() == key]
 
 
-def _first(key: str) -> str:
+def _first_cpuinfo(key: str) -> str:
     return next(iter(_cpuinfo(key)), "")
 
 
 def _cpu_model() -> str:
-    return _first("model name") or platform.processor() or platform.machine()
+    return _first_cpuinfo("model name") or platform.processor() or platform.machine()
 
 
 def _ksm_bytes() -> int:
@@ -152,7 +152,7 @@ def _ksm_bytes() -> int:
         return 0
 
 
-def _boot() -> dict[str, object]:
+def _boot_info() -> dict[str, object]:
     """Returns the node's boot mode (EFI or legacy BIOS), and whether Secure Boot is on.
 
     Secure Boot is on if the last byte of the EFI variable ``SecureBoot`` is 1.

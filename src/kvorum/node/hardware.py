@@ -49,70 +49,72 @@ def usb_devices(sysfs: Path = SYSFS) -> list[Row]:
         if path:
             row["usbpath"] = path
         for name in ("manufacturer", "product", "serial"):
-            if text := _optional(folder, name):
+            if text := _optional_text(folder, name):
                 row[name] = text
         rows.append(row)
     return sorted(rows, key=lambda row: (row["busnum"], str(row.get("usbpath", ""))))
 
 
 def pci_devices(
-    hidden: Sequence[str], *, verbose: bool = True, sysfs: Path = SYSFS, names: Sequence[Path] = NAMES
+    hidden_classes: Sequence[str], *, verbose: bool = True, sysfs: Path = SYSFS, names: Sequence[Path] = NAMES
 ) -> list[Row]:
     """Returns a row for each PCI device, sorted by address.
 
-    ``hidden`` lists prefixes of the class codes to leave out, such as ``06`` for bridges. With ``verbose``,
-    each row includes the vendor and the device name. Otherwise it has only the address.
+    ``hidden_classes`` lists prefixes of the class codes to leave out, such as ``06`` for bridges. With
+    ``verbose``, each row includes the vendor and the device name. Otherwise it has only the address.
     """
-    known = next((_names(file) for file in names if file.is_file()), {}) if verbose else {}
+    id_names = next((_read_pci_ids(file) for file in names if file.is_file()), {}) if verbose else {}
     rows = []
     for folder in _folders(sysfs / "bus/pci/devices"):
         if not _PCI.fullmatch(folder.name):
             continue
         try:
-            kind = _text(folder, "class")
-            if any(kind.removeprefix("0x").startswith(code.removeprefix("0x")) for code in hidden):
+            class_code = _text(folder, "class")
+            if any(
+                class_code.removeprefix("0x").startswith(code.removeprefix("0x")) for code in hidden_classes
+            ):
                 continue
-            rows.append(_pci_row(folder, kind, verbose, known))
+            rows.append(_pci_row(folder, class_code, verbose, id_names))
         except OSError:
             continue
     return rows
 
 
-def _pci_row(folder: Path, kind: str, verbose: bool, known: dict[str, str]) -> Row:
+def _pci_row(folder: Path, class_code: str, verbose: bool, id_names: dict[str, str]) -> Row:
     if not verbose:
         return {"id": folder.name}
     vendor, device = _text(folder, "vendor"), _text(folder, "device")
-    row: Row = {"id": folder.name, "class": kind, "vendor": vendor, "device": device}
+    row: Row = {"id": folder.name, "class": class_code, "vendor": vendor, "device": device}
     group = folder / "iommu_group"
     row["iommugroup"] = int(group.readlink().name) if group.is_symlink() else -1
     if (folder / "mdev_supported_types").is_dir():
         row["mdev"] = True
     for name in ("subsystem_vendor", "subsystem_device"):
-        if text := _optional(folder, name):
+        if text := _optional_text(folder, name):
             row[name] = text
-    found = {
-        "vendor_name": known.get(vendor.removeprefix("0x")),
-        "device_name": known.get(f"{vendor}{device}".replace("0x", "")),
-        "subsystem_vendor_name": known.get(str(row.get("subsystem_vendor", "")).removeprefix("0x")),
+    name_fields = {
+        "vendor_name": id_names.get(vendor.removeprefix("0x")),
+        "device_name": id_names.get(f"{vendor}{device}".replace("0x", "")),
+        "subsystem_vendor_name": id_names.get(str(row.get("subsystem_vendor", "")).removeprefix("0x")),
     }
-    return row | {name: text for name, text in found.items() if text}
+    return row | {name: text for name, text in name_fields.items() if text}
 
 
 @functools.lru_cache(maxsize=2)
-def _names(file: Path) -> dict[str, str]:
+def _read_pci_ids(file: Path) -> dict[str, str]:
     """Parse a pci.ids file into a mapping from ids to vendor and device names.
 
     A key is a vendor id, or a vendor id followed by a device id, in lower-case hex: ``8086``, ``80861237``.
     """
-    found: dict[str, str] = {}
+    id_names: dict[str, str] = {}
     vendor = ""
     for line in file.read_text(encoding="utf-8", errors="replace").splitlines():
         if line.startswith("C "):
             break  # the rest of the file lists device classes
         if match := re.match(r"(\t?)([0-9a-f]{4})  (.+)", line):
             vendor = vendor if match[1] else match[2]
-            found[vendor + match[2] if match[1] else vendor] = match[3]
-    return found
+            id_names[vendor + match[2] if match[1] else vendor] = match[3]
+    return id_names
 
 
 def _folders(folder: Path) -> list[Path]:
@@ -126,7 +128,7 @@ def _text(folder: Path, name: str) -> str:
     return (folder / name).read_text(encoding="utf-8", errors="replace").strip()
 
 
-def _optional(folder: Path, name: str) -> str:
+def _optional_text(folder: Path, name: str) -> str:
     try:
         return _text(folder, name)
     except OSError:

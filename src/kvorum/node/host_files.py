@@ -29,7 +29,7 @@ MAX_NAME_SERVERS = 3
 
 Further entries in resolv.conf are neither shown nor changed.
 """
-_SEARCH = ("search", "domain")
+_SEARCH_KEYWORDS = ("search", "domain")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class HostFiles:
     def __init__(self, etc: Path = Path("/etc"), zones: Path = Path("/usr/share/zoneinfo")) -> None:
         self.etc = etc
         self._zones = zones
-        self.editing = asyncio.Lock()
+        self.edit_lock = asyncio.Lock()
         """The lock that an API method holds while it reads and rewrites a file, so that no change is lost."""
 
     # Name servers
@@ -61,16 +61,16 @@ class HostFiles:
 
         They are read from /etc/resolv.conf (resolv.conf(5)).
         """
-        found: dict[str, str] = {}
-        servers = 0
+        settings: dict[str, str] = {}
+        server_count = 0
         for line in lines(self.read("resolv.conf")):
-            word, value = _resolver_setting(line)
-            if word in _SEARCH and value:
-                found["search"] = value
-            elif word == "nameserver" and value and servers < MAX_NAME_SERVERS:
-                servers += 1
-                found[f"dns{servers}"] = value
-        return found
+            keyword, value = _resolver_setting(line)
+            if keyword in _SEARCH_KEYWORDS and value:
+                settings["search"] = value
+            elif keyword == "nameserver" and value and server_count < MAX_NAME_SERVERS:
+                server_count += 1
+                settings[f"dns{server_count}"] = value
+        return settings
 
     def set_dns(self, search: str, servers: Sequence[str]) -> None:
         """Set the search domain and the first three name servers in resolv.conf. Other lines are preserved.
@@ -89,9 +89,9 @@ class HostFiles:
     def set_hosts(self, text: str) -> None:
         """Replace /etc/hosts. Unchanged lines keep their original bytes, even if not valid UTF-8."""
         old = self.read("hosts") if (self.etc / "hosts").is_file() else ""
-        known = {readable(line): line for line in lines(old)}
-        new = [known.get(line, line) for line in lines(text)]
-        if new and new[-1] not in known.values() and not new[-1].endswith("\n"):
+        original_lines = {readable(line): line for line in lines(old)}
+        new = [original_lines.get(line, line) for line in lines(text)]
+        if new and new[-1] not in original_lines.values() and not new[-1].endswith("\n"):
             new[-1] += "\n"
         self.write("hosts", "".join(new))
 
@@ -114,17 +114,17 @@ class HostFiles:
         """Set the time zone. Raises ``ParameterError`` if the system does not know it."""
         file = self._zones / name
         parts = name.split("/")
-        known = all(part and not part.startswith(".") for part in parts) and file.is_file()
-        if not known or file.read_bytes()[:4] != b"TZif":
+        exists = all(part and not part.startswith(".") for part in parts) and file.is_file()
+        if not exists or file.read_bytes()[:4] != b"TZif":
             raise ParameterError(
                 {"timezone": f"'{name}' is not a time zone; write for example Europe/Berlin"}
             )
         link = self.etc / "localtime"
-        beside = self.etc / ".localtime.new"
+        temporary = self.etc / ".localtime.new"
         try:
-            beside.unlink(missing_ok=True)
-            beside.symlink_to(file)
-            beside.replace(link)
+            temporary.unlink(missing_ok=True)
+            temporary.symlink_to(file)
+            temporary.replace(link)
             if (self.etc / "timezone").exists():
                 self.write("timezone", f"{name}\n")
         except OSError as error:
@@ -160,31 +160,31 @@ class HostFiles:
             raise KvorumError(
                 f"/etc/{name} is a link to '{file.readlink()}'; use the program that manages that file"
             )
-        beside = file.with_name(f".{file.name}.new")
-        touched = False
+        temporary = file.with_name(f".{file.name}.new")
+        modified = False
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
             mode = file.stat().st_mode & 0o777 if file.exists() else 0o644
-            with beside.open("wb") as stream:
+            with temporary.open("wb") as stream:
                 stream.write(data)
                 stream.flush()
                 os.fsync(stream.fileno())
-            beside.chmod(mode)
+            temporary.chmod(mode)
             try:
-                beside.replace(file)
+                temporary.replace(file)
             except OSError as error:
                 if error.errno != errno.EBUSY:  # EBUSY: the file is a mount point, as in containers
                     raise
                 with file.open("wb") as stream:
-                    touched = True
+                    modified = True
                     stream.write(data)
-                beside.unlink()
-            touched = True
+                temporary.unlink()
+            modified = True
             durable.sync_folder(file.parent)
         except OSError as error:
             with contextlib.suppress(OSError):
-                beside.unlink()
-            raise _write_error(name, error, touched=touched) from error
+                temporary.unlink()
+            raise _write_error(name, error, modified=modified) from error
 
     def remove(self, name: str) -> None:
         """Remove a file if it exists."""
@@ -210,38 +210,42 @@ def digest(text: str) -> str:
 
 def _with_dns(text: str, search: str, servers: Sequence[str]) -> str:
     """Returns a resolv.conf(5) with its search domain and name servers replaced."""
-    found = lines(text)
-    end = line_ending(found[0]) if found else "\n"
-    last = found[-1] if found and not found[-1].endswith("\n") else ""
-    if last:
-        found[-1] += end
-    words = [_resolver_setting(line) for line in found]
-    searches = [at for at, (word, _) in enumerate(words) if word in _SEARCH]
-    old = [at for at, (word, value) in enumerate(words) if word == "nameserver" and value][:MAX_NAME_SERVERS]
-    new: dict[int, str] = {at: f"nameserver {server}{end}" for at, server in zip(old, servers, strict=False)}
-    new |= dict.fromkeys(old[len(servers) :], "")
-    if searches:
-        new[searches[-1]] = f"search {search}{end}"
-    for at, line in new.items():
-        if words[at][1] != _resolver_setting(line)[1]:
-            found[at] = line
-    more = [f"nameserver {server}{end}" for server in servers[len(old) :]]
-    after = old[-1] + 1 if old else searches[-1] + 1 if searches else 0
-    found[after:after] = more
-    if not searches:
-        first = old[0] if old else after
-        found.insert(first, f"search {search}{end}")
-    if last and found[-1] == last + end:
-        found[-1] = last
-    return "".join(found)
+    file_lines = lines(text)
+    newline = line_ending(file_lines[0]) if file_lines else "\n"
+    unterminated = file_lines[-1] if file_lines and not file_lines[-1].endswith("\n") else ""
+    if unterminated:
+        file_lines[-1] += newline
+    settings = [_resolver_setting(line) for line in file_lines]
+    search_indexes = [index for index, (keyword, _) in enumerate(settings) if keyword in _SEARCH_KEYWORDS]
+    server_indexes = [
+        index for index, (keyword, value) in enumerate(settings) if keyword == "nameserver" and value
+    ][:MAX_NAME_SERVERS]
+    replacements: dict[int, str] = {
+        index: f"nameserver {server}{newline}" for index, server in zip(server_indexes, servers, strict=False)
+    }
+    replacements |= dict.fromkeys(server_indexes[len(servers) :], "")
+    if search_indexes:
+        replacements[search_indexes[-1]] = f"search {search}{newline}"
+    for index, line in replacements.items():
+        if settings[index][1] != _resolver_setting(line)[1]:
+            file_lines[index] = line
+    added_lines = [f"nameserver {server}{newline}" for server in servers[len(server_indexes) :]]
+    insert_at = server_indexes[-1] + 1 if server_indexes else search_indexes[-1] + 1 if search_indexes else 0
+    file_lines[insert_at:insert_at] = added_lines
+    if not search_indexes:
+        search_at = server_indexes[0] if server_indexes else insert_at
+        file_lines.insert(search_at, f"search {search}{newline}")
+    if unterminated and file_lines[-1] == unterminated + newline:
+        file_lines[-1] = unterminated
+    return "".join(file_lines)
 
 
 def _resolver_setting(line: str) -> tuple[str, str]:
     """Split a resolv.conf line into keyword and value. A comment after a name server's address is dropped."""
-    word, value = key_and_value(line)
-    return word, re.split(r"[\s;#]", value)[0] if word == "nameserver" else " ".join(value.split())
+    keyword, value = key_and_value(line)
+    return keyword, re.split(r"[\s;#]", value)[0] if keyword == "nameserver" else " ".join(value.split())
 
 
-def _write_error(name: str, error: OSError, *, touched: bool = False) -> KvorumError:
-    state = "the file may have been changed, so check it" if touched else "the file was not changed"
+def _write_error(name: str, error: OSError, *, modified: bool = False) -> KvorumError:
+    state = "the file may have been changed, so check it" if modified else "the file was not changed"
     return KvorumError(f"can't write /etc/{name}: {error.strerror}; {state}")

@@ -16,18 +16,18 @@ def rows(status: Path = DPKG) -> list[dict[str, object]]:
 
     This call blocks. Raises ``OSError`` if dpkg's status file can't be read.
     """
-    found: dict[str, dict[str, object]] = {}
+    rows_by_name: dict[str, dict[str, object]] = {}
     for block in status.read_text(encoding="utf-8", errors="replace").split("\n\n"):
         fields = dict(line.partition(": ")[::2] for line in block.split("\n") if ": " in line)
         name = fields.get("Package", "")
         if name in PACKAGES and fields.get("Status", "").endswith(" installed"):
-            found[name] = _row(name, fields)
-    return [found[name] for name in PACKAGES if name in found]
+            rows_by_name[name] = _row(name, fields)
+    return [rows_by_name[name] for name in PACKAGES if name in rows_by_name]
 
 
 def _row(name: str, fields: dict[str, str]) -> dict[str, object]:
     title, version = fields.get("Description", name), fields.get("Version", "")
-    running = {"ManagerVersion": VERSION["version"], "RunningKernel": platform.release()}
+    running_versions = {"ManagerVersion": VERSION["version"], "RunningKernel": platform.release()}
     return {
         "Package": name,
         "Title": title,
@@ -39,5 +39,5 @@ def _row(name: str, fields: dict[str, str]) -> dict[str, object]:
         "Section": fields.get("Section", ""),
         "Priority": fields.get("Priority", "optional"),
         "CurrentState": "Installed",
-        **(running if name == "kvorum" else {}),
+        **(running_versions if name == "kvorum" else {}),
     }

@@ -16,7 +16,7 @@ _KEYWORDS = (
     "iface", "auto", "mapping", "source", "source-directory", "rename", "template", "no-auto-down",
     "no-scripts", "vlan",
 )  # fmt: skip
-_START = re.compile(rf"(?P<word>{'|'.join(_KEYWORDS)}|allow-\S+)(?:\s+(?P<rest>.*))?", re.DOTALL)
+_STANZA_START = re.compile(rf"(?P<word>{'|'.join(_KEYWORDS)}|allow-\S+)(?:\s+(?P<rest>.*))?", re.DOTALL)
 _OPTION = re.compile(r"(?P<key>[A-Za-z][\w.-]*)(?:\s+(?P<value>.*))?", re.DOTALL)
 _INDENT = "\t"
 _OLD_NAMES = {"slaves": "bond-slaves"}
@@ -69,7 +69,7 @@ class Block:
         """The options in order, with their original spelling. Keys may be repeated."""
         return [
             (match["key"], stripped(match["value"] or ""))
-            for line in _logical(self.lines[1:])
+            for line in _logical_lines(self.lines[1:])
             if not _is_comment(line) and (match := _OPTION.fullmatch(stripped(line)))
         ]
 
@@ -88,12 +88,12 @@ class Interfaces:
     _automatic: frozenset[str] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        found: dict[str, list[Block]] = {}
+        stanzas: dict[str, list[Block]] = {}
         for block in self.blocks:
             if block.iface:
-                found.setdefault(block.iface, []).append(block)
+                stanzas.setdefault(block.iface, []).append(block)
         automatic = (block.words for block in self.blocks if block.word in ("auto", "allow-auto"))
-        object.__setattr__(self, "_stanzas", {name: tuple(blocks) for name, blocks in found.items()})
+        object.__setattr__(self, "_stanzas", {name: tuple(blocks) for name, blocks in stanzas.items()})
         object.__setattr__(self, "_automatic", frozenset(word for words in automatic for word in words))
 
     @classmethod
@@ -104,14 +104,14 @@ class Interfaces:
         word, words, above = "", (), []  # type: tuple[str, tuple[str, ...], list[str]]
         continued = False
         for line in lines(text):
-            match = None if continued else _START.fullmatch(stripped(line).rstrip("\\"))
+            match = None if continued else _STANZA_START.fullmatch(stripped(line).rstrip("\\"))
             if match:
                 next_above = _pop_trailing_comments(current)
                 blocks.append(_block(word, words, above, current))
                 word, words = match["word"], tuple((match["rest"] or "").split())
                 above, current = next_above, []
             current.append(line)
-            continued = _continued(line)
+            continued = _is_continued(line)
         blocks.append(_block(word, words, above, current))
         return cls(tuple(block for block in blocks if block.lines or block.below))
 
@@ -152,13 +152,13 @@ class Interfaces:
             return self
         if not automatic:
             return self._without_auto(name)
-        at = next((n for n, block in enumerate(self.blocks) if block.iface == name), len(self.blocks))
+        index = next((n for n, block in enumerate(self.blocks) if block.iface == name), len(self.blocks))
         blocks = list(self.blocks)
         above: tuple[str, ...] = ()
-        if at < len(blocks):
-            above, blocks[at] = blocks[at].above, replace(blocks[at], above=())
-        new = Block("auto", (name,), (f"auto {name}{self._end()}",), above)
-        return Interfaces((*blocks[:at], new, *blocks[at:]))
+        if index < len(blocks):
+            above, blocks[index] = blocks[index].above, replace(blocks[index], above=())
+        new = Block("auto", (name,), (f"auto {name}{self._line_ending()}",), above)
+        return Interfaces((*blocks[:index], new, *blocks[index:]))
 
     def with_stanza(
         self,
@@ -177,21 +177,26 @@ class Interfaces:
         """
         stanzas = [block for block in self.stanzas(name) if block.family == family]
         if not stanzas:
-            return self._with_new(name, family, method, settings, comments)
+            return self._with_new_stanza(name, family, method, settings, comments)
         if comments == "".join(readable(block.comments) for block in stanzas):
             comments = None
-        left, gone = {key_of(key): (key, value) for key, value in settings.items()}, set(map(key_of, delete))
+        remaining, deleted_keys = (
+            {key_of(key): (key, value) for key, value in settings.items()},
+            set(map(key_of, delete)),
+        )
         changed: dict[int, Block] = {}
         for block in reversed(stanzas):
-            there = {key_of(key) for key, _ in block.options}
-            first = block is stanzas[0]
-            mine = {
-                key: left.pop(key) for key in list(left) if first or (key in there and key not in _REPEATABLE)
+            existing_keys = {key_of(key) for key, _ in block.options}
+            is_first = block is stanzas[0]
+            block_settings = {
+                key: remaining.pop(key)
+                for key in list(remaining)
+                if is_first or (key in existing_keys and key not in _REPEATABLE)
             }
-            drop = gone if first else gone - _REPEATABLE
-            said = comments if first or comments is None else ""
-            new_method = method if first or method != "static" else block.method
-            new = _changed(block, new_method, mine, drop, said)
+            block_deletions = deleted_keys if is_first else deleted_keys - _REPEATABLE
+            block_comments = comments if is_first or comments is None else ""
+            new_method = method if is_first or method != "static" else block.method
+            new = _changed_stanza(block, new_method, block_settings, block_deletions, block_comments)
             changed[id(block)] = new if block is self.blocks[-1] else _add_blank_line_if_needed(new)
         return Interfaces(tuple(changed.get(id(block), block) for block in self.blocks))
 
@@ -199,71 +204,73 @@ class Interfaces:
         """Remove an interface's stanza for one family, if it has one."""
         return self._drop([block for block in self.stanzas(name) if block.family == family])
 
-    def _with_new(
+    def _with_new_stanza(
         self, name: str, family: str, method: str, settings: Mapping[str, str], comments: str | None
     ) -> Interfaces:
         """Add a new stanza, preceded by a blank line.
 
         It goes after the interface's last stanza, or at the end of the file if the interface has none.
         """
-        end = self._end()
+        newline = self._line_ending()
         blocks = list(self.blocks)
-        places = [number for number, block in enumerate(blocks, 1) if block.iface == name]
-        at = places[-1] if places else len(blocks)
+        positions = [number for number, block in enumerate(blocks, 1) if block.iface == name]
+        index = positions[-1] if positions else len(blocks)
         below: tuple[str, ...] = ()
-        if at:
-            before = blocks[at - 1]
-            if places:
-                below = before.below or (end,)
-                before = replace(before, below=())
-            text = [*before.lines, *before.below]
+        if index:
+            previous = blocks[index - 1]
+            if positions:
+                below = previous.below or (newline,)
+                previous = replace(previous, below=())
+            text = [*previous.lines, *previous.below]
             if not text[-1].endswith("\n"):
-                text[-1] += end
+                text[-1] += newline
             if stripped(text[-1]):
-                text.append(end)
-            count = len(before.lines)
-            blocks[at - 1] = replace(before, lines=tuple(text[:count]), below=tuple(text[count:]))
-        empty = Block("iface", (name, family, method), (f"iface {name} {family} {method}{end}",), (), below)
-        wanted = {key_of(key): (key, value) for key, value in settings.items()}
-        new = _changed(empty, method, wanted, frozenset(), comments)
-        return Interfaces((*blocks[:at], new, *blocks[at:]))
+                text.append(newline)
+            count = len(previous.lines)
+            blocks[index - 1] = replace(previous, lines=tuple(text[:count]), below=tuple(text[count:]))
+        empty = Block(
+            "iface", (name, family, method), (f"iface {name} {family} {method}{newline}",), (), below
+        )
+        options = {key_of(key): (key, value) for key, value in settings.items()}
+        new = _changed_stanza(empty, method, options, frozenset(), comments)
+        return Interfaces((*blocks[:index], new, *blocks[index:]))
 
-    def _drop(self, gone: Iterable[Block]) -> Interfaces:
+    def _drop(self, removed: Iterable[Block]) -> Interfaces:
         """Remove blocks and their own comments. Free-standing comments after a block are preserved."""
-        ids = {id(block) for block in gone}
-        kept: list[Block] = []
+        ids = {id(block) for block in removed}
+        remaining: list[Block] = []
         for block in self.blocks:
             if id(block) not in ids:
-                kept.append(block)
+                remaining.append(block)
                 continue
-            free = list(block.below)
-            while free and not stripped(free[0]):
-                del free[0]
-            if free and kept:
-                kept[-1] = replace(kept[-1], below=(*kept[-1].below, *free))
-            elif free:
-                kept.append(Block("", (), (), (), tuple(free)))
-        if kept and id(self.blocks[-1]) in ids:
-            below = list(kept[-1].below)
+            trailing = list(block.below)
+            while trailing and not stripped(trailing[0]):
+                del trailing[0]
+            if trailing and remaining:
+                remaining[-1] = replace(remaining[-1], below=(*remaining[-1].below, *trailing))
+            elif trailing:
+                remaining.append(Block("", (), (), (), tuple(trailing)))
+        if remaining and id(self.blocks[-1]) in ids:
+            below = list(remaining[-1].below)
             while below and not stripped(below[-1]):  # blank lines that preceded the removed block
                 del below[-1]
-            kept[-1] = replace(kept[-1], below=tuple(below))
-        return Interfaces(tuple(kept))
+            remaining[-1] = replace(remaining[-1], below=tuple(below))
+        return Interfaces(tuple(remaining))
 
     def _without_auto(self, name: str) -> Interfaces:
-        blocks, gone = [], []
+        blocks, empty_blocks = [], []
         for block in self.blocks:
             if block.word.startswith(("auto", "allow-")) and name in block.words:
-                left = tuple(word for word in block.words if word != name)
-                if not left:
-                    gone.append(block)
+                other_names = tuple(word for word in block.words if word != name)
+                if not other_names:
+                    empty_blocks.append(block)
                 else:
-                    head = f"{block.word} {' '.join(left)}{line_ending(block.lines[0])}"
-                    block = replace(block, words=left, lines=(head, *block.lines[1:]))
+                    header = f"{block.word} {' '.join(other_names)}{line_ending(block.lines[0])}"
+                    block = replace(block, words=other_names, lines=(header, *block.lines[1:]))
             blocks.append(block)
-        return Interfaces(tuple(blocks))._drop(gone)
+        return Interfaces(tuple(blocks))._drop(empty_blocks)
 
-    def _end(self) -> str:
+    def _line_ending(self) -> str:
         """Returns the line ending of the file."""
         first = next((line for block in self.blocks for line in (*block.lines, *block.below)), "\n")
         return line_ending(first)
@@ -271,32 +278,34 @@ class Interfaces:
 
 def key_of(option: str) -> str:
     """Returns an option's normalized name: in lower case, with dashes, and with old names replaced."""
-    plain = option.replace("_", "-").lower()
-    return _OLD_NAMES.get(plain, plain)
+    normalized = option.replace("_", "-").lower()
+    return _OLD_NAMES.get(normalized, normalized)
 
 
-def _block(word: str, words: tuple[str, ...], above: list[str], found: list[str]) -> Block:
-    """Returns a ``Block`` made from the lines in ``found``.
+def _block(word: str, words: tuple[str, ...], above: list[str], raw_lines: list[str]) -> Block:
+    """Returns a ``Block`` made from the lines in ``raw_lines``.
 
     The block's ``lines`` run up to the last option, and include any comment directly after that option. The
     remaining lines go into ``below``.
     """
-    last = max((n for n, line in enumerate(found, 1) if stripped(line) and not _is_comment(line)), default=0)
+    last = max(
+        (n for n, line in enumerate(raw_lines, 1) if stripped(line) and not _is_comment(line)), default=0
+    )
     if word:
-        while last < len(found) and stripped(found[last]):
+        while last < len(raw_lines) and stripped(raw_lines[last]):
             last += 1
-    return Block(word, words, tuple(found[:last]), tuple(above), tuple(found[last:]))
+    return Block(word, words, tuple(raw_lines[:last]), tuple(above), tuple(raw_lines[last:]))
 
 
-def _pop_trailing_comments(found: list[str]) -> list[str]:
-    """Remove the comment lines at the end of ``found`` and return them; they belong to the next stanza."""
-    at = len(found)
-    while at and _is_comment(found[at - 1]) and not indented(found[at - 1]):
-        at -= 1
-    if at and _continued(found[at - 1]):
-        at = len(found)
-    above = found[at:]
-    del found[at:]
+def _pop_trailing_comments(raw_lines: list[str]) -> list[str]:
+    """Remove and return the comment lines at the end of ``raw_lines``. They belong to the next stanza."""
+    index = len(raw_lines)
+    while index and _is_comment(raw_lines[index - 1]) and not indented(raw_lines[index - 1]):
+        index -= 1
+    if index and _is_continued(raw_lines[index - 1]):
+        index = len(raw_lines)
+    above = raw_lines[index:]
+    del raw_lines[index:]
     return above
 
 
@@ -311,15 +320,15 @@ def _is_comment(line: str) -> bool:
     return stripped(line).startswith("#")
 
 
-def _continued(line: str) -> bool:
+def _is_continued(line: str) -> bool:
     return line.rstrip("\r\n").endswith("\\")
 
 
-def _logical(found: Iterable[str]) -> Iterable[str]:
+def _logical_lines(raw_lines: Iterable[str]) -> Iterable[str]:
     """Yields logical lines. A line that ends with a backslash is joined with the next one."""
     pending = ""
-    for line in found:
-        if _continued(line):
+    for line in raw_lines:
+        if _is_continued(line):
             pending += line.rstrip("\r\n")[:-1] + " "
             continue
         yield pending + line
@@ -328,44 +337,52 @@ def _logical(found: Iterable[str]) -> Iterable[str]:
         yield pending
 
 
-def _changed(
+def _changed_stanza(
     block: Block,
     method: str,
-    wanted: Mapping[str, tuple[str, str]],
-    gone: Iterable[str],
+    settings: Mapping[str, tuple[str, str]],
+    delete: Iterable[str],
     comments: str | None,
 ) -> Block:
-    """Returns a copy of a stanza with the options in ``wanted`` set, and those in ``gone`` removed.
+    """Returns a copy of a stanza with the options in ``settings`` set, and those in ``delete`` removed.
 
-    ``wanted`` maps each normalized option name to a pair: the name as it should be written, and the value.
+    ``settings`` maps each normalized option name to a pair: the name as it should be written, and the value.
     """
-    end = line_ending(block.lines[0])
-    left, drop, done = dict(wanted), set(gone) - wanted.keys(), set[str]()
-    words, head = (block.words[0], block.family, method), block.lines[0]
+    newline = line_ending(block.lines[0])
+    remaining, deleted_keys, seen_keys = dict(settings), set(delete) - settings.keys(), set[str]()
+    words, header = (block.words[0], block.family, method), block.lines[0]
     if method != block.method:
-        head = f"iface {' '.join(words)}{end}"
-    found: list[str] = [head]
-    for lines_of_one in _physical(block.lines[1:]):
-        said = "".join(_logical(lines_of_one))
-        if _is_comment(said):
-            found += lines_of_one if comments is None else []
+        header = f"iface {' '.join(words)}{newline}"
+    new_lines: list[str] = [header]
+    for physical_lines in _physical_line_groups(block.lines[1:]):
+        logical_line = "".join(_logical_lines(physical_lines))
+        if _is_comment(logical_line):
+            new_lines += physical_lines if comments is None else []
             continue
-        match = _OPTION.fullmatch(stripped(said))
+        match = _OPTION.fullmatch(stripped(logical_line))
         key = key_of(match["key"]) if match else ""
-        if match and key in left:
-            value = left.pop(key)[1]
-            same = _normalized_value(value) == _normalized_value(match["value"] or "")
-            found += lines_of_one if same else [f"{_INDENT}{match['key']} {value}{end}"]
-            done.add(key)
-        elif match and (key in drop or key in wanted) and not (key in _REPEATABLE and key in done):
-            done.add(key)
+        if match and key in remaining:
+            value = remaining.pop(key)[1]
+            is_unchanged = _normalized_value(value) == _normalized_value(match["value"] or "")
+            new_lines += physical_lines if is_unchanged else [f"{_INDENT}{match['key']} {value}{newline}"]
+            seen_keys.add(key)
+        elif (
+            match
+            and (key in deleted_keys or key in settings)
+            and not (key in _REPEATABLE and key in seen_keys)
+        ):
+            seen_keys.add(key)
         else:
-            found += lines_of_one
-    found += [f"{_INDENT}{key} {value}{end}" for key, value in left.values()]
-    found += [f"#{line}{end}" for line in (comments or "").removesuffix("\n").split("\n") if comments]
-    closed = [line if line.endswith("\n") else line + end for line in found[:-1]]
-    last = found[-1] if found[-1].endswith("\n") or len(found) == len(block.lines) else found[-1] + end
-    return replace(block, words=words if method != block.method else block.words, lines=(*closed, last))
+            new_lines += physical_lines
+    new_lines += [f"{_INDENT}{key} {value}{newline}" for key, value in remaining.values()]
+    new_lines += [f"#{line}{newline}" for line in (comments or "").removesuffix("\n").split("\n") if comments]
+    terminated = [line if line.endswith("\n") else line + newline for line in new_lines[:-1]]
+    last = (
+        new_lines[-1]
+        if new_lines[-1].endswith("\n") or len(new_lines) == len(block.lines)
+        else new_lines[-1] + newline
+    )
+    return replace(block, words=words if method != block.method else block.words, lines=(*terminated, last))
 
 
 def _normalized_value(value: str) -> list[str]:
@@ -376,12 +393,12 @@ def _normalized_value(value: str) -> list[str]:
     return ["0"] if len(words) == 1 and words[0].lower() in ("0", "no", "off", "false") else words
 
 
-def _physical(found: Iterable[str]) -> Iterable[list[str]]:
+def _physical_line_groups(raw_lines: Iterable[str]) -> Iterable[list[str]]:
     """Yields a list for each logical line: its first physical line and any continuation lines."""
     group: list[str] = []
-    for line in found:
+    for line in raw_lines:
         group.append(line)
-        if not _continued(line):
+        if not _is_continued(line):
             yield group
             group = []
     if group:

@@ -73,8 +73,8 @@ def _page(
                 lines.append(line(entry))
             if len(lines) >= limit:
                 break
-        ends = time.monotonic() + COUNT_TIMEOUT_S
-        for _ in _positions(reader, ends, until):
+        count_deadline = time.monotonic() + COUNT_TIMEOUT_S
+        for _ in _positions(reader, count_deadline, until):
             number += 1
         return lines, number
 
@@ -101,17 +101,17 @@ def _span(
         except (OSError, ValueError) as error:
             name = "startcursor" if after is not None else "endcursor"
             raise ParameterError({name: f"is not a cursor of this journal: {error}"}) from error
-        found = _entries(reader, deadline, until)
+        entries = _entries(reader, deadline, until)
         lines: list[str] = []
-        first = end = ""
-        for entry in itertools.chain([first_entry] if first_entry else [], found):
+        first_cursor = last_cursor = ""
+        for entry in itertools.chain([first_entry] if first_entry else [], entries):
             if before is not None and entry["__CURSOR"] == before:
                 break
-            first, end = first or str(entry["__CURSOR"]), str(entry["__CURSOR"])
+            first_cursor, last_cursor = first_cursor or str(entry["__CURSOR"]), str(entry["__CURSOR"])
             lines.append(line(entry))
             if len(lines) >= MAX_LINES:
                 break
-        return [first, *lines, end] if lines else []
+        return [first_cursor, *lines, last_cursor] if lines else []
 
 
 def _seek_last(reader: Reader, until: float | None, before: str | None, count: int) -> Mapping[str, object]:
@@ -133,16 +133,16 @@ def _seek_last(reader: Reader, until: float | None, before: str | None, count: i
 
 def _entries(reader: Reader, deadline: float, until: float | None) -> Iterator[Mapping[str, object]]:
     while entry := reader.get_next():
-        moment = entry["__REALTIME_TIMESTAMP"]
-        if until is not None and moment.timestamp() > until:
+        logged_at = entry["__REALTIME_TIMESTAMP"]
+        if until is not None and logged_at.timestamp() > until:
             return
         yield entry
         if time.monotonic() > deadline:
             return
 
 
-def _positions(reader: Reader, ends: float, until: float | None) -> Iterator[None]:
-    while reader._next() and time.monotonic() < ends:
+def _positions(reader: Reader, count_deadline: float, until: float | None) -> Iterator[None]:
+    while reader._next() and time.monotonic() < count_deadline:
         if until is not None and reader._get_realtime() / 1e6 > until:
             return
         yield
@@ -167,12 +167,12 @@ def _open() -> Iterator[Reader]:
 
 def line(entry: Mapping[str, object]) -> str:
     """Returns an entry as one line. For binary data, only the size is shown."""
-    moment = entry.get("__REALTIME_TIMESTAMP")
-    when = moment.strftime("%b %d %H:%M:%S") if isinstance(moment, datetime.datetime) else "-"
-    who = _text(entry.get("SYSLOG_IDENTIFIER") or entry.get("_COMM") or "unknown")
+    logged_at = entry.get("__REALTIME_TIMESTAMP")
+    time_text = logged_at.strftime("%b %d %H:%M:%S") if isinstance(logged_at, datetime.datetime) else "-"
+    program = _text(entry.get("SYSLOG_IDENTIFIER") or entry.get("_COMM") or "unknown")
     pid = entry.get("_PID") or entry.get("SYSLOG_PID")
-    said = _text(entry.get("MESSAGE", ""))
-    return f"{when} {_text(entry.get('_HOSTNAME', '-'))} {who}{f'[{pid}]' if pid else ''}: {said}"
+    message = _text(entry.get("MESSAGE", ""))
+    return f"{time_text} {_text(entry.get('_HOSTNAME', '-'))} {program}{f'[{pid}]' if pid else ''}: {message}"
 
 
 def _text(value: object) -> str:

@@ -37,7 +37,7 @@ class Address:
     """An address of an interface, with the length of its prefix."""
 
     interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
-    lasting: bool = True
+    permanent: bool = True
     """Whether the address is permanent: configured statically, not assigned by DHCP or a router."""
 
 
@@ -71,9 +71,9 @@ def read() -> list[Link]:
             addresses.setdefault(message["index"], []).append(_address(message))
         gateways: dict[int, list[str]] = {}
         for message in route.get_default_routes():
-            via, out = message.get_attr("RTA_GATEWAY"), message.get_attr("RTA_OIF")
-            if via and out:
-                gateways.setdefault(out, []).append(via)
+            gateway, link_index = message.get_attr("RTA_GATEWAY"), message.get_attr("RTA_OIF")
+            if gateway and link_index:
+                gateways.setdefault(link_index, []).append(gateway)
         return [
             _link(m, tuple(addresses.get(m["index"], ())), tuple(gateways.get(m["index"], ())))
             for m in route.get_links()
@@ -82,11 +82,15 @@ def read() -> list[Link]:
 
 def rows(links: Iterable[Link]) -> list[Row]:
     """Returns a row for each interface except the loopback and the guests' taps, sorted by name."""
-    found = {link.index: link for link in links}
-    own = [link for link in found.values() if not link.loopback and not _GUEST_INTERFACE.fullmatch(link.name)]
+    links_by_index = {link.index: link for link in links}
+    host_links = [
+        link
+        for link in links_by_index.values()
+        if not link.loopback and not _GUEST_INTERFACE.fullmatch(link.name)
+    ]
     return [
-        _row(link, number, own, found)
-        for number, link in enumerate(sorted(own, key=lambda each: each.name), 1)
+        _row(link, number, host_links, links_by_index)
+        for number, link in enumerate(sorted(host_links, key=lambda host_link: host_link.name), 1)
     ]
 
 
@@ -99,7 +103,7 @@ def matches_type(row: Row, type: str | None) -> bool:
     return row["type"] == type
 
 
-def _row(link: Link, number: int, own: list[Link], all_links: dict[int, Link]) -> Row:
+def _row(link: Link, number: int, host_links: list[Link], all_links: dict[int, Link]) -> Row:
     row: Row = {
         "iface": link.name,
         "type": _type(link),
@@ -110,7 +114,7 @@ def _row(link: Link, number: int, own: list[Link], all_links: dict[int, Link]) -
         "families": ["inet"],
         **_addresses(link),
     }
-    ports = " ".join(sorted(port.name for port in own if port.master == link.index))
+    ports = " ".join(sorted(port.name for port in host_links if port.master == link.index))
     if link.kind == "bridge":
         row |= {"bridge_ports": ports} | ({"bridge_vlan_aware": True} if link.vlan_aware else {})
     elif link.kind == "bond":
@@ -126,16 +130,16 @@ def _row(link: Link, number: int, own: list[Link], all_links: dict[int, Link]) -
 
 def _addresses(link: Link) -> Row:
     row: Row = {"method": "manual", "method6": "manual"}
-    for suffix, version, leased in (("", 4, "dhcp"), ("6", 6, "auto")):
-        fitting = [
+    for suffix, version, dynamic_method in (("", 4, "dhcp"), ("6", 6, "auto")):
+        addresses = [
             a for a in link.addresses if a.interface.version == version and not a.interface.is_link_local
         ]
-        if fitting:
-            first = fitting[0]
+        if addresses:
+            first = addresses[0]
             row |= {
-                f"method{suffix}": "static" if first.lasting else leased,
+                f"method{suffix}": "static" if first.permanent else dynamic_method,
                 f"address{suffix}": str(first.interface.ip),
-                f"netmask{suffix}": _mask(first.interface),
+                f"netmask{suffix}": _prefix_length(first.interface),
                 f"cidr{suffix}": str(first.interface),
             }
             if suffix:
@@ -146,7 +150,7 @@ def _addresses(link: Link) -> Row:
     return row
 
 
-def _mask(interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> object:
+def _prefix_length(interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> object:
     """Returns the length of the prefix: a string for IPv4 and a number for IPv6, as clients expect."""
     length = interface.network.prefixlen
     return str(length) if interface.version == 4 else length
@@ -161,7 +165,7 @@ def _address(message: object) -> Address:
     text = get("IFA_LOCAL") or get("IFA_ADDRESS")
     lifetime = (get("IFA_CACHEINFO") or {}).get("ifa_valid", _FOREVER_S)
     interface = ipaddress.ip_interface(f"{text}/{message['prefixlen']}")  # type: ignore[index]  # as above
-    return Address(interface, lasting=lifetime == _FOREVER_S)
+    return Address(interface, permanent=lifetime == _FOREVER_S)
 
 
 def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, ...]) -> Link:

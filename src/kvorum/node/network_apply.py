@@ -37,21 +37,21 @@ LOCKS = Path("/run/network")
 
 It is normally created by networking.service, but that service may not have run yet.
 """
-_ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<why>.*)")
+_ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<reason>.*)")
 LOCKED_TRIES = 60
-_LOCKED = 89
+_LOCKED_STATUS = 89
 """The exit status of ifupdown2 while another instance holds its lock."""
 
 _log = logging.getLogger(__name__)
 
 
 class NetworkChange:
-    """Applies changes to this node's network, one at a time. ``look`` probes which machines are reachable."""
+    """Applies changes to this node's network, one at a time. ``probe`` checks which hosts answer."""
 
-    def __init__(self, files: HostFiles, look: Callable[[], Awaitable[Reachability]]) -> None:
+    def __init__(self, files: HostFiles, probe: Callable[[], Awaitable[Reachability]]) -> None:
         self._files = files
-        self._probe = look
-        self._busy = asyncio.Lock()
+        self._probe = probe
+        self._lock = asyncio.Lock()
         self._confirmed: asyncio.Event | None = None
 
     def record_confirmation(self) -> bool:
@@ -65,22 +65,22 @@ class NetworkChange:
         return True
 
     async def apply(
-        self, wanted: str | None, log: TaskLog, *, remote: bool, confirm_s: float = CONFIRM_S
+        self, new_text: str | None, log: TaskLog, *, remote: bool, confirm_s: float = CONFIRM_S
     ) -> None:
-        """Write ``wanted`` to /etc/network/interfaces and apply it. Roll back if the node is cut off.
+        """Write ``new_text`` to /etc/network/interfaces and apply it. Roll back if the node is cut off.
 
-        If ``wanted`` is ``None``, the current file is reloaded. ``remote`` means that the change was
+        If ``new_text`` is ``None``, the current file is reloaded. ``remote`` means that the change was
         requested over the network. In that case, the client must confirm the change with another request (see
         ``record_confirmation``).
 
         If ifupdown2 is not installed, the file only takes effect at the next boot, and the task logs a
         warning. Raises ``KvorumError`` after a rollback.
         """
-        if self._busy.locked():
+        if self._lock.locked():
             raise Conflict("another change of the network is being applied; wait until that task has ended")
-        async with self._busy:
-            command = _find(IFRELOAD)
-            if command is None and _find("ifup") is None:
+        async with self._lock:
+            command = _find_program(IFRELOAD)
+            if command is None and _find_program("ifup") is None:
                 raise KvorumError(
                     "neither ifupdown2 nor ifupdown is installed on this node, so another program "
                     "manages its network and ignores /etc/network/interfaces"
@@ -89,56 +89,58 @@ class NetworkChange:
             old = await asyncio.to_thread(self._files.read, CURRENT)
             await durable.in_thread(self._files.write, BACKUP_FILE, old)
             try:
-                if wanted is not None:
-                    await durable.in_thread(self._files.write, CURRENT, wanted)
+                if new_text is not None:
+                    await durable.in_thread(self._files.write, CURRENT, new_text)
                 if command is None:
                     log.warn(
                         "ifupdown2 is not installed, so the changes take effect at the next boot of this node"
                     )
                 else:
-                    await _run(command, log, Interfaces.parse(old if wanted is None else wanted).names())
-                    await self._watch(Trial(before, remote, confirm_s), log)
+                    await _run(command, log, Interfaces.parse(old if new_text is None else new_text).names())
+                    await self._wait_until_reachable(Trial(before, remote, confirm_s), log)
             except BaseException as error:
                 failure = error if isinstance(error, KvorumError) else None
                 await self._roll_back(old, command, log, failure)
                 raise
-            await durable.in_thread(self._commit, wanted)
+            await durable.in_thread(self._commit, new_text)
 
     async def recover(self) -> None:
         """Restore and reload the old interfaces file, if the daemon was interrupted during a change."""
-        async with self._busy:
+        async with self._lock:
             if not await asyncio.to_thread((self._files.etc / BACKUP_FILE).exists):
                 await durable.in_thread(self._remove_pending_if_applied)
                 return
             _log.warning("a change of /etc/%s was interrupted; restoring the old configuration", CURRENT)
             old = await asyncio.to_thread(self._files.read, BACKUP_FILE)
-            await self._restore(old, _find(IFRELOAD), _DaemonLog())
+            await self._restore(old, _find_program(IFRELOAD), _DaemonLog())
 
-    async def _watch(self, trial: Trial, log: TaskLog) -> None:
+    async def _wait_until_reachable(self, trial: Trial, log: TaskLog) -> None:
         """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long."""
-        self._confirmed = heard = asyncio.Event()
-        begun, told = time.monotonic(), ""
+        self._confirmed = confirmed = asyncio.Event()
+        started_at, logged_reason = time.monotonic(), ""
         try:
             while trial.verdict is Verdict.WAIT:
                 reachability = await self._probe()
-                if heard.is_set():
+                if confirmed.is_set():
                     trial = trial.record_confirmation()
-                after_s = time.monotonic() - begun
+                after_s = time.monotonic() - started_at
                 trial = trial.observe(reachability, after_s)
                 if trial.verdict is Verdict.WAIT:
                     log.progress(
                         min(after_s / trial.confirm_s, 1.0),
-                        trial.why or "checking whether the node stays reachable",
+                        trial.reason or "checking whether the node stays reachable",
                     )
-                    if trial.why not in ("", told):
-                        told = trial.why
-                        log.line(f"{told}; the old configuration is restored after {trial.confirm_s:g} s")
-                    await _pause(heard)
+                    if trial.reason not in ("", logged_reason):
+                        logged_reason = trial.reason
+                        log.line(
+                            f"{logged_reason}; the old configuration is restored after {trial.confirm_s:g} s"
+                        )
+                    await _pause(confirmed)
         finally:
             self._confirmed = None
-        if trial.verdict is Verdict.BACK:
-            raise KvorumError(trial.why)
-        log.line(trial.why)
+        if trial.verdict is Verdict.ROLL_BACK:
+            raise KvorumError(trial.reason)
+        log.line(trial.reason)
 
     async def _roll_back(
         self, old: str, command: str | None, log: TaskLog, failure: KvorumError | None
@@ -148,14 +150,16 @@ class NetworkChange:
         ``failure`` is the error that caused the rollback, or ``None`` if the change was interrupted. Raises
         ``KvorumError`` if ``failure`` is set, or if the old file can't be restored.
         """
-        why = "the change was interrupted" if failure is None else str(failure)
-        log.line(f"{why}; restoring the old configuration")
+        reason = "the change was interrupted" if failure is None else str(failure)
+        log.line(f"{reason}; restoring the old configuration")
         try:
             await self._restore(old, command, log)
         except KvorumError as error:
-            raise KvorumError(f"{why}; {error}") from error
+            raise KvorumError(f"{reason}; {error}") from error
         if failure is not None:
-            raise KvorumError(f"{why}; the old configuration was restored, and the change is still pending")
+            raise KvorumError(
+                f"{reason}; the old configuration was restored, and the change is still pending"
+            )
 
     async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
         """Restore the old file and load it. Raises ``KvorumError``.
@@ -182,13 +186,13 @@ class NetworkChange:
             ) from error
         await durable.in_thread(self._files.remove, BACKUP_FILE)
 
-    def _commit(self, wanted: str | None) -> None:
+    def _commit(self, new_text: str | None) -> None:
         """Make the new interfaces file final by removing the backup.
 
         If someone made further edits while the change was being applied, those edits remain pending.
         """
         self._files.remove(BACKUP_FILE)
-        if wanted is not None:
+        if new_text is not None:
             self._remove_pending_if_applied()
 
     def _remove_pending_if_applied(self) -> None:
@@ -197,22 +201,22 @@ class NetworkChange:
             self._files.remove(PENDING)
 
 
-async def _pause(heard: asyncio.Event) -> None:
+async def _pause(confirmed: asyncio.Event) -> None:
     """Wait until the next reachability check is due.
 
-    The wait ends early at the moment when the client first confirms the network change (``heard``).
+    The wait ends early if the client confirms the network change during it.
     """
-    if heard.is_set():
+    if confirmed.is_set():
         await asyncio.sleep(POLL_INTERVAL_S)
         return
     try:
         async with asyncio.timeout(POLL_INTERVAL_S):
-            await heard.wait()
+            await confirmed.wait()
     except TimeoutError:
         return
 
 
-def _find(command: str) -> str | None:
+def _find_program(command: str) -> str | None:
     return shutil.which(command, path="/usr/sbin:/sbin:/usr/bin:/bin")
 
 
@@ -228,16 +232,16 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     await asyncio.to_thread(_create_lock_dir)
     for _ in range(LOCKED_TRIES):
         status, lines = await _run_once(command, log)
-        if status != _LOCKED:
+        if status != _LOCKED_STATUS:
             break
         await asyncio.sleep(POLL_INTERVAL_S)
     if status == 0:
         return
-    if status == _LOCKED:
+    if status == _LOCKED_STATUS:
         raise KvorumError("another run of ifupdown2 has not ended; check it on the node, then try again")
     for line in lines:
         if (match := _ERROR.match(line)) and match["name"] in names:
-            raise KvorumError(f"ifreload could not set up '{match['name']}': {match['why']}")
+            raise KvorumError(f"ifreload could not set up '{match['name']}': {match['reason']}")
     log.warn(f"ifreload ended with status {status}, but reported no error for a configured interface")
 
 

@@ -42,28 +42,32 @@ _INTEGERS = frozenset({"mtu", "vlan-id", "ovs_tag"})
 _OVS = frozenset({"OVSBridge", "OVSBond", "OVSPort", "OVSIntPort"})
 
 
-def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iterable[str] = ()) -> Interfaces:
+def change(
+    old: Interfaces, name: str, params: Mapping[str, object], delete: Iterable[str] = ()
+) -> Interfaces:
     """Returns a copy of ``old`` in which the interface ``name`` is created or changed.
 
-    ``given`` holds the API parameters to set, and ``delete`` names those to remove. Raises ``ParameterError``
-    if the parameters contradict each other or conflict with another interface.
+    ``params`` holds the API parameters to set, and ``delete`` names those to remove. Raises
+    ``ParameterError`` if the parameters contradict each other or conflict with another interface.
     """
-    gone = set(delete)
-    if both := sorted(gone & given.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
-    new = name not in old.names()
-    settings = {_OPTIONS[key]: _option_text(value) for key, value in given.items() if key in _OPTIONS}
-    removed = {_OPTIONS[key] for key in gone if key in _OPTIONS}
-    type = str(given.get("type", ""))
-    if new:
+    deleted_params = set(delete)
+    if conflicts := sorted(deleted_params & params.keys()):
+        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
+    is_new = name not in old.names()
+    settings = {_OPTIONS[key]: _option_text(value) for key, value in params.items() if key in _OPTIONS}
+    deleted_options = {_OPTIONS[key] for key in deleted_params if key in _OPTIONS}
+    type = str(params.get("type", ""))
+    if is_new:
         settings = _DEFAULTS_BY_TYPE.get(type, {}) | settings
     if type in _OVS:
         settings["ovs_type"] = type
     changed = old
     for suffix, family, version in (("", "inet", 4), ("6", "inet6", 6)):
-        changed = _change_family(changed, name, given, gone, (suffix, family, version), settings, removed)
-    if "autostart" in given or "autostart" in gone:
-        changed = changed.with_automatic(name, bool(given.get("autostart")))
+        changed = _change_family(
+            changed, name, params, deleted_params, (suffix, family, version), settings, deleted_options
+        )
+    if "autostart" in params or "autostart" in deleted_params:
+        changed = changed.with_automatic(name, bool(params.get("autostart")))
     _check_address_conflicts(changed, name)
     return changed
 
@@ -71,43 +75,56 @@ def change(old: Interfaces, name: str, given: Mapping[str, object], delete: Iter
 def _change_family(
     file: Interfaces,
     name: str,
-    given: Mapping[str, object],
-    gone: set[str],
+    params: Mapping[str, object],
+    deleted_params: set[str],
     family: tuple[str, str, int],
     settings: Mapping[str, str],
-    removed: set[str],
+    deleted_options: set[str],
 ) -> Interfaces:
-    suffix, word, version = family
-    stanzas = [block for block in file.stanzas(name) if block.family == word]
-    now = stanzas[0] if stanzas else None
+    suffix, family_name, version = family
+    stanzas = [block for block in file.stanzas(name) if block.family == family_name]
+    first_stanza = stanzas[0] if stanzas else None
     options = {key_of(key) for block in stanzas for key, _ in block.options}
-    there = _addresses(stanzas)
-    address = _address(given, suffix, version)
-    no_address = gone & {f"address{suffix}", f"cidr{suffix}"}
-    mine = dict(settings) if not suffix else {}
-    drop = set(removed) if not suffix else set()
-    gateway = given.get(f"gateway{suffix}")
+    old_addresses = _addresses(stanzas)
+    address = _requested_address(params, suffix, version)
+    deletes_address = deleted_params & {f"address{suffix}", f"cidr{suffix}"}
+    family_settings = dict(settings) if not suffix else {}
+    family_deletions = set(deleted_options) if not suffix else set()
+    gateway = params.get(f"gateway{suffix}")
     if suffix and gateway:
-        mine["gateway"] = str(gateway)
-    if suffix and "gateway6" in gone:
-        drop.add("gateway")
-    if address and address not in there:
-        mine["address"] = address
-        drop.add("netmask")
-    elif no_address and not address:
-        drop |= {"address", "netmask"} | ({"gateway"} if len(there) < 2 else set())
-        if len(there) < 2:
-            mine.pop("gateway", None)
-    has_address = bool(address) or len(there) > (1 if no_address else 0)
+        family_settings["gateway"] = str(gateway)
+    if suffix and "gateway6" in deleted_params:
+        family_deletions.add("gateway")
+    if address and address not in old_addresses:
+        family_settings["address"] = address
+        family_deletions.add("netmask")
+    elif deletes_address and not address:
+        family_deletions |= {"address", "netmask"} | ({"gateway"} if len(old_addresses) < 2 else set())
+        if len(old_addresses) < 2:
+            family_settings.pop("gateway", None)
+    has_address = bool(address) or len(old_addresses) > (1 if deletes_address else 0)
     if gateway and not has_address:
         raise ParameterError({f"gateway{suffix}": f"needs an address; set cidr{suffix} too"})
-    comments = given.get(f"comments{suffix}", "" if f"comments{suffix}" in gone else None)
-    if suffix and now is None and not mine and not comments:
+    comments = params.get(f"comments{suffix}", "" if f"comments{suffix}" in deleted_params else None)
+    if suffix and first_stanza is None and not family_settings and not comments:
         return file
-    method = "static" if has_address else now.method if now and now.method != "static" else "manual"
-    if suffix and not has_address and method == "manual" and not options - drop:
-        return file.without_stanza(name, word)
-    return file.with_stanza(name, word, method, mine, drop, None if comments is None else str(comments))
+    method = (
+        "static"
+        if has_address
+        else first_stanza.method
+        if first_stanza and first_stanza.method != "static"
+        else "manual"
+    )
+    if suffix and not has_address and method == "manual" and not options - family_deletions:
+        return file.without_stanza(name, family_name)
+    return file.with_stanza(
+        name,
+        family_name,
+        method,
+        family_settings,
+        family_deletions,
+        None if comments is None else str(comments),
+    )
 
 
 def _addresses(stanzas: Iterable[Block]) -> list[str]:
@@ -115,17 +132,17 @@ def _addresses(stanzas: Iterable[Block]) -> list[str]:
 
     A separate ``netmask`` option is merged into the address before it.
     """
-    found: list[list[str]] = []
+    addresses: list[list[str]] = []
     for block in stanzas:
         for key, value in block.options:
             if key_of(key) == "address":
-                found.append([value])
-            elif key_of(key) == "netmask" and found and "/" not in found[-1][0]:
-                found[-1].append(value)
-    return [_interface("/".join(parts[:2])) for parts in found]
+                addresses.append([value])
+            elif key_of(key) == "netmask" and addresses and "/" not in addresses[-1][0]:
+                addresses[-1].append(value)
+    return [_normalize_cidr("/".join(parts[:2])) for parts in addresses]
 
 
-def _interface(text: str) -> str:
+def _normalize_cidr(text: str) -> str:
     """Normalize an address with a netmask or prefix to ``ADDRESS/LENGTH``. Invalid text is left unchanged."""
     try:
         return str(ipaddress.ip_interface(text))
@@ -133,12 +150,12 @@ def _interface(text: str) -> str:
         return text
 
 
-def _address(given: Mapping[str, object], suffix: str, version: int) -> str:
+def _requested_address(params: Mapping[str, object], suffix: str, version: int) -> str:
     """Returns the address in the API's parameters as ``ADDRESS/LENGTH``, or "" if there is none.
 
     The caller may give either ``cidr``, or ``address`` together with ``netmask``.
     """
-    cidr, address, mask = (given.get(f"{key}{suffix}") for key in ("cidr", "address", "netmask"))
+    cidr, address, mask = (params.get(f"{key}{suffix}") for key in ("cidr", "address", "netmask"))
     if cidr is None and address is None:
         if mask is not None:
             raise ParameterError({f"netmask{suffix}": f"needs address{suffix}"})
@@ -163,18 +180,18 @@ def _check_address_conflicts(file: Interfaces, name: str) -> None:
 
     Also refuse a second default gateway for the same address family.
     """
-    mine = {(f, key, v.split("/")[0]) for f, key, v in _settings(file, name) if key == "address"}
-    gateways = {f for f, key, _ in _settings(file, name) if key == "gateway"}
+    addresses = {(f, key, v.split("/")[0]) for f, key, v in _settings(file, name) if key == "address"}
+    gateway_families = {f for f, key, _ in _settings(file, name) if key == "gateway"}
     for other in file.names():
         if other == name:
             continue
         for family, key, value in _settings(file, other):
             suffix = "6" if family == "inet6" else ""
-            if key == "gateway" and family in gateways:
+            if key == "gateway" and family in gateway_families:
                 raise ParameterError(
                     {f"gateway{suffix}": f"interface '{other}' already has the default gateway"}
                 )
-            if (family, key, value.split("/")[0]) in mine:
+            if (family, key, value.split("/")[0]) in addresses:
                 raise ParameterError({f"cidr{suffix}": f"interface '{other}' already has address '{value}'"})
 
 
@@ -187,20 +204,20 @@ def _settings(file: Interfaces, name: str) -> Iterable[tuple[str, str, str]]:
 def configured_rows(file: Interfaces) -> dict[str, Row]:
     """Maps the name of each configured interface, except the loopback, to its row for the API."""
     return {
-        name: _configured(file, name)
+        name: _configured_row(file, name)
         for name in file.names()
         if not any(block.method == "loopback" for block in file.stanzas(name))
     }
 
 
-def _configured(file: Interfaces, name: str) -> Row:
+def _configured_row(file: Interfaces, name: str) -> Row:
     row: Row = {"iface": name, "method": "manual", "method6": "manual"}
     stanzas = file.stanzas(name)
     row["families"] = [block.family for block in stanzas]
     for suffix, family in (("", "inet"), ("6", "inet6")):
-        mine = [block for block in stanzas if (block.family == "inet6") == (family == "inet6")]
-        if mine:
-            _show_family(row, suffix, mine)
+        family_stanzas = [block for block in stanzas if (block.family == "inet6") == (family == "inet6")]
+        if family_stanzas:
+            _add_family_fields(row, suffix, family_stanzas)
     if file.automatic(name):
         row["autostart"] = True
     row["type"] = _type(name, row)
@@ -210,28 +227,28 @@ def _configured(file: Interfaces, name: str) -> Row:
     return row
 
 
-def _show_family(row: Row, suffix: str, stanzas: list[Block]) -> None:
+def _add_family_fields(row: Row, suffix: str, stanzas: list[Block]) -> None:
     """Add the settings of one address family to ``row``.
 
     The first address fills the row's address fields. Further addresses are listed under ``options``.
     """
     row[f"method{suffix}"] = stanzas[0].method
-    unknown = []
+    other_options = []
     for block in stanzas:
         for key, value in block.options:
-            plain = key_of(key)
-            if plain == "gateway":
+            normalized = key_of(key)
+            if normalized == "gateway":
                 row[f"gateway{suffix}"] = value
-            elif plain in _API_NAMES:
-                row[_API_NAMES[plain]] = _api_value(_API_NAMES[plain], value)
-            elif plain not in ("address", "netmask"):
-                unknown.append(f"{key} {value}".strip())
+            elif normalized in _API_NAMES:
+                row[_API_NAMES[normalized]] = _api_value(_API_NAMES[normalized], value)
+            elif normalized not in ("address", "netmask"):
+                other_options.append(f"{key} {value}".strip())
     first, *others = _addresses(stanzas) or [""]
     if first:
         _set_address_fields(row, suffix, first)
-    unknown += [f"address {address}" for address in others]
-    if unknown:
-        row[f"options{suffix}"] = unknown
+    other_options += [f"address {address}" for address in others]
+    if other_options:
+        row[f"options{suffix}"] = other_options
     if comments := "".join(block.comments for block in stanzas):
         row[f"comments{suffix}"] = comments
 
@@ -262,35 +279,35 @@ def _type(name: str, row: Row) -> str:
     return "alias" if ":" in name else "eth" if re.match(r"(eth|en|usb|wl)", name) else "unknown"
 
 
-def merged(configured: Mapping[str, Row], present: Iterable[Row]) -> list[Row]:
+def merged(configured: Mapping[str, Row], kernel_rows: Iterable[Row]) -> list[Row]:
     """Returns one row per interface, which combines its configuration with its state in the kernel.
 
     An interface is listed even if it is only configured, or only exists in the kernel.
     """
-    kernel = {str(row["iface"]): row for row in present}
+    kernel = {str(row["iface"]): row for row in kernel_rows}
     rows = []
     for number, name in enumerate(sorted({*configured, *kernel}), 1):
-        now = kernel.get(name)
-        row = dict(configured.get(name) or now or {})
-        if now is not None:
-            row |= {key: now[key] for key in ("active", "exists") if now.get(key)}
+        kernel_row = kernel.get(name)
+        row = dict(configured.get(name) or kernel_row or {})
+        if kernel_row is not None:
+            row |= {key: kernel_row[key] for key in ("active", "exists") if kernel_row.get(key)}
             if row["type"] == "unknown":
-                row["type"] = now["type"]
-            if not row.get("mtu") and now.get("mtu"):
-                row["mtu"] = now["mtu"]
+                row["type"] = kernel_row["type"]
+            if not row.get("mtu") and kernel_row.get("mtu"):
+                row["mtu"] = kernel_row["mtu"]
         rows.append({**row, "priority": number})
     return rows
 
 
 def difference(old: str, new: str) -> str:
     """Returns the pending changes as a readable diff."""
-    found = difflib.unified_diff(
+    diff = difflib.unified_diff(
         lines(readable(old)),
         lines(readable(new)),
         "/etc/network/interfaces",
         "/etc/network/interfaces.new",
     )
-    return "".join(line if line.endswith("\n") else f"{line}\n" for line in found)
+    return "".join(line if line.endswith("\n") else f"{line}\n" for line in diff)
 
 
 def _option_text(value: object) -> str:

@@ -23,23 +23,25 @@ _ECHO = {4: (8, 0), 6: (128, 129)}
 
 
 async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
-    """Returns which nodes and gateways answer now. All probes run in parallel and wait up to
-    ``PROBE_TIMEOUT_S``.
+    """Returns which nodes and gateways answer now.
+
+    All probes run in parallel, and each waits up to ``PROBE_TIMEOUT_S``.
     """
     membership = store.membership
-    others = {member.name: member.address for member in membership.members if member.name != store.node}
+    other_nodes = {member.name: member.address for member in membership.members if member.name != store.node}
     try:
         links = await asyncio.to_thread(read)
     except OSError:
         links = []
     gateways = gateways_of(links)
     answers = await asyncio.gather(
-        *(_connects(address, port) for address in others.values()), *(_pings(each) for each in gateways)
+        *(_answers_tcp(address, port) for address in other_nodes.values()),
+        *(_answers_ping(gateway) for gateway in gateways),
     )
     return Reachability(
-        nodes=frozenset(name for name, answered in zip(others, answers, strict=False) if answered),
+        nodes=frozenset(name for name, answered in zip(other_nodes, answers, strict=False) if answered),
         quorate=membership.cluster is not None and membership.quorate,
-        gateway=any(answers[len(others) :]),
+        gateway=any(answers[len(other_nodes) :]),
     )
 
 
@@ -62,7 +64,7 @@ def _needs_interface(gateway: str) -> bool:
     return address.version == 6 and address.is_link_local
 
 
-async def _connects(address: str, port: int) -> bool:
+async def _answers_tcp(address: str, port: int) -> bool:
     """Returns whether a machine answers at the address. A refused TCP connection counts as an answer."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
@@ -75,33 +77,39 @@ async def _connects(address: str, port: int) -> bool:
     return True
 
 
-async def _pings(address: str) -> bool:
+async def _answers_ping(address: str) -> bool:
     """Returns whether an address answers a ping. This uses a raw socket, so it requires root."""
     version = ipaddress.ip_address(address).version
     request, reply = _ECHO[version]
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     protocol = socket.IPPROTO_ICMP if version == 4 else socket.IPPROTO_ICMPV6
-    number = os.getpid() & 0xFFFF
+    echo_id = os.getpid() & 0xFFFF
     try:
-        with socket.socket(family, socket.SOCK_RAW, protocol) as raw:
-            raw.setblocking(False)
+        with socket.socket(family, socket.SOCK_RAW, protocol) as sock:
+            sock.setblocking(False)
             target = socket.getaddrinfo(address, None, family)[0][4]
-            raw.connect(target)
-            raw.send(_echo(request, number))  # can't block, since a new socket's send buffer is empty
+            sock.connect(target)
+            sock.send(
+                _echo_request(request, echo_id)
+            )  # can't block, since a new socket's send buffer is empty
             async with asyncio.timeout(PROBE_TIMEOUT_S):
                 while True:
-                    packet = await asyncio.get_running_loop().sock_recv(raw, 2048)
-                    header = (packet[0] & 15) * 4 if version == 4 else 0
-                    told = packet[header : header + 8]
-                    if len(told) == 8 and told[0] == reply and told[4:6] == struct.pack("!H", number):
+                    packet = await asyncio.get_running_loop().sock_recv(sock, 2048)
+                    ip_header_length = (packet[0] & 15) * 4 if version == 4 else 0
+                    icmp_header = packet[ip_header_length : ip_header_length + 8]
+                    if (
+                        len(icmp_header) == 8
+                        and icmp_header[0] == reply
+                        and icmp_header[4:6] == struct.pack("!H", echo_id)
+                    ):
                         return True
     except (OSError, TimeoutError):
         return False
 
 
-def _echo(kind: int, number: int) -> bytes:
+def _echo_request(icmp_type: int, echo_id: int) -> bytes:
     """Returns an echo request with its checksum (RFC 1071). For IPv6, the kernel adds the checksum."""
-    header = struct.pack("!BBHHH", kind, 0, 0, number, 1)
+    header = struct.pack("!BBHHH", icmp_type, 0, 0, echo_id, 1)
     total = sum(struct.unpack("!4H", header))
     total = (total & 0xFFFF) + (total >> 16)
-    return struct.pack("!BBHHH", kind, 0, ~total & 0xFFFF, number, 1)
+    return struct.pack("!BBHHH", icmp_type, 0, ~total & 0xFFFF, echo_id, 1)

@@ -39,7 +39,7 @@ class Verdict(enum.Enum):
 
     WAIT = "wait"
     KEEP = "keep"
-    BACK = "back"
+    ROLL_BACK = "roll back"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,48 +53,48 @@ class Trial:
     remote: bool
     """Whether the change was requested over the network."""
     confirm_s: float = CONFIRM_S
-    heard: bool = False
+    confirmed: bool = False
     """Whether the client has reached this node again after the change."""
-    answered_since_s: float | None = None
+    passing_since_s: float | None = None
     """When the checks all began to pass, in seconds after the change. ``None`` while any check fails."""
     verdict: Verdict = Verdict.WAIT
-    why: str = ""
+    reason: str = ""
     """The reason for the verdict, or what the test is waiting for."""
 
     def record_confirmation(self) -> Trial:
         """Record that the client has reached this node again after the change."""
-        return replace(self, heard=True)
+        return replace(self, confirmed=True)
 
     def observe(self, now: Reachability, after_s: float) -> Trial:
         """Returns the next state of the test, given what is reachable ``now``.
 
         ``after_s`` is the number of seconds since the configuration was applied.
         """
-        lacking = self._failed_checks(now)
-        since = None if lacking else after_s if self.answered_since_s is None else self.answered_since_s
-        verdict, why = Verdict.WAIT, ", ".join(lacking)
+        failures = self._failed_checks(now)
+        since = None if failures else after_s if self.passing_since_s is None else self.passing_since_s
+        verdict, reason = Verdict.WAIT, ", ".join(failures)
         if since is not None and after_s - since >= (SETTLE_S if self.before.nodes else 0):
-            verdict, why = Verdict.KEEP, self._success_message()
+            verdict, reason = Verdict.KEEP, self._success_message()
         elif after_s >= self.confirm_s:
-            why = why or "the connection was not stable"
-            verdict, why = (
-                Verdict.BACK,
-                f"the node was not reachable again within {self.confirm_s:g} s: {why}",
+            reason = reason or "the connection was not stable"
+            verdict, reason = (
+                Verdict.ROLL_BACK,
+                f"the node was not reachable again within {self.confirm_s:g} s: {reason}",
             )
-        return replace(self, answered_since_s=since, verdict=verdict, why=why)
+        return replace(self, passing_since_s=since, verdict=verdict, reason=reason)
 
     def _failed_checks(self, now: Reachability) -> list[str]:
         """Returns a phrase for each check that fails now, such as "no quorum"."""
-        lacking = []
-        if gone := sorted(self.before.nodes - now.nodes):
-            lacking.append(f"no answer from {', '.join(gone)}")
+        failures = []
+        if lost_nodes := sorted(self.before.nodes - now.nodes):
+            failures.append(f"no answer from {', '.join(lost_nodes)}")
         if self.before.quorate and not now.quorate:
-            lacking.append("no quorum")
+            failures.append("no quorum")
         if self.before.gateway and not now.gateway:
-            lacking.append("no answer from the default gateway")
-        if self.remote and not self.heard:
-            lacking.append("no request from the client that made the change")
-        return lacking
+            failures.append("no answer from the default gateway")
+        if self.remote and not self.confirmed:
+            failures.append("no request from the client that made the change")
+        return failures
 
     def _success_message(self) -> str:
         """Returns a log message that says why the node counts as reachable."""

@@ -18,9 +18,9 @@ from kvorum.node.interfaces import Block, Interfaces, key_of
 
 NAME_MAX = 15
 """The maximum length of an interface name: IFNAMSIZ in linux/if.h, minus the final zero byte."""
-_VLAN_NAME = re.compile(r"(?P<raw>\S+)\.(?P<tag>\d{1,4})|vlan(?P<alone>\d{1,4})")
+_VLAN_NAME = re.compile(r"(?P<raw>\S+)\.(?P<tag>\d{1,4})|vlan(?P<vlan_tag>\d{1,4})")
 _HASH_POLICY_MODES = frozenset({"balance-xor", "802.3ad", "balance-tlb"})
-_WITH_PRIMARY = frozenset({"active-backup", "balance-tlb", "balance-alb"})
+_PRIMARY_MODES = frozenset({"active-backup", "balance-tlb", "balance-alb"})
 _Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
@@ -39,30 +39,30 @@ def vlan_of(name: str, options: Mapping[str, str]) -> Vlan | None:
     """
     match = _VLAN_NAME.fullmatch(name)
     raw = options.get("vlan-raw-device") or (match["raw"] if match else None)
-    tag = options.get("vlan-id") or (match and (match["tag"] or match["alone"]))
+    tag = options.get("vlan-id") or (match and (match["tag"] or match["vlan_tag"]))
     if not raw or not tag or not str(tag).isdigit():
         return None
     return Vlan(int(tag), raw)
 
 
-def check(file: Interfaces, name: str, type: str, present: Collection[str]) -> None:
+def check(file: Interfaces, name: str, type: str, existing: Collection[str]) -> None:
     """Refuse an interface that can't work with the rest of the file and the existing devices.
 
     Raises ``ParameterError``, which names the offending parameter.
     """
     options = options_of(file, name)
-    known = {*file.names(), *present}
+    known_names = {*file.names(), *existing}
     if ":" not in name and len(name) > NAME_MAX:
         raise ParameterError(
             {"iface": (f"'{name}' is longer than {NAME_MAX} characters, which the kernel does not allow")}
         )
     if type == "vlan":
-        _check_vlan(file, name, options, known)
+        _check_vlan(file, name, options, known_names)
     elif type == "bond":
-        _check_bond(file, name, options, known)
+        _check_bond(file, name, options, known_names)
     elif type == "bridge":
-        _check_bridge(file, name, options, known)
-    elif type == "alias" and name.split(":")[0] not in known:
+        _check_bridge(file, name, options, known_names)
+    elif type == "alias" and name.split(":")[0] not in known_names:
         raise ParameterError(
             {"iface": f"'{name}' is an alias of an interface that does not exist on this node"}
         )
@@ -71,8 +71,10 @@ def check(file: Interfaces, name: str, type: str, present: Collection[str]) -> N
 
 def check_unused(file: Interfaces, name: str) -> None:
     """Refuse to remove an interface that others depend on. Raises ``ParameterError``."""
-    if user := _find_dependent(file, name, but=name):
-        raise ParameterError({"iface": f"interface '{user}' needs '{name}'; change or remove '{user}' first"})
+    if dependent := _find_dependent(file, name, exclude=name):
+        raise ParameterError(
+            {"iface": f"interface '{dependent}' needs '{name}'; change or remove '{dependent}' first"}
+        )
 
 
 def options_of(file: Interfaces, name: str) -> dict[str, str]:
@@ -86,7 +88,9 @@ def member_devices(options: Mapping[str, str]) -> list[str]:
     return [word for word in words.split() if word != "none"]
 
 
-def _check_vlan(file: Interfaces, name: str, options: Mapping[str, str], known: Collection[str]) -> None:
+def _check_vlan(
+    file: Interfaces, name: str, options: Mapping[str, str], known_names: Collection[str]
+) -> None:
     vlan = vlan_of(name, options)
     if vlan is None:
         missing = "vlan-id" if options.get("vlan-raw-device") else "vlan-raw-device"
@@ -101,9 +105,9 @@ def _check_vlan(file: Interfaces, name: str, options: Mapping[str, str], known: 
     if not 1 <= vlan.tag <= 4094:
         raise ParameterError({"vlan-id": f"{vlan.tag} is not a VLAN tag; use 1 to 4094"})
     match = _VLAN_NAME.fullmatch(name)
-    if match and (spelled := match["tag"] or match["alone"]) and int(spelled) != vlan.tag:
-        raise ParameterError({"vlan-id": f"is {vlan.tag}, but the name '{name}' means {spelled}"})
-    if vlan.raw == name or vlan.raw not in known:
+    if match and (tag_in_name := match["tag"] or match["vlan_tag"]) and int(tag_in_name) != vlan.tag:
+        raise ParameterError({"vlan-id": f"is {vlan.tag}, but the name '{name}' means {tag_in_name}"})
+    if vlan.raw == name or vlan.raw not in known_names:
         raise ParameterError({"vlan-raw-device": f"this node has no interface '{vlan.raw}'"})
     for other in file.names():
         if other != name and vlan_of(other, options_of(file, other)) == vlan:
@@ -112,22 +116,26 @@ def _check_vlan(file: Interfaces, name: str, options: Mapping[str, str], known: 
             )
 
 
-def _check_bond(file: Interfaces, name: str, options: Mapping[str, str], known: Collection[str]) -> None:
+def _check_bond(
+    file: Interfaces, name: str, options: Mapping[str, str], known_names: Collection[str]
+) -> None:
     slaves = member_devices({"bond-slaves": options.get("bond-slaves", options.get("slaves", ""))})
     if not slaves:
         raise ParameterError({"slaves": f"set the interfaces of the bond '{name}'"})
-    _check_member_devices(file, name, slaves, known, "slaves")
+    _check_member_devices(file, name, slaves, known_names, "slaves")
     mode, primary = options.get("bond-mode", ""), options.get("bond-primary", "")
     if primary and primary not in slaves:
         raise ParameterError({"bond-primary": f"'{primary}' is not an interface of the bond"})
-    if primary and mode not in _WITH_PRIMARY:
+    if primary and mode not in _PRIMARY_MODES:
         raise ParameterError({"bond-primary": f"has no effect in mode '{mode or 'balance-rr'}'"})
     if options.get("bond-xmit-hash-policy") and mode not in _HASH_POLICY_MODES:
         raise ParameterError({"bond_xmit_hash_policy": f"has no effect in mode '{mode or 'balance-rr'}'"})
 
 
-def _check_bridge(file: Interfaces, name: str, options: Mapping[str, str], known: Collection[str]) -> None:
-    _check_member_devices(file, name, member_devices(options), known, "bridge_ports")
+def _check_bridge(
+    file: Interfaces, name: str, options: Mapping[str, str], known_names: Collection[str]
+) -> None:
+    _check_member_devices(file, name, member_devices(options), known_names, "bridge_ports")
     vids = options.get("bridge-vids", "")
     if not vids:
         return
@@ -135,7 +143,7 @@ def _check_bridge(file: Interfaces, name: str, options: Mapping[str, str], known
         raise ParameterError({"bridge_vids": "needs a VLAN-aware bridge; set bridge_vlan_aware too"})
     for word in re.split(r"[\s,;]+", vids):
         first, dash, last = word.partition("-")
-        numbers = [int(each) if each.isdigit() else 0 for each in ((first, last) if dash else (first,))]
+        numbers = [int(bound) if bound.isdigit() else 0 for bound in ((first, last) if dash else (first,))]
         if not all(1 <= number <= 4094 for number in numbers) or numbers != sorted(numbers):
             raise ParameterError(
                 {
@@ -147,27 +155,27 @@ def _check_bridge(file: Interfaces, name: str, options: Mapping[str, str], known
 
 
 def _check_member_devices(
-    file: Interfaces, name: str, wanted: Iterable[str], known: Collection[str], parameter: str
+    file: Interfaces, name: str, members: Iterable[str], known_names: Collection[str], parameter: str
 ) -> None:
     seen: set[str] = set()
-    for part in wanted:
-        vlan = _VLAN_NAME.fullmatch(part)
-        if part == name:
+    for member in members:
+        vlan = _VLAN_NAME.fullmatch(member)
+        if member == name:
             raise ParameterError({parameter: f"'{name}' can't be part of itself"})
-        if part in seen:
-            raise ParameterError({parameter: f"'{part}' is listed twice"})
-        seen.add(part)
-        if part not in known and not (vlan and vlan["raw"] in known):
-            raise ParameterError({parameter: f"this node has no interface '{part}'"})
+        if member in seen:
+            raise ParameterError({parameter: f"'{member}' is listed twice"})
+        seen.add(member)
+        if member not in known_names and not (vlan and vlan["raw"] in known_names):
+            raise ParameterError({parameter: f"this node has no interface '{member}'"})
         for other in file.names():
-            if other != name and part in member_devices(options_of(file, other)):
-                raise ParameterError({parameter: f"'{part}' is already part of '{other}'"})
-        if any(key_of(key) == "address" for block in file.stanzas(part) for key, _ in block.options):
+            if other != name and member in member_devices(options_of(file, other)):
+                raise ParameterError({parameter: f"'{member}' is already part of '{other}'"})
+        if any(key_of(key) == "address" for block in file.stanzas(member) for key, _ in block.options):
             raise ParameterError(
                 {
                     parameter: (
-                        f"'{part}' has its own address; move the address to '{name}', "
-                        f"because it has no effect on '{part}'"
+                        f"'{member}' has its own address; move the address to '{name}', "
+                        f"because it has no effect on '{member}'"
                     )
                 }
             )
@@ -203,27 +211,31 @@ def _check_gateway(gateway: str, addresses: Sequence[_Address], parameter: str) 
     The gateway must differ from all the addresses. It must be in the subnet of one of them, or be link-local.
     """
     try:
-        via = ipaddress.ip_address(gateway)
+        gateway_ip = ipaddress.ip_address(gateway)
     except ValueError:
-        via = None
-    own = [address for address in addresses if via is not None and address.version == via.version]
-    if via is None or not own:
+        gateway_ip = None
+    same_family = [
+        address for address in addresses if gateway_ip is not None and address.version == gateway_ip.version
+    ]
+    if gateway_ip is None or not same_family:
         raise ParameterError({parameter: f"'{gateway}' is not an IPv{addresses[0].version} address"})
-    if any(via == address.ip for address in own):
+    if any(gateway_ip == address.ip for address in same_family):
         raise ParameterError({parameter: f"'{gateway}' is the address of this interface itself"})
-    if not via.is_link_local and not any(via in each.network or _is_point_to_point(each) for each in own):
-        networks = " or ".join(dict.fromkeys(str(address.network) for address in own))
+    if not gateway_ip.is_link_local and not any(
+        gateway_ip in cidr.network or _is_point_to_point(cidr) for cidr in same_family
+    ):
+        networks = " or ".join(dict.fromkeys(str(address.network) for address in same_family))
         raise ParameterError({parameter: f"'{gateway}' is not in the network {networks}"})
 
 
 def _addresses(block: Block) -> list[_Address]:
     """Returns the valid addresses of a stanza."""
-    found = []
+    addresses = []
     for key, value in block.options:
         if key_of(key) == "address":
             with contextlib.suppress(ValueError):
-                found.append(ipaddress.ip_interface(value))
-    return found
+                addresses.append(ipaddress.ip_interface(value))
+    return addresses
 
 
 def _is_point_to_point(address: _Address) -> bool:
@@ -231,10 +243,10 @@ def _is_point_to_point(address: _Address) -> bool:
     return address.network.num_addresses <= 2
 
 
-def _find_dependent(file: Interfaces, name: str, but: str) -> str:
+def _find_dependent(file: Interfaces, name: str, exclude: str) -> str:
     """Returns a bridge, bond, VLAN or alias that depends on interface ``name``, or "" if there is none."""
     for other in file.names():
-        if other == but:
+        if other == exclude:
             continue
         options = options_of(file, other)
         vlan = vlan_of(other, options)

@@ -32,9 +32,9 @@ def sourced(files: HostFiles, main: Interfaces) -> list[Sourced]:
 
     At most ``FILES_MAX`` files and ``DEPTH_MAX`` levels of nesting are read. Files outside /etc are left out.
     """
-    found: dict[str, Sourced] = {}
-    _include(files, main, found, DEPTH_MAX)
-    return list(found.values())
+    included: dict[str, Sourced] = {}
+    _include(files, main, included, DEPTH_MAX)
+    return list(included.values())
 
 
 def refuse_sourced(included: list[Sourced], name: str) -> None:
@@ -42,29 +42,29 @@ def refuse_sourced(included: list[Sourced], name: str) -> None:
 
     Raises ``ParameterError`` with the path of the included file.
     """
-    for each in included:
-        if name in each.file.names():
+    for source in included:
+        if name in source.file.names():
             raise ParameterError(
                 {
                     "iface": (
-                        f"'{name}' is configured in /etc/{each.path}, which can't be "
+                        f"'{name}' is configured in /etc/{source.path}, which can't be "
                         "changed here; edit that file"
                     )
                 }
             )
 
 
-def _include(files: HostFiles, file: Interfaces, found: dict[str, Sourced], depth: int) -> None:
+def _include(files: HostFiles, file: Interfaces, included: dict[str, Sourced], depth: int) -> None:
     if not depth:
         return
     for block in file.blocks:
         if block.word not in ("source", "source-directory") or not block.words:
             continue
         for path in _matching(files.etc, block.words[0], folder=block.word == "source-directory"):
-            if path in found or len(found) >= FILES_MAX:
+            if path in included or len(included) >= FILES_MAX:
                 continue
-            found[path] = Sourced(path, Interfaces.parse(files.read(path)))
-            _include(files, found[path].file, found, depth - 1)
+            included[path] = Sourced(path, Interfaces.parse(files.read(path)))
+            _include(files, included[path].file, included, depth - 1)
 
 
 def _matching(etc: Path, pattern: str, *, folder: bool) -> list[str]:

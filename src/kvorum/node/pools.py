@@ -13,12 +13,12 @@ def pool_of_guest(pools: Mapping[str, Pool]) -> dict[int, str]:
     return {vmid: name for name, pool in pools.items() for vmid in pool.vms}
 
 
-def pool_rows(pools: Mapping[str, Pool], visible: Callable[[str], bool]) -> list[Row]:
+def pool_rows(pools: Mapping[str, Pool], is_visible: Callable[[str], bool]) -> list[Row]:
     """Returns the rows of pools in ``/cluster/resources``, sorted by name."""
     return [
         {"id": f"/pool/{name}", "type": "pool", "pool": name}
         for name in sorted(pools)
-        if visible(f"/pool/{name}")
+        if is_visible(f"/pool/{name}")
     ]
 
 
@@ -35,10 +35,10 @@ def members(
     if kind in (None, "qemu"):
         rows += [row for row in guests if row["vmid"] in pool.vms]
     if kind in (None, "storage"):
-        found: dict[str, Row] = {}
+        rows_by_storage: dict[str, Row] = {}
         for row in storages:
             name = str(row["storage"])
-            if name in pool.storages and (name not in found or row["node"] == node):
-                found[name] = row
-        rows += [found[name] for name in sorted(found)]
+            if name in pool.storages and (name not in rows_by_storage or row["node"] == node):
+                rows_by_storage[name] = row
+        rows += [rows_by_storage[name] for name in sorted(rows_by_storage)]
     return rows

@@ -31,6 +31,6 @@ def scheduler(services: Services, store: Store) -> Scheduler:
 async def start_job(services: Services, store: Store, options: Mapping[str, str]) -> None:
     """Start a job's sync as a task on this node. Raises ``KvorumError`` if the realm can't be synced."""
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
-    given = {name: options[name] for name in OPTIONS if name in options}
-    work = await sync(ctx, Sync.model_validate(given))
+    sync_options = {name: options[name] for name in OPTIONS if name in options}
+    work = await sync(ctx, Sync.model_validate(sync_options))
     services.get(TaskRunner).start(work, "root@pam")

@@ -65,8 +65,8 @@ class ResourceRows:
     def guests(self) -> Mapping[int, bytes]:
         """Maps each VM id to the guest's JSON row, in ascending order of ids."""
         notes = self._notes.of((self._pool_of.of(self.pools()), self._ha.all()))
-        told, strays = self._store.published(GUESTS), self._store.published(STRAYS)
-        return self._guests.of((told, strays, self._store.guests(), notes))
+        published, strays = self._store.published(GUESTS), self._store.published(STRAYS)
+        return self._guests.of((published, strays, self._store.guests(), notes))
 
     def nodes(self) -> Mapping[str, bytes]:
         """Maps each node name to its full JSON row. Show a row only to callers who may audit that node."""
@@ -81,8 +81,8 @@ class ResourceRows:
 
     def storages(self) -> Mapping[tuple[str, str], bytes]:
         """Maps each (node name, storage name) to the storage's JSON row, in sorted order."""
-        told, file = self._store.published(STORAGES), self._store.read(STORAGE_CONFIG)
-        return self._storages.of((self._store.membership, told, file))
+        published, file = self._store.published(STORAGES), self._store.read(STORAGE_CONFIG)
+        return self._storages.of((self._store.membership, published, file))
 
     def all(self) -> Iterator[tuple[str, bytes]]:
         """Yields the resource id and the JSON row of every node, guest and storage."""
@@ -93,31 +93,37 @@ class ResourceRows:
     def _make_guests(
         self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
     ) -> dict[int, bytes]:
-        told, strays, paths, notes = inputs
-        for gone in self._guest_row_caches.keys() - told.keys():
-            del self._guest_row_caches[gone]
-        spoken = {node: self._guest_row_cache_for(node).of((data, notes)) for node, data in told.items()}
+        published, strays, paths, notes = inputs
+        for stale_node in self._guest_row_caches.keys() - published.keys():
+            del self._guest_row_caches[stale_node]
+        rows_by_node = {
+            node: self._guest_row_cache_for(node).of((data, notes)) for node, data in published.items()
+        }
         names: dict[int, str] | None = None
-        nothing: dict[int, tuple[str, bytes]] = {}
+        no_rows: dict[int, tuple[str, bytes]] = {}
         rows = {}
         for vmid, node in self._owners.of(paths).items():
-            found = spoken.get(node, nothing).get(vmid)
-            if found is not None:
-                rows[vmid] = found[1]
+            name_and_row = rows_by_node.get(node, no_rows).get(vmid)
+            if name_and_row is not None:
+                rows[vmid] = name_and_row[1]
                 continue
             if names is None:
-                names = {other: name for some in spoken.values() for other, (name, _) in some.items()}
+                names = {
+                    other_vmid: name
+                    for node_rows in rows_by_node.values()
+                    for other_vmid, (name, _) in node_rows.items()
+                }
             name: str | UnsetType = names.get(vmid, UNSET)
             rows[vmid] = _encoder.encode(
                 resources.silent_guest_row(vmid, node, name, notes.get(vmid, NO_NOTE))
             )
-        without = {
+        stray_rows = {
             record.vmid: _encoder.encode(resources.guest_row(record, node, notes.get(record.vmid, NO_NOTE)))
             for node, data in strays.items()
             for record in _decoded(data)
             if record.vmid not in rows
         }
-        return dict(sorted({**rows, **without}.items())) if without else rows
+        return dict(sorted({**rows, **stray_rows}.items())) if stray_rows else rows
 
     def _guest_row_cache_for(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
         """Returns the cache for the rows of the guests on ``node``.
@@ -129,11 +135,11 @@ class ResourceRows:
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:
             data, notes = inputs
             return {
-                one.vmid: (
-                    one.name,
-                    _encoder.encode(resources.guest_row(one, node, notes.get(one.vmid, NO_NOTE))),
+                guest.vmid: (
+                    guest.name,
+                    _encoder.encode(resources.guest_row(guest, node, notes.get(guest.vmid, NO_NOTE))),
                 )
-                for one in _decoded(data)
+                for guest in _decoded(data)
             }
 
         return self._guest_row_caches.setdefault(node, Memo(make))
@@ -155,8 +161,12 @@ def _decoded(data: bytes) -> list[GuestRecord]:
 
 
 def _make_nodes(inputs: tuple[Membership, Published]) -> dict[str, tuple[bytes, bytes]]:
-    membership, told = inputs
-    decoded = {name: one for name, data in told.items() if (one := record.decode(data)) is not None}
+    membership, published = inputs
+    decoded = {
+        name: node_record
+        for name, data in published.items()
+        if (node_record := record.decode(data)) is not None
+    }
     rows = resources.node_rows(Snapshot(membership, decoded, {}, {}))
     return {
         str(row["node"]): (to_json(plain(row)), to_json(plain(resources.bare_node_row(row)))) for row in rows
@@ -164,9 +174,9 @@ def _make_nodes(inputs: tuple[Membership, Published]) -> dict[str, tuple[bytes, 
 
 
 def _make_storages(inputs: tuple[Membership, Published, File | None]) -> dict[tuple[str, str], bytes]:
-    membership, told, file = inputs
+    membership, published, file = inputs
     records: dict[str, list[StorageRecord]] = {}
-    for node, data in told.items():
+    for node, data in published.items():
         try:
             records[node] = _storage_records.decode(data)
         except msgspec.MsgspecError:

@@ -155,22 +155,22 @@ def storage_rows(snapshot: Snapshot) -> list[Row]:
     for node in _node_names(snapshot):
         for entry in snapshot.configured:
             if entry.available_on(node):
-                silent = StorageRecord(
+                placeholder = StorageRecord(
                     storage=entry.id,
                     plugintype=entry.type,
                     content=",".join(entry.content),
                     shared=entry.shared,
                 )
-                rows[node, entry.id] = _storage_row(node, silent)
+                rows[node, entry.id] = _storage_row(node, placeholder)
         if node in online:
             for record in snapshot.storages.get(node, ()):
                 rows[node, record.storage] = _storage_row(node, record)
     return [rows[key] for key in sorted(rows)]
 
 
-def next_id(taken: Iterable[int], lower: int = VMID_MIN, upper: int = NEXT_ID_END) -> int | None:
+def next_id(used_ids: Iterable[int], lower: int = VMID_MIN, upper: int = NEXT_ID_END) -> int | None:
     """Returns the lowest free VM id in ``range(lower, upper)``, or ``None`` if all are in use."""
-    used = set(taken)
+    used = set(used_ids)
     return next((vmid for vmid in range(lower, upper) if vmid not in used), None)
 
 

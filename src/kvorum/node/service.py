@@ -43,7 +43,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(HostFiles, files)
     change = NetworkChange(files, lambda: network_probe.probe_reachability(store))
     services.add(NetworkChange, change)
-    work = [
+    tasks = [
         asyncio.create_task(_recover_network(change), name="network"),
         keep_running("publish node record", lambda: _publish(sampler, store)),
         keep_running("note nodes' versions", lambda: _track_node_versions(store)),
@@ -52,7 +52,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         keep_running("realm-sync jobs", realm_sync.scheduler(services, store).run),
     ]
     try:
-        async with cancelled_on_exit(*work):
+        async with cancelled_on_exit(*tasks):
             yield
     finally:
         await recorder.close()
@@ -62,11 +62,11 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _watch_files(services: Services, store: Store) -> None:
     """Log the errors in the cluster's files. Only one node also writes the errors to the cluster log."""
 
-    def tell(sentence: str) -> None:
+    def on_new_error(message: str) -> None:
         if log := services.find(ClusterLog):
-            log.note("root@pam", sentence, Severity.WARNING)
+            log.note("root@pam", message, Severity.WARNING)
 
-    await edited_files.watch(store, tell)
+    await edited_files.watch(store, on_new_error)
 
 
 async def _recover_network(change: NetworkChange) -> None:

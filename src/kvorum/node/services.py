@@ -56,7 +56,7 @@ class ServiceControl:
 
     def __init__(self) -> None:
         self._systemd: Systemd | None = None
-        self._connecting = asyncio.Lock()
+        self._connect_lock = asyncio.Lock()
 
     async def close(self) -> None:
         """Disconnect."""
@@ -66,20 +66,20 @@ class ServiceControl:
 
     async def states(self, names: Iterable[str]) -> dict[str, Unit]:
         """Maps each service name to its unit's state. Raises ``SystemdError`` or ``DeadlineExceeded``."""
-        wanted = list(names)
+        service_names = list(names)
         systemd = await self._connected()
         try:
             async with asyncio.timeout(STATE_DEADLINE_S):
-                units = await systemd.units([_unit(name) for name in wanted])
+                units = await systemd.units([_unit(name) for name in service_names])
         except TimeoutError:
             raise DeadlineExceeded(f"systemd did not answer within {STATE_DEADLINE_S:g} s") from None
-        return dict(zip(wanted, units, strict=True))
+        return dict(zip(service_names, units, strict=True))
 
-    async def act(self, verb: Verb, name: str, say: Callable[[str], None]) -> None:
+    async def act(self, verb: Verb, name: str, log: Callable[[str], None]) -> None:
         """Start, stop, restart or reload a service and wait for it. Raises ``SystemdError``."""
         systemd, unit = await self._connected(), _unit(name)
         if name == "pvedaemon" and verb in ("restart", "reload"):
-            say("pvedaemon runs this task itself, so it restarts after the task has ended")
+            log("pvedaemon runs this task itself, so it restarts after the task has ended")
             asyncio.get_running_loop().call_later(0.5, self._restart_self, systemd, unit)
             return
         match verb:
@@ -90,28 +90,28 @@ class ServiceControl:
             case "restart":
                 await systemd.restart(unit)
             case "reload":
-                await self._reload(systemd, unit, say)
+                await self._reload(systemd, unit, log)
 
     async def power(self, target: str) -> None:
         """Start a normal reboot or shutdown of the node."""
         await (await self._connected()).power(target)
 
-    async def _reload(self, systemd: Systemd, unit: str, say: Callable[[str], None]) -> None:
+    async def _reload(self, systemd: Systemd, unit: str, log: Callable[[str], None]) -> None:
         from kvorum.systemd import SystemdError
 
         try:
             await systemd.reload(unit)
         except SystemdError as error:
-            say(f"{error}; restarting it instead")
+            log(f"{error}; restarting it instead")
             await systemd.restart(unit)
 
     def _restart_self(self, systemd: Systemd, unit: str) -> None:
-        self._restarting = asyncio.ensure_future(systemd.enqueue_restart(unit))
+        self._restart_task = asyncio.ensure_future(systemd.enqueue_restart(unit))
 
     async def _connected(self) -> Systemd:
         from kvorum.systemd import Systemd
 
-        async with self._connecting:
+        async with self._connect_lock:
             if self._systemd is None:
                 systemd = Systemd()
                 await systemd.connect()

@@ -55,29 +55,33 @@ class Updates:
 
 def _state(sources: Sequence[Path]) -> State:
     """Returns the path, size and modification time of each file in ``sources``. This call blocks."""
-    found = []
-    for path in (each for source in sources for each in (source, *source.rglob("*"))):
+    files = []
+    for path in (file for source in sources for file in (source, *source.rglob("*"))):
         with contextlib.suppress(OSError):  # skip paths that don't exist
             stat = path.stat()
-            found.append((str(path), stat.st_size, stat.st_mtime_ns))
-    return tuple(sorted(found))
+            files.append((str(path), stat.st_size, stat.st_mtime_ns))
+    return tuple(sorted(files))
 
 
 async def updates() -> list[Row]:
     """Returns a row for each update, sorted by package name. Raises ``KvorumError`` if apt fails."""
-    found = {
+    upgrades = {
         match["name"]: match
         for line in (await _run(["apt-get", "--simulate", "dist-upgrade"])).splitlines()
         if (match := _INSTALL.match(line))
     }
-    if not found:
+    if not upgrades:
         return []
-    about = _fields(await _run(["apt-cache", "show", *(f"{name}={m['new']}" for name, m in found.items())]))
-    return [_row(name, match, about.get(name, {})) for name, match in sorted(found.items())]
+    details = _fields(
+        await _run(["apt-cache", "show", *(f"{name}={m['new']}" for name, m in upgrades.items())])
+    )
+    return [_row(name, match, details.get(name, {})) for name, match in sorted(upgrades.items())]
 
 
-def _row(name: str, match: re.Match[str], about: dict[str, str]) -> Row:
-    title, _, description = (about.get("Description") or about.get("Description-en") or name).partition("\n")
+def _row(name: str, match: re.Match[str], fields: dict[str, str]) -> Row:
+    title, _, description = (fields.get("Description") or fields.get("Description-en") or name).partition(
+        "\n"
+    )
     return {
         "Package": name,
         "Title": title,
@@ -86,25 +90,25 @@ def _row(name: str, match: re.Match[str], about: dict[str, str]) -> Row:
         "OldVersion": match["old"],
         "Version": match["new"],
         "Arch": match["arch"],
-        "Section": about.get("Section", ""),
-        "Priority": about.get("Priority", "optional"),
+        "Section": fields.get("Section", ""),
+        "Priority": fields.get("Priority", "optional"),
     }
 
 
 def _fields(text: str) -> dict[str, dict[str, str]]:
     """Parse the output of ``apt-cache show`` (deb-control(5)). Maps each package name to its fields."""
-    found: dict[str, dict[str, str]] = {}
+    packages: dict[str, dict[str, str]] = {}
     for paragraph in text.split("\n\n"):
         fields: dict[str, str] = {}
-        last = ""
+        key = ""
         for line in paragraph.split("\n"):
-            if line.startswith(" ") and last:
-                fields[last] += f"\n{line.strip()}"
+            if line.startswith(" ") and key:
+                fields[key] += f"\n{line.strip()}"
             else:
-                last, _, value = line.partition(":")
-                fields[last] = value.strip()
-        found.setdefault(fields.get("Package", ""), fields)
-    return found
+                key, _, value = line.partition(":")
+                fields[key] = value.strip()
+        packages.setdefault(fields.get("Package", ""), fields)
+    return packages
 
 
 async def _run(argv: Sequence[str]) -> str:
@@ -129,6 +133,6 @@ async def _run(argv: Sequence[str]) -> str:
             process.kill()
             await process.wait()
     if process.returncode:
-        words = err.decode(errors="replace").strip().splitlines()
-        raise KvorumError(f"can't list the updates: {words[-1] if words else argv[0]}")
+        error_lines = err.decode(errors="replace").strip().splitlines()
+        raise KvorumError(f"can't list the updates: {error_lines[-1] if error_lines else argv[0]}")
     return out.decode(errors="replace")

@@ -27,5 +27,5 @@ async def send(request: WakeRequest) -> None:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, request.interface.encode())
             sock.sendto(magic_packet(request.mac), (request.broadcast, PORT))
     except OSError as error:
-        where = f"{request.broadcast}{f' on {request.interface}' if request.interface else ''}"
-        raise KvorumError(f"can't send the wake-up packet to {where}: {error.strerror}") from error
+        destination = f"{request.broadcast}{f' on {request.interface}' if request.interface else ''}"
+        raise KvorumError(f"can't send the wake-up packet to {destination}: {error.strerror}") from error

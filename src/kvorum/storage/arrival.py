@@ -37,7 +37,7 @@ BATCH_BYTES = 1 << 20
 
 _PREFIX = ".arriving-"
 _STALE_AFTER_S = 86400.0
-_NAMES = {
+_NAME_RULES = {
     "iso": (re.compile(r".+\.(iso|img)", re.IGNORECASE), ".iso or .img"),
     "vztmpl": (
         re.compile(r".+\.tar\.(gz|xz|zst|bz2)", re.IGNORECASE),
@@ -50,36 +50,37 @@ _NAMES = {
 }
 
 
-def file_name(content: str, given: str) -> str:
-    """Returns a safe file name for an upload or download that the user has named ``given``.
+def file_name(content: str, filename: str) -> str:
+    """Returns a safe file name for an upload or download, based on the user's ``filename``.
 
     Directories are stripped from the name, and special characters are replaced by ``_``. Raises
     ``ParameterError`` if the result is not a valid name for this type of content.
     """
-    last = re.split(r"[/\\]", given)[-1]
-    name = re.sub(r"[^A-Za-z0-9._-]", "_", last)
-    pattern, wanted = _NAMES[content]
+    basename = re.split(r"[/\\]", filename)[-1]
+    name = re.sub(r"[^A-Za-z0-9._-]", "_", basename)
+    pattern, extensions = _NAME_RULES[content]
     if name.startswith((".", "-")) or not pattern.fullmatch(name):
         raise ParameterError(
             {
                 "filename": (
-                    f"'{given[:80]}' is not a file name for content '{content}'; it must end with {wanted}"
+                    f"'{filename[:80]}' is not a file name for content '{content}'; "
+                    f"it must end with {extensions}"
                 )
             }
         )
     return name
 
 
-def destination_of(kind: StorageKind, content: str, given: str) -> tuple[VolumeId, Path]:
+def destination_of(kind: StorageKind, content: str, filename: str) -> tuple[VolumeId, Path]:
     """Returns the volume id and the path under which a received file will be stored.
 
     Raises ``ParameterError`` for an invalid name, and ``StorageError`` if the storage does not allow this
     content.
     """
     if content not in kind.entry.content:
-        held = ", ".join(kind.entry.content) or "nothing"
-        raise StorageError(f"storage '{kind.id}' does not allow content '{content}'; it allows: {held}")
-    volume = VolumeId(kind.id, f"{content}/{file_name(content, given)}")
+        allowed = ", ".join(kind.entry.content) or "nothing"
+        raise StorageError(f"storage '{kind.id}' does not allow content '{content}'; it allows: {allowed}")
+    volume = VolumeId(kind.id, f"{content}/{file_name(content, filename)}")
     return volume, kind.path(volume)
 
 
@@ -95,12 +96,12 @@ class IncomingFile:
     def __init__(
         self,
         path: Path,
-        half_made: IncompleteVolumes,
+        incomplete: IncompleteVolumes,
         algorithm: str | None = None,
         access: Access = asyncio.to_thread,
     ) -> None:
         self._path = path
-        self._half_made = half_made
+        self._incomplete = incomplete
         self._intent: Intent[Note] | None = None
         self._partial_path = path.with_name(f"{_PREFIX}{secrets.token_hex(8)}")
         self._hash = hashlib.new(algorithm, usedforsecurity=False) if algorithm else None
@@ -137,9 +138,9 @@ class IncomingFile:
         ``replace`` is set.
         """
         try:
-            if self._hash is not None and (found := self._hash.hexdigest()) != checksum.strip().lower():
+            if self._hash is not None and (digest := self._hash.hexdigest()) != checksum.strip().lower():
                 raise StorageError(
-                    f"checksum mismatch: {self._algorithm} is '{found}', expected '{checksum[:128]}'"
+                    f"checksum mismatch: {self._algorithm} is '{digest}', expected '{checksum[:128]}'"
                 )
             await self._access(_rename, self._partial_path, self._path, replace)
             await durable.in_thread(self._end_intent)
@@ -148,8 +149,9 @@ class IncomingFile:
             raise
 
     async def drop(self) -> None:
-        """Remove the partial file, if any. If the storage does not answer, ``IncompleteVolumes`` removes it
-        later.
+        """Remove the partial file, if there is one.
+
+        If the storage does not answer, ``IncompleteVolumes`` removes the file later.
         """
         await asyncio.shield(self._drop())
 
@@ -158,19 +160,19 @@ class IncomingFile:
             await self._access(_remove, self._partial_path)
         except StorageError:
             if self._intent is not None:
-                self._half_made.defer_removal(self._intent)
+                self._incomplete.defer_removal(self._intent)
         else:
             await durable.in_thread(self._end_intent)
 
     def _begin_intent(self) -> None:
         try:
-            self._intent = self._half_made.begin_record(file=self._partial_path)
+            self._intent = self._incomplete.begin_record(file=self._partial_path)
         except OSError as error:
-            raise _failed(self._path, error) from error
+            raise _write_error(self._path, error) from error
 
     def _end_intent(self) -> None:
         if self._intent is not None:
-            self._half_made.delete_record(self._intent)
+            self._incomplete.delete_record(self._intent)
 
     async def _write(self, data: bytes) -> None:
         if self._hash is not None:
@@ -185,47 +187,47 @@ def _prepare(path: Path) -> None:
     """Create the destination folder, and remove the partial files in it that are older than a day."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        for old in path.parent.glob(f"{_PREFIX}*"):
+        for partial_path in path.parent.glob(f"{_PREFIX}*"):
             with contextlib.suppress(FileNotFoundError):
-                if time.time() - old.stat().st_mtime > _STALE_AFTER_S:
-                    old.unlink()
+                if time.time() - partial_path.stat().st_mtime > _STALE_AFTER_S:
+                    partial_path.unlink()
     except OSError as error:
-        raise _failed(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _create(beside: Path, path: Path) -> None:
+def _create(partial_path: Path, path: Path) -> None:
     try:
-        os.close(os.open(beside, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644))
+        os.close(os.open(partial_path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644))
     except OSError as error:
-        raise _failed(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _append(beside: Path, path: Path, data: bytes) -> None:
+def _append(partial_path: Path, path: Path, data: bytes) -> None:
     try:
-        with beside.open("ab") as file:
+        with partial_path.open("ab") as file:
             file.write(data)
     except OSError as error:
-        raise _failed(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _rename(beside: Path, path: Path, replace: bool) -> None:
+def _rename(partial_path: Path, path: Path, replace: bool) -> None:
     try:
-        with beside.open("rb") as file:
+        with partial_path.open("rb") as file:
             os.fsync(file.fileno())
         if replace:
-            beside.replace(path)
+            partial_path.replace(path)
         else:
-            _rename_if_free(beside, path)
+            _rename_if_free(partial_path, path)
     except FileExistsError:
         raise StorageError(f"'{path.name}' already exists; remove it first, or choose another name") from None
     except OSError as error:
-        raise _failed(path, error) from error
+        raise _write_error(path, error) from error
 
 
-def _rename_if_free(beside: Path, path: Path) -> None:
+def _rename_if_free(partial_path: Path, path: Path) -> None:
     """Rename a file without replacing an existing one. Raises ``FileExistsError``."""
     try:
-        path.hardlink_to(beside)
+        path.hardlink_to(partial_path)
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.EMLINK):
             raise
@@ -233,16 +235,16 @@ def _rename_if_free(beside: Path, path: Path) -> None:
         # another program creates the file between the two steps, its file is overwritten.
         if path.exists():
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
-        beside.replace(path)
+        partial_path.replace(path)
     else:
-        beside.unlink()
+        partial_path.unlink()
 
 
-def _remove(beside: Path) -> None:
-    beside.unlink(missing_ok=True)
+def _remove(partial_path: Path) -> None:
+    partial_path.unlink(missing_ok=True)
 
 
-def _failed(path: Path, error: OSError) -> StorageError:
+def _write_error(path: Path, error: OSError) -> StorageError:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return NoSpace(
             f"there is not enough space for '{path.name}' in '{path.parent}'; free some "

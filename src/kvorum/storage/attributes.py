@@ -32,12 +32,14 @@ def read(path: Path, content: str) -> Attributes:
     """Returns the attributes of a backup, or an empty dict for any other type of content."""
     if content != "backup":
         return {}
-    found = Attributes(protected=_protection_path(path).exists())
+    attributes = Attributes(protected=_protection_path(path).exists())
     with contextlib.suppress(OSError):
-        found["notes"] = _notes_path(path).read_text("utf-8", "replace")
+        attributes["notes"] = _notes_path(path).read_text("utf-8", "replace")
     with contextlib.suppress(OSError, msgspec.MsgspecError):
-        found["verification"] = msgspec.json.decode(_verification_path(path).read_bytes(), type=Verification)
-    return found
+        attributes["verification"] = msgspec.json.decode(
+            _verification_path(path).read_bytes(), type=Verification
+        )
+    return attributes
 
 
 def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | None) -> None:

@@ -27,7 +27,7 @@ class UsedStorage:
 
     bwlimit: str
     """The storage's ``bwlimit`` setting, or "" if it has none."""
-    exceeds: bool
+    may_exceed: bool
     """Whether the user may exceed this storage's limit."""
 
 
@@ -40,26 +40,29 @@ def check(text: str) -> None:
             raise ValueError(f"{key}={value} is not a number of KiB/s of 0 or more")
 
 
-def rate_kib_s(operation: str, asked: int | None, cluster: str, touched: Iterable[UsedStorage]) -> int:
-    """Returns the bandwidth limit in KiB/s for a copy that reads or writes the storages in ``touched``.
+def rate_kib_s(
+    operation: str, requested: int | None, cluster_bwlimit: str, storages: Iterable[UsedStorage]
+) -> int:
+    """Returns the bandwidth limit in KiB/s for a copy that reads or writes ``storages``.
 
-    ``asked`` is the limit that the user requested, and ``cluster`` is the cluster's ``bwlimit`` setting.
+    ``requested`` is the limit that the user requested, and ``cluster_bwlimit`` is the cluster's ``bwlimit``
+    setting.
     """
-    common = _limit(cluster, operation)
-    binding = [] if asked is None else [asked]
-    for storage in touched:
-        own = _limit(storage.bwlimit, operation)
-        limit = common if own is None else own
-        if limit and not (asked is not None and storage.exceeds):
-            binding.append(limit)
-    return min(filter(None, binding), default=0)
+    cluster_limit = _limit(cluster_bwlimit, operation)
+    limits = [] if requested is None else [requested]
+    for storage in storages:
+        storage_limit = _limit(storage.bwlimit, operation)
+        limit = cluster_limit if storage_limit is None else storage_limit
+        if limit and not (requested is not None and storage.may_exceed):
+            limits.append(limit)
+    return min(filter(None, limits), default=0)
 
 
 def _limit(text: str, operation: str) -> int | None:
     """Returns the limit for an operation in a ``bwlimit`` string; ``None`` if it is missing or invalid."""
     try:
         limits = property_string.parse(text) if text else {}
-        found = limits.get(operation, limits.get("default"))
-        return None if found is None else max(1, round(float(found))) if float(found) else 0
+        limit = limits.get(operation, limits.get("default"))
+        return None if limit is None else max(1, round(float(limit))) if float(limit) else 0
     except ValueError:
         return None

@@ -30,7 +30,7 @@ from kvorum.storage.kind import (
     snapshot_name,
 )
 
-_FILE = "disk.raw"
+_DISK_FILE = "disk.raw"
 
 
 class BtrfsStorage(DirectoryStorage):
@@ -55,19 +55,19 @@ class BtrfsStorage(DirectoryStorage):
     def _activate(self) -> None:
         super()._activate()
         try:
-            ours = subvolumes.is_btrfs(self.root)
+            is_btrfs = subvolumes.is_btrfs(self.root)
         except OSError as error:
             raise StorageError(
                 f"unable to activate storage '{self.id}': {error.strerror}: '{self.root}'"
             ) from error
-        if not ours:
+        if not is_btrfs:
             raise StorageError(
                 f"unable to activate storage '{self.id}': '{self.root}' is not on a btrfs file system; "
                 "mount one there, or use the storage type 'dir'"
             )
 
     def path(self, volume: VolumeId) -> Path:
-        return self._subvolume_path(volume) / _FILE if _is_subvolume(volume) else super().path(volume)
+        return self._subvolume_path(volume) / _DISK_FILE if _is_subvolume(volume) else super().path(volume)
 
     async def free(self, volume: VolumeId) -> bool:
         if not _is_subvolume(volume):
@@ -87,26 +87,30 @@ class BtrfsStorage(DirectoryStorage):
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         if snapshot_name(name) in await self.snapshots(volume):
             raise StorageError(f"'{volume}' already has a snapshot '{name}'")
-        top = self._subvolume_path(volume)
-        await self._call(volume, lambda: subvolumes.snapshot(top, _snapshot(top, name), read_only=True))
+        subvolume = self._subvolume_path(volume)
+        await self._call(
+            volume, lambda: subvolumes.snapshot(subvolume, _snapshot_path(subvolume, name), read_only=True)
+        )
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
-        top = self._subvolume_path(volume)
-        await self._call(volume, lambda: _roll_back(top, _snapshot(top, name)))
+        subvolume = self._subvolume_path(volume)
+        await self._call(volume, lambda: _roll_back(subvolume, _snapshot_path(subvolume, name)))
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if name not in await self.snapshots(volume):
             return False
-        await self._call(volume, lambda: subvolumes.delete(_snapshot(self._subvolume_path(volume), name)))
+        await self._call(
+            volume, lambda: subvolumes.delete(_snapshot_path(self._subvolume_path(volume), name))
+        )
         return True
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         if not _is_subvolume(volume):
             raise self._no_snapshots(volume)
         await self._must_exist(volume)
-        found = await asyncio.to_thread(_snapshots, self._subvolume_path(volume))
-        return frozenset(path.name.partition("@")[2] for path in found)
+        paths = await asyncio.to_thread(_snapshot_paths, self._subvolume_path(volume))
+        return frozenset(path.name.partition("@")[2] for path in paths)
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
         if not _is_subvolume(volume):
@@ -130,16 +134,16 @@ class BtrfsStorage(DirectoryStorage):
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
         self._check_content_allowed("images")
-        top = self._subvolume_path(volume)
-        source = top if snapshot is None else _snapshot(top, snapshot)
+        subvolume = self._subvolume_path(volume)
+        source = subvolume if snapshot is None else _snapshot_path(subvolume, snapshot)
 
-        def claim(made: VolumeId) -> None:
-            make_folder(self._subvolume_path(made).parent)
-            subvolumes.snapshot(source, self._subvolume_path(made))
+        def claim(new_volume: VolumeId) -> None:
+            make_folder(self._subvolume_path(new_volume).parent)
+            subvolumes.snapshot(source, self._subvolume_path(new_volume))
 
-        made = await self._reserve(vmid, "raw", 0, None, reserving, claim=claim)
-        await asyncio.to_thread(self.path(made).chmod, 0o600)
-        return made
+        new_volume = await self._reserve(vmid, "raw", 0, None, reserving, claim=claim)
+        await asyncio.to_thread(self.path(new_volume).chmod, 0o600)
+        return new_volume
 
     @contextlib.asynccontextmanager
     async def reading(self, volume: VolumeId, snapshot: str | None = None) -> AsyncIterator[Source]:
@@ -148,11 +152,11 @@ class BtrfsStorage(DirectoryStorage):
                 yield source
             return
         await self._must_exist(volume)
-        top = self._subvolume_path(volume)
+        subvolume = self._subvolume_path(volume)
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
-            top = _snapshot(top, snapshot)
-        yield Source(top / _FILE, "raw")
+            subvolume = _snapshot_path(subvolume, snapshot)
+        yield Source(subvolume / _DISK_FILE, "raw")
 
     # Creating disks
 
@@ -160,18 +164,22 @@ class BtrfsStorage(DirectoryStorage):
         if not _is_subvolume(volume):
             super()._claim(volume, size_bytes)
             return
-        top = self._subvolume_path(volume)
-        make_folder(top.parent)
-        subvolumes.create(top)
-        top.chmod(0o711)
+        subvolume = self._subvolume_path(volume)
+        make_folder(subvolume.parent)
+        subvolumes.create(subvolume)
+        subvolume.chmod(0o711)
         if flag(self.entry.options.get("nocow")):
-            subvolumes.set_nocow(top)
+            subvolumes.set_nocow(subvolume)
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
-        return (path / _FILE if path.is_dir() else path for path in super()._image_files(vmid))
+        return (path / _DISK_FILE if path.is_dir() else path for path in super()._image_files(vmid))
 
     def _image_name(self, path: Path) -> str:
-        return f"{super()._image_name(path.parent)}.raw" if path.name == _FILE else super()._image_name(path)
+        return (
+            f"{super()._image_name(path.parent)}.raw"
+            if path.name == _DISK_FILE
+            else super()._image_name(path)
+        )
 
     # Helpers
 
@@ -179,13 +187,13 @@ class BtrfsStorage(DirectoryStorage):
         """Returns the path of a raw disk's subvolume."""
         return super().path(volume).with_suffix("")
 
-    async def _call(self, volume: VolumeId, calling: Callable[[], None]) -> None:
-        """Run ``calling``, a blocking operation on a disk's subvolumes, in a thread.
+    async def _call(self, volume: VolumeId, operation: Callable[[], None]) -> None:
+        """Run a blocking operation on a disk's subvolumes in a thread.
 
         The operation completes even if the caller is cancelled. Raises ``StorageError``.
         """
         try:
-            await asyncio.shield(asyncio.to_thread(calling))
+            await asyncio.shield(asyncio.to_thread(operation))
         except OSError as error:
             raise StorageError(f"'{volume}': {error.strerror}: '{error.filename}'") from error
 
@@ -195,48 +203,48 @@ def _is_subvolume(volume: VolumeId) -> bool:
     return disk is not None and disk.format == "raw"
 
 
-def _snapshot(top: Path, name: str) -> Path:
-    return top.with_name(f"{top.name}@{name}")
+def _snapshot_path(subvolume: Path, name: str) -> Path:
+    return subvolume.with_name(f"{subvolume.name}@{name}")
 
 
-def _snapshots(top: Path) -> list[Path]:
-    return sorted(top.parent.glob(f"{top.name}@*"))
+def _snapshot_paths(subvolume: Path) -> list[Path]:
+    return sorted(subvolume.parent.glob(f"{subvolume.name}@*"))
 
 
-def _rollback_path(top: Path) -> Path:
+def _rollback_path(subvolume: Path) -> Path:
     """Returns the path of the temporary subvolume that a rollback uses.
 
     A rollback first makes a writable copy of the snapshot at this path. It then swaps the copy with the
     disk's subvolume, which leaves the disk's old content at this path.
     """
-    return top.with_name(f".{top.name}.rollback")
+    return subvolume.with_name(f".{subvolume.name}.rollback")
 
 
-def _roll_back(top: Path, snapshot: Path) -> None:
+def _roll_back(subvolume: Path, snapshot: Path) -> None:
     """Replace a disk with its snapshot atomically. An interruption leaves the old or the new content."""
-    coming = _rollback_path(top)
+    temporary = _rollback_path(subvolume)
     with contextlib.suppress(FileNotFoundError):
-        subvolumes.delete(coming)
-    subvolumes.snapshot(snapshot, coming)
-    subvolumes.exchange(coming, top)
-    durable.sync_folder(top.parent)
-    subvolumes.delete(coming)
+        subvolumes.delete(temporary)
+    subvolumes.snapshot(snapshot, temporary)
+    subvolumes.exchange(temporary, subvolume)
+    durable.sync_folder(subvolume.parent)
+    subvolumes.delete(temporary)
 
 
-def _remove(top: Path) -> bool:
+def _remove(subvolume: Path) -> bool:
     """Remove a disk's snapshots and then the disk, so that an interrupted removal can be repeated."""
-    there = False
+    existed = False
     try:
-        for each in (_rollback_path(top), *_snapshots(top), top):
+        for path in (_rollback_path(subvolume), *_snapshot_paths(subvolume), subvolume):
             with contextlib.suppress(FileNotFoundError):
-                subvolumes.delete(each)
-                there = each == top
-        durable.sync_folder(top.parent)
+                subvolumes.delete(path)
+                existed = path == subvolume
+        durable.sync_folder(subvolume.parent)
     except OSError as error:
         raise StorageError(f"could not remove '{error.filename}': {error.strerror}") from error
     with contextlib.suppress(OSError):
-        top.parent.rmdir()
-    return there
+        subvolume.parent.rmdir()
+    return existed
 
 
 def _rename(old: Path, new: Path) -> None:
@@ -246,12 +254,14 @@ def _rename(old: Path, new: Path) -> None:
             if new.exists():
                 raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
             make_folder(new.parent)
-            for each in _snapshots(old):
+            for snapshot in _snapshot_paths(old):
                 # A read-only subvolume can't be moved to another directory, so snapshot it there and delete
                 # the original.
                 with contextlib.suppress(FileExistsError):
-                    subvolumes.snapshot(each, _snapshot(new, each.name.partition("@")[2]), read_only=True)
-                subvolumes.delete(each)
+                    subvolumes.snapshot(
+                        snapshot, _snapshot_path(new, snapshot.name.partition("@")[2]), read_only=True
+                    )
+                subvolumes.delete(snapshot)
             old.rename(new)
         elif not new.exists():
             raise StorageError(f"'{old}' no longer exists")

@@ -3,7 +3,7 @@
 Each storage is a section with the header ``type: id`` and indented ``key value`` lines. An edit changes only
 the affected lines. It preserves comments, unknown kinds, unknown keys and the order of the lines.
 
-An error in a section is recorded in ``StorageEntry.wrong``, and makes only that storage unusable. The whole
+An error in a section is recorded in ``StorageEntry.error``, and makes only that storage unusable. The whole
 file is refused only if it has errors and defines no storage at all.
 """
 
@@ -24,7 +24,7 @@ from kvorum.storage.kinds import KINDS
 FILE = "storage.cfg"
 CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "import", "none")
 
-_COMMON = ("content", "nodes", "disable", "bwlimit")
+_COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
 BOOLEANS = frozenset({"shared", "disable"}).union(*(kind.boolean_keys for kind in KINDS.values()))
 OTHER_BOOLEANS = (
@@ -65,7 +65,7 @@ _FOREIGN_KEYS = frozenset({
     "thinpool", "vgname", "zfs-base-path",
 })  # fmt: skip
 """The settings that other products write to storage.cfg, and that no supported kind has."""
-_KEYS = _FOREIGN_KEYS.union(_COMMON, *(kind.keys for kind in KINDS.values()))
+_KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, *(kind.keys for kind in KINDS.values()))
 """The names of all known storage settings, including those of unsupported storage types.
 
 A line that begins with one of these names is never read as a section header.
@@ -92,9 +92,9 @@ class StorageConfig:
 
     def render(self) -> str:
         """Returns the text of the file. Unchanged parts are preserved, and new storages are at the end."""
-        file, known = self.file, {section.id for section in self.file.sections}
+        file, ids_in_file = self.file, {section.id for section in self.file.sections}
         for entry in self.entries:
-            if entry.id not in known:
+            if entry.id not in ids_in_file:
                 file = file.with_section(entry.type, entry.id, entry.options)
         return file.render()
 
@@ -106,8 +106,8 @@ class StorageConfig:
         for entry in self.entries:
             if entry.id == storage:
                 return entry
-        known = ", ".join(entry.id for entry in self.entries) or "none"
-        raise StorageError(f"storage '{storage}' does not exist; {FILE} has: {known}")
+        known_ids = ", ".join(entry.id for entry in self.entries) or "none"
+        raise StorageError(f"storage '{storage}' does not exist; {FILE} has: {known_ids}")
 
     def add(self, entry: StorageEntry) -> StorageConfig:
         """Add a storage. Raises ``StorageError`` if the id is in use or an option is invalid."""
@@ -121,7 +121,7 @@ class StorageConfig:
         """Set or delete options of one storage. Raises ``StorageError`` if the result is invalid."""
         entry = self.get(storage)
         options = {key: value for key, value in entry.options.items() if key not in delete} | dict(changes)
-        changed = replace(entry, options=options, wrong="")
+        changed = replace(entry, options=options, error="")
         _check_entry(changed, {}, 0)
         file = self.file
         if entry.section is not None:
@@ -144,83 +144,87 @@ class StorageConfig:
 def _parse(text: str) -> StorageConfig:
     file = SectionFile.parse(text, _TYPES, _KEYS)
     entries: dict[str, StorageEntry] = {}
-    beside = [(0, str(problem)) for problem in file.problems]
+    file_problems = [(0, str(problem)) for problem in file.problems]
     for section in file.sections:
         if not section.id:
-            beside.append((section.line, str(section.problems[0])))
+            file_problems.append((section.line, str(section.problems[0])))
         elif section.id in entries:
-            beside.append((section.line, str(sections.duplicate_problem(section, entries[section.id].line))))
+            file_problems.append(
+                (section.line, str(sections.duplicate_problem(section, entries[section.id].line)))
+            )
         else:
             entries[section.id] = _entry(section)
-    if beside and not entries:
-        raise StorageConfigError(f"{FILE} {beside[0][1]}")
-    for line, said in beside:
-        near = max((e for e in entries.values() if e.line <= line), key=lambda e: e.line, default=None)
-        near = near or next(iter(entries.values()))
-        notice = "; ".join(filter(None, (near.notice, f"{FILE} {said}")))
-        entries[near.id] = replace(near, notice=notice)
-    problems = [said for entry in entries.values() for said in (entry.wrong, entry.notice) if said]
+    if file_problems and not entries:
+        raise StorageConfigError(f"{FILE} {file_problems[0][1]}")
+    for line, message in file_problems:
+        nearest = max((e for e in entries.values() if e.line <= line), key=lambda e: e.line, default=None)
+        nearest = nearest or next(iter(entries.values()))
+        notice = "; ".join(filter(None, (nearest.notice, f"{FILE} {message}")))
+        entries[nearest.id] = replace(nearest, notice=notice)
+    problems = [message for entry in entries.values() for message in (entry.error, entry.notice) if message]
     return StorageConfig(tuple(entries.values()), file, tuple(problems))
 
 
 def _entry(section: Section) -> StorageEntry:
-    """Converts a section to a ``StorageEntry``. The section's first error, if any, is stored in ``wrong``."""
+    """Converts a section to a ``StorageEntry``. The section's first error, if any, is stored in ``error``."""
     entry = StorageEntry(section.type, section.id, section.options, section)
     if section.problems:
-        return replace(entry, wrong=f"{FILE} {section.problems[0]}")
+        return replace(entry, error=f"{FILE} {section.problems[0]}")
     if entry.type not in KINDS and entry.type.lower() in KINDS:
         cause = f"'{entry.type}' is not a storage type; write '{entry.type.lower()}: {entry.id}'"
-        return replace(entry, wrong=f"{FILE} line {section.line}: {cause}")
+        return replace(entry, error=f"{FILE} line {section.line}: {cause}")
     try:
         keys = {*section.options, *(KINDS[entry.type].keys if entry.type in KINDS else ())}
         _check_entry(entry, {key: section.line_of(key) for key in keys}, section.line)
     except StorageConfigError as error:
-        return replace(entry, wrong=str(error))
-    idle = [
-        f"{FILE} line {section.line_of(key)}: '{key}' is ignored; {instead}"
-        for key, instead in _IGNORED_SETTINGS.items()
+        return replace(entry, error=str(error))
+    notices = [
+        f"{FILE} line {section.line_of(key)}: '{key}' is ignored; {hint}"
+        for key, hint in _IGNORED_SETTINGS.items()
         if section.options.get(key, "0").lower() not in ("0", "no", "off", "false")
     ]
-    return replace(entry, notice="; ".join(idle))
+    return replace(entry, notice="; ".join(notices))
 
 
 def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int) -> None:
     """Raise ``StorageConfigError`` for the first unknown key or invalid value."""
 
-    def wrong(key: str, cause: str, allowed: str) -> StorageConfigError:
+    def setting_error(key: str, cause: str, allowed: str) -> StorageConfigError:
         line = lines.get(key, header_line)
-        where = f"{FILE} line {line}" if line else FILE
-        said = visible(f"{where}: storage '{entry.id}', key '{key}': {cause}; allowed: {allowed}")
-        return StorageConfigError(said)
+        location = f"{FILE} line {line}" if line else FILE
+        message = visible(f"{location}: storage '{entry.id}', key '{key}': {cause}; allowed: {allowed}")
+        return StorageConfigError(message)
 
     try:
         ids.storage_name(entry.id)
     except ValueError as error:
-        raise wrong("id", str(error), "letters, digits, '-', '_', '.'") from None
+        raise setting_error("id", str(error), "letters, digits, '-', '_', '.'") from None
     kind = KINDS.get(entry.type)
-    known = (*kind.keys, *_COMMON) if kind is not None else tuple(entry.options)
+    known_keys = (*kind.keys, *_COMMON_KEYS) if kind is not None else tuple(entry.options)
     for key in entry.options:
-        if key not in known:
-            near = difflib.get_close_matches(key, known, 1)
-            cause = f"the name is unknown; '{near[0]}' is similar" if near else "the name is unknown"
-            raise wrong(key, cause, ", ".join(known))
-    if kind is not None and (found := kind.find_invalid_setting(entry)) is not None:
-        raise wrong(found.key, found.cause, found.allowed)
+        if key not in known_keys:
+            similar = difflib.get_close_matches(key, known_keys, 1)
+            cause = f"the name is unknown; '{similar[0]}' is similar" if similar else "the name is unknown"
+            raise setting_error(key, cause, ", ".join(known_keys))
+    if kind is not None and (invalid := kind.find_invalid_setting(entry)) is not None:
+        raise setting_error(invalid.key, invalid.cause, invalid.allowed)
     if any(ord(c) < 32 for value in entry.options.values() for c in value):
-        raise wrong("value", "contains a control character", "printable characters")
+        raise setting_error("value", "contains a control character", "printable characters")
     for word in words(entry.options.get("content", "")):
         if word not in CONTENT_TYPES:
-            raise wrong("content", f"'{word}' is not a content type", ", ".join(CONTENT_TYPES))
+            raise setting_error("content", f"'{word}' is not a content type", ", ".join(CONTENT_TYPES))
         if kind is not None and word not in (*kind.holds, "none"):
-            raise wrong("content", f"a {entry.type} storage can't store '{word}'", ", ".join(kind.holds))
+            raise setting_error(
+                "content", f"a {entry.type} storage can't store '{word}'", ", ".join(kind.holds)
+            )
     for word in words(entry.options.get("nodes", "")):
         try:
             ids.node_name(word)
         except ValueError as error:
-            raise wrong("nodes", str(error), "node names, separated by commas") from None
+            raise setting_error("nodes", str(error), "node names, separated by commas") from None
     for key in _VALUE_PARSERS.keys() & entry.options.keys():
-        read, allowed = _VALUE_PARSERS[key]
+        parse, allowed = _VALUE_PARSERS[key]
         try:
-            read(entry.options[key])
+            parse(entry.options[key])
         except ValueError as error:
-            raise wrong(key, str(error), allowed) from None
+            raise setting_error(key, str(error), allowed) from None

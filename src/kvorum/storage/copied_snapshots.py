@@ -26,12 +26,12 @@ def names(path: Path) -> frozenset[str]:
             f"'{path.name}' can't have snapshots, because it is raw and has {size >> 20} MiB, more than "
             f"{MAX_BYTES >> 20} MiB; convert it to qcow2"
         )
-    return frozenset(name for name in map(_name, copies(path)) if not name.endswith("~"))
+    return frozenset(name for name in map(_snapshot_name, copies(path)) if not name.endswith("~"))
 
 
 def copies(path: Path) -> list[Path]:
     """Returns the files of all snapshots of a volume, including an unfinished one."""
-    return sorted(each for each in path.parent.glob("*@*") if each.name.partition("@")[0] == path.name)
+    return sorted(file for file in path.parent.glob("*@*") if file.name.partition("@")[0] == path.name)
 
 
 def copy_of(path: Path, name: str) -> Path:
@@ -41,9 +41,9 @@ def copy_of(path: Path, name: str) -> Path:
 
 def take(path: Path, name: str) -> None:
     """Take a snapshot by copying the volume. Nothing may write to the volume meanwhile."""
-    coming = copy_of(path, f"{name}~")
-    _copy(path, coming)
-    coming.rename(copy_of(path, name))
+    temporary = copy_of(path, f"{name}~")
+    _copy(path, temporary)
+    temporary.rename(copy_of(path, name))
     durable.sync_folder(path.parent)
 
 
@@ -58,20 +58,20 @@ def roll_back(path: Path, name: str) -> None:
 def delete(path: Path, name: str) -> bool:
     """Remove a snapshot. Returns whether it existed."""
     copy_of(path, f"{name}~").unlink(missing_ok=True)
-    there = copy_of(path, name).exists()
+    existed = copy_of(path, name).exists()
     copy_of(path, name).unlink(missing_ok=True)
     durable.sync_folder(path.parent)
-    return there
+    return existed
 
 
-def _name(copy: Path) -> str:
+def _snapshot_name(copy: Path) -> str:
     return copy.name.partition("@")[2]
 
 
 def _copy(source: Path, target: Path) -> None:
     target.touch(0o600)
-    with source.open("rb") as reading, target.open("r+b") as writing:
-        shutil.copyfileobj(reading, writing)
-        writing.truncate()
-        writing.flush()
-        os.fsync(writing.fileno())
+    with source.open("rb") as source_file, target.open("r+b") as target_file:
+        shutil.copyfileobj(source_file, target_file)
+        target_file.truncate()
+        target_file.flush()
+        os.fsync(target_file.fileno())

@@ -26,7 +26,7 @@ _MOUNT_LOCK = threading.Lock()
 
 It keeps ``mount_all`` from mounting the dataset in the middle of the operation.
 """
-_BEING_READ: set[str] = set()
+_ACTIVE_READ_CLONES: set[str] = set()
 """The names of the temporary clones that this process is reading from.
 
 A temporary clone that is not in this set was left over when the daemon restarted.
@@ -47,9 +47,9 @@ class Datasets:
         This is needed because a dataset stays unmounted if the daemon is killed during a rename or a
         rollback.
         """
-        found = zfs.properties(("mounted",), self.pool, below=True)
-        for name, told in found.items():
-            if told["mounted"] == "no" and is_disk(name.rpartition("/")[2]):
+        datasets = zfs.properties(("mounted",), self.pool, with_children=True)
+        for name, properties in datasets.items():
+            if properties["mounted"] == "no" and is_disk(name.rpartition("/")[2]):
                 with _MOUNT_LOCK, contextlib.suppress(zfs.NoDataset):
                     self._mount(name)
 
@@ -64,15 +64,15 @@ class Datasets:
     def rename(self, old: str, new: str) -> None:
         """Rename a disk, if that has not been done yet. Raises ``StorageError``."""
         names = [f"{self.pool}/{name}" for name in zfs.children(self.pool)]
-        here, there = old in names, new in names
-        if here and there:
+        old_exists, new_exists = old in names, new in names
+        if old_exists and new_exists:
             raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
-        if not here and not there:
+        if not old_exists and not new_exists:
             raise StorageError(f"'{old}' no longer exists")
         with _MOUNT_LOCK:
-            if here:
+            if old_exists:
                 self._unmount(old)
-                zfs.run("rename", old, new, patient=True)
+                zfs.run("rename", old, new, retry_if_busy=True)
             self._mount(new)
 
     def roll_back(self, dataset: str, snapshot: str) -> None:
@@ -80,7 +80,7 @@ class Datasets:
         with _MOUNT_LOCK:
             self._unmount(dataset)  # removes old content from the kernel's cache
             try:
-                zfs.run("rollback", f"{dataset}@{snapshot}", patient=True)
+                zfs.run("rollback", f"{dataset}@{snapshot}", retry_if_busy=True)
             finally:
                 self._mount(dataset)
 
@@ -96,16 +96,16 @@ class Datasets:
 
         A restart of the daemon may have left temporary clones of it behind. These are destroyed first.
         """
-        for name, told in zfs.properties(("origin",), self.pool, below=True).items():
-            last = name.rpartition("/")[2]
+        for name, properties in zfs.properties(("origin",), self.pool, with_children=True).items():
+            basename = name.rpartition("/")[2]
             if (
-                last.startswith(READ_CLONE_PREFIX)
-                and last not in _BEING_READ
-                and _depends_on(told["origin"], dataset)
+                basename.startswith(READ_CLONE_PREFIX)
+                and basename not in _ACTIVE_READ_CLONES
+                and _depends_on(properties["origin"], dataset)
             ):
-                zfs.run("destroy", name, patient=True)
+                zfs.run("destroy", name, retry_if_busy=True)
         try:
-            zfs.run("destroy", "-r", dataset, patient=True)
+            zfs.run("destroy", "-r", dataset, retry_if_busy=True)
         except zfs.NoDataset:
             return False
         return True
@@ -113,7 +113,7 @@ class Datasets:
     def _unmount(self, dataset: str) -> None:
         """Unmount a disk. Fails while a program has it open."""
         if self.mounted and zfs.properties(("mounted",), dataset)[dataset]["mounted"] == "yes":
-            zfs.run("unmount", dataset, patient=True)
+            zfs.run("unmount", dataset, retry_if_busy=True)
 
     def _mount(self, dataset: str) -> None:
         if self.mounted and zfs.properties(("mounted",), dataset)[dataset]["mounted"] == "no":
@@ -123,7 +123,7 @@ class Datasets:
 def reserve_read_clone() -> str:
     """Returns a new name for a temporary clone of a snapshot, and marks that name as in use."""
     name = f"{READ_CLONE_PREFIX}{secrets.token_hex(8)}"
-    _BEING_READ.add(name)
+    _ACTIVE_READ_CLONES.add(name)
     return name
 
 
@@ -131,9 +131,9 @@ def destroy_read_clone(pool: str, name: str) -> None:
     """Destroy a temporary clone that was named by ``reserve_read_clone``."""
     try:
         with contextlib.suppress(zfs.NoDataset):
-            zfs.run("destroy", f"{pool}/{name}", patient=True)
+            zfs.run("destroy", f"{pool}/{name}", retry_if_busy=True)
     finally:
-        _BEING_READ.discard(name)
+        _ACTIVE_READ_CLONES.discard(name)
 
 
 def _depends_on(origin: str, dataset: str) -> bool:

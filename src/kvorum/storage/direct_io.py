@@ -15,11 +15,11 @@ _BLOCK_BYTES = 4096
 
 
 def supports_direct_io(path: Path, format: str) -> bool:
-    """Returns whether QEMU can use a file with O_DIRECT; ``False`` if the file does not exist. This call
-    blocks.
+    """Returns whether QEMU can use a file with O_DIRECT. This call blocks.
 
-    The result is also ``False`` for a raw file whose size is not a multiple of 4096 bytes. Some file systems
-    allow direct I/O only in whole blocks, and QEMU refuses such a file on them.
+    The result is ``False`` if the file does not exist. It is also ``False`` for a raw file whose size is not
+    a multiple of 4096 bytes. Some file systems allow direct I/O only in whole blocks, and QEMU refuses such a
+    file on them.
     """
     try:
         if format == "raw" and path.is_file() and path.stat().st_size % _BLOCK_BYTES:

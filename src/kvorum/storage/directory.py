@@ -117,14 +117,15 @@ class DirectoryStorage(DiskStorage):
         await asyncio.to_thread(self._activate)
 
     def _activate(self) -> None:
-        point = _mount_point(self.entry)
-        if point is not None and not point.is_mount():
+        mount_point = _mount_point(self.entry)
+        if mount_point is not None and not mount_point.is_mount():
             raise StorageError(
-                f"unable to activate storage '{self.id}': '{point}' is not mounted; mount it on this node"
+                f"unable to activate storage '{self.id}': '{mount_point}' is not mounted; "
+                "mount it on this node"
             )
-        make = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
+        may_create = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
         try:
-            if make:
+            if may_create:
                 disk_files.make_traversable_dir(self.root)
                 self._make_folders()
             if not self.root.is_dir():
@@ -168,8 +169,8 @@ class DirectoryStorage(DiskStorage):
         path, disk = self.path(volume), DiskName.parse(volume.name)
         if volume.name.startswith("backup/"):
             await asyncio.to_thread(attributes.remove_sidecars, path, volume)
-        if resting := await self.clones(volume):
-            raise has_clones_error(volume, resting)
+        if clones := await self.clones(volume):
+            raise has_clones_error(volume, clones)
         if disk is not None:
             await asyncio.to_thread(in_use.check_not_in_use, str(volume), path)
             for copy in await asyncio.to_thread(copied_snapshots.copies, path):
@@ -255,14 +256,14 @@ class DirectoryStorage(DiskStorage):
             raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
         self._check_content_allowed("images")
-        made = await self._reserve(vmid, "qcow2", 0, None, reserving, base=str(base))
+        new_volume = await self._reserve(vmid, "qcow2", 0, None, reserving, base=str(base))
         try:
-            await images.overlay(self.path(made), self._disk(made).backing_file, base.format)
-            await asyncio.to_thread(images.make_durable, self.path(made))
+            await images.overlay(self.path(new_volume), self._disk(new_volume).backing_file, base.format)
+            await asyncio.to_thread(images.make_durable, self.path(new_volume))
         except BaseException:
-            await self.free(made)
+            await self.free(new_volume)
             raise
-        return made
+        return new_volume
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
         disk = DiskName.parse(volume.name)
@@ -314,19 +315,19 @@ class DirectoryStorage(DiskStorage):
 
     def _find_linked_clones(self, base: DiskName) -> list[VolumeId]:
         """Returns the linked clones of a base: the qcow2 images that have the base as their backing file."""
-        found = []
+        clones = []
         for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
             with contextlib.suppress(OSError):  # the file was just removed
                 if disk and disk.with_backing_file(qcow2.backing_file(path)).parent == base.file:
-                    found.append(VolumeId(self.id, str(replace(disk, parent=base.file))))
-        return found
+                    clones.append(VolumeId(self.id, str(replace(disk, parent=base.file))))
+        return clones
 
     # Creating disks
 
-    def _disk_name(self, vmid: int, base: str, format: str) -> str:
-        suffix = "" if base.endswith(tuple(f".{known}" for known in _FORMATS)) else f".{format}"
-        return f"{vmid}/{base}{suffix}"
+    def _disk_name(self, vmid: int, stem: str, format: str) -> str:
+        suffix = "" if stem.endswith(tuple(f".{extension}" for extension in _FORMATS)) else f".{format}"
+        return f"{vmid}/{stem}{suffix}"
 
     def _used_numbers(self, vmid: int) -> frozenset[int]:
         folder = self._images / str(vmid)
@@ -345,15 +346,15 @@ class DirectoryStorage(DiskStorage):
                     with contextlib.suppress(OSError):  # the file was just removed
                         disk = disk.with_backing_file(disk_files.backing(path, disk.format))
                     volumes += self._volume(path, str(disk), "images", disk.format, disk.folder, disk.parent)
-        for kind in _FOLDERS:
-            if kind not in self.entry.content or (content and kind not in content):
+        for content_type in _FOLDERS:
+            if content_type not in self.entry.content or (content and content_type not in content):
                 continue
-            for path in self._folder(kind).glob("[!.]*"):
-                if kind == "backup":
+            for path in self._folder(content_type).glob("[!.]*"):
+                if content_type == "backup":
                     volumes += self._backup(path, vmid)
                 elif vmid is None:
                     format = path.suffix.lstrip(".").lower() or "raw"
-                    volumes += self._volume(path, f"{kind}/{path.name}", kind, format, None)
+                    volumes += self._volume(path, f"{content_type}/{path.name}", content_type, format, None)
         return sorted(volumes, key=lambda volume: volume.volid)
 
     def _backup(self, path: Path, vmid: int | None) -> list[Volume]:
@@ -365,16 +366,18 @@ class DirectoryStorage(DiskStorage):
         if path.suffix in attributes.SUFFIXES:
             return []
         name = f"backup/{path.name}"
-        told = prune.parse_backup_name(f"{self.id}:{name}")
-        owner = told[1] if told else None
+        parsed = prune.parse_backup_name(f"{self.id}:{name}")
+        owner = parsed[1] if parsed else None
         if vmid is not None and owner != vmid:
             return []
         archive = _ARCHIVE.search(path.name)
         format = archive[1] if archive else path.suffix.lstrip(".").lower() or "raw"
-        found = self._volume(path, name, "backup", format, owner)
-        if told:
-            found = [msgspec.structs.replace(each, ctime=int(told[2].timestamp())) for each in found]
-        return found
+        volumes = self._volume(path, name, "backup", format, owner)
+        if parsed:
+            volumes = [
+                msgspec.structs.replace(volume, ctime=int(parsed[2].timestamp())) for volume in volumes
+            ]
+        return volumes
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
         """Returns the paths of the disk images of guest ``vmid``, or of all guests if it is ``None``."""
@@ -428,10 +431,10 @@ def _parse_content_dirs(entry: StorageEntry) -> Mapping[str, str]:
     Raises ``ValueError`` for an unknown content type, and for a folder outside the storage.
     """
     text = entry.options.get("content-dirs", "")
-    chosen = property_string.parse(text) if text else {}
-    for content, folder in chosen.items():
+    folders = property_string.parse(text) if text else {}
+    for content, folder in folders.items():
         if content not in DirectoryStorage.holds:
             raise ValueError(f"'{content}' is not a content type")
         if folder.startswith("/") or ".." in folder.split("/"):
             raise ValueError(f"'{folder}' is not a directory below '{entry.path}'")
-    return chosen
+    return folders

@@ -18,8 +18,8 @@ from kvorum.storage.errors import StorageError
 
 def virtual_size(path: Path, format: str, file_size: int) -> int:
     """Returns the size that a guest sees: the file size for raw, or the size in the header for qcow2."""
-    known = qcow2.virtual_size(path) if format == "qcow2" else None
-    return file_size if known is None else known
+    header_size = qcow2.virtual_size(path) if format == "qcow2" else None
+    return file_size if header_size is None else header_size
 
 
 def backing(path: Path, format: str) -> str:
@@ -61,12 +61,12 @@ def rename(old: Path, new: Path) -> None:
 
 def remove(path: Path, is_disk: bool) -> bool:
     """Remove a file, and return whether it existed. With ``is_disk``, also remove its folder if empty."""
-    there = True
+    existed = True
     try:
         try:
             path.unlink()
         except FileNotFoundError:
-            there = False
+            existed = False
         if is_disk:
             # Remove the folder before the fsync, so that a daemon that is killed during the fsync leaves no
             # empty folder.
@@ -75,7 +75,7 @@ def remove(path: Path, is_disk: bool) -> bool:
         _make_removal_durable(path)
     except OSError as error:
         raise StorageError(f"could not remove '{path}': {error.strerror}") from error
-    return there
+    return existed
 
 
 def _make_removal_durable(path: Path) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
-_FORM = re.compile(
+_DISK_NAME = re.compile(
     r"(?:(?P<parent>\d+/base-\d+-[A-Za-z0-9_.-]+\.(?:raw|qcow2))/)?"
     r"(?P<folder>\d+)/(?P<kind>vm|base)-(?P<vmid>\d+)-(?P<rest>[A-Za-z0-9_.-]+)\.(?P<format>raw|qcow2)"
 )
@@ -37,7 +37,7 @@ class DiskName:
     @classmethod
     def parse(cls, text: str) -> DiskName | None:
         """Parse a name. Returns ``None`` if it is not the name of a disk."""
-        match = _FORM.fullmatch(text)
+        match = _DISK_NAME.fullmatch(text)
         if match is None:
             return None
         return cls(
@@ -72,8 +72,8 @@ class DiskName:
           which shows that a user chose this file name. So the file name is kept.
         - With ``rest="disk-3"``, both disks become ``101/vm-101-disk-3.raw``.
         """
-        named = vmid if rest or self.vmid == self.folder else self.vmid
-        return replace(self, folder=vmid, vmid=named, rest=rest or self.rest)
+        vmid_in_name = vmid if rest or self.vmid == self.folder else self.vmid
+        return replace(self, folder=vmid, vmid=vmid_in_name, rest=rest or self.rest)
 
     def with_backing_file(self, backing_file: str) -> DiskName:
         """Returns a copy of this name, with ``parent`` set according to the image's backing file.

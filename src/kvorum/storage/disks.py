@@ -37,10 +37,10 @@ class DiskStorage(StorageKind):
     # Hooks for the kinds of storage
 
     @abstractmethod
-    def _disk_name(self, vmid: int, base: str, format: str) -> str:
+    def _disk_name(self, vmid: int, stem: str, format: str) -> str:
         """Returns the volume name of a new disk.
 
-        ``base`` is the stem of the name: either ``vm-VMID-disk-N``, or a name that the user has requested.
+        ``stem`` is either ``vm-VMID-disk-N``, or a name that the user has requested.
         """
 
     @abstractmethod
@@ -73,11 +73,11 @@ class DiskStorage(StorageKind):
         name: str | None = None,
         reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
-        chosen = self.check_new(format)
+        new_format = self.check_new(format)
         if size_bytes <= 0:
             raise StorageError(f"storage '{self.id}': can't create a disk of {size_bytes} bytes")
         await self.activate()
-        volume = await self._reserve(vmid, chosen, size_bytes, name, reserving)
+        volume = await self._reserve(vmid, new_format, size_bytes, name, reserving)
         try:
             await self._init_image(volume, size_bytes)
             await asyncio.to_thread(images.make_durable, self.path(volume))
@@ -95,7 +95,7 @@ class DiskStorage(StorageKind):
         reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
-        chosen = self.check_new(format)
+        new_format = self.check_new(format)
         info = await inspection.check_importable(source, raw=format == "raw")
         await self.activate()
         space = await asyncio.to_thread(self.status_blocking)
@@ -103,9 +103,9 @@ class DiskStorage(StorageKind):
             raise NoSpace(
                 f"storage '{self.id}' has {space.avail} bytes free; '{source}' needs {info.actual_size}"
             )
-        volume = await self._reserve(vmid, chosen, info.virtual_size, None, reserving)
+        volume = await self._reserve(vmid, new_format, info.virtual_size, None, reserving)
         try:
-            target = (*self._convert_options(), "-O", chosen, str(self.path(volume)))
+            target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
             await images.convert(source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress)
             await asyncio.to_thread(images.make_durable, self.path(volume))
         except BaseException:
@@ -128,16 +128,16 @@ class DiskStorage(StorageKind):
     def check_new(self, format: str | None = None) -> str:
         self._check_content_allowed("images")
         formats = self.capabilities.formats
-        chosen = format or self.entry.options.get("format") or formats[0]
-        if chosen not in formats:
+        new_format = format or self.entry.options.get("format") or formats[0]
+        if new_format not in formats:
             raise StorageError(
-                f"storage '{self.id}' does not support format '{chosen}'; allowed: {', '.join(formats)}"
+                f"storage '{self.id}' does not support format '{new_format}'; allowed: {', '.join(formats)}"
             )
-        return chosen
+        return new_format
 
     def _preallocation(self, format: str) -> str:
-        wanted = self.entry.options.get("preallocation", "off")
-        return "off" if format == "raw" and wanted == "metadata" else wanted
+        mode = self.entry.options.get("preallocation", "off")
+        return "off" if format == "raw" and mode == "metadata" else mode
 
     def _check_content_allowed(self, content: str) -> None:
         if content not in self.entry.content:
@@ -164,40 +164,42 @@ class DiskStorage(StorageKind):
         that creates the disk in place of ``_claim``. It must raise the same errors as ``_claim``.
         """
 
-        def empty(volume: VolumeId) -> None:
+        def claim_empty(volume: VolumeId) -> None:
             self._claim(volume, size_bytes)
 
-        above = f"{base}/" if base else ""
+        prefix = f"{base}/" if base else ""
 
-        def called(number: int) -> VolumeId:
-            wanted = self._disk_name(vmid, name or f"vm-{vmid}-disk-{number}", format)
-            return VolumeId.parse(f"{self.id}:{above}{wanted}")
+        def volume_for(number: int) -> VolumeId:
+            disk_name = self._disk_name(vmid, name or f"vm-{vmid}-disk-{number}", format)
+            return VolumeId.parse(f"{self.id}:{prefix}{disk_name}")
 
-        claiming = asyncio.create_task(
-            asyncio.to_thread(self._claim_first, vmid, called, name is None, claim or empty, reserving)
+        claim_task = asyncio.create_task(
+            asyncio.to_thread(
+                self._claim_first, vmid, volume_for, name is None, claim or claim_empty, reserving
+            )
         )
         try:
-            return await asyncio.shield(claiming)
+            return await asyncio.shield(claim_task)
         except asyncio.CancelledError:
             # The thread can't be cancelled. Wait until it has created the disk, then remove the disk.
             with contextlib.suppress(StorageError):
-                await self.free(await claiming)
+                await self.free(await claim_task)
             raise
 
     def _claim_first(
         self,
         vmid: int,
-        called: Callable[[int], VolumeId],
+        volume_for: Callable[[int], VolumeId],
         any_number: bool,
         claim: Callable[[VolumeId], None],
         reserving: OnReserve,
     ) -> VolumeId:
         try:
-            taken = self._used_numbers(vmid) if any_number else frozenset()
+            used_numbers = self._used_numbers(vmid) if any_number else frozenset()
             for number in range(MAX_DISKS):
-                if number in taken:
+                if number in used_numbers:
                     continue
-                volume = called(number)
+                volume = volume_for(number)
                 if not any_number and self.path(volume).exists():
                     raise StorageError(f"volume '{volume}' already exists")
                 reserving(volume)
@@ -220,15 +222,15 @@ def numbers(names: Iterable[str]) -> frozenset[int]:
     return frozenset(int(match[1]) for match in matches if match)
 
 
-def has_clones_error(volume: VolumeId, resting: Sequence[VolumeId], most: int = 3) -> StorageError:
+def has_clones_error(volume: VolumeId, clones: Sequence[VolumeId], max_listed: int = 3) -> StorageError:
     """Returns the error for an attempt to remove a base that still has linked clones.
 
-    ``resting`` contains the clones. The message lists the first ``most`` of them.
+    The message names at most ``max_listed`` of the clones.
     """
-    more = f" and {len(resting) - most} more" if len(resting) > most else ""
-    listed = ", ".join(f"'{each}'" for each in resting[:most]) + more
+    more = f" and {len(clones) - max_listed} more" if len(clones) > max_listed else ""
+    names = ", ".join(f"'{clone}'" for clone in clones[:max_listed]) + more
     return StorageError(
-        f"'{volume}' can't be removed, because these volumes need it: {listed}; remove them first, or "
+        f"'{volume}' can't be removed, because these volumes need it: {names}; remove them first, or "
         "convert them to full clones"
     )
 

@@ -24,7 +24,7 @@ class StorageEntry:
     options: Mapping[str, str]
     section: Section | None = field(default=None, compare=False, repr=False)
     """The storage's section in storage.cfg, or ``None`` if the storage is not in the file yet."""
-    wrong: str = field(default="", compare=False)
+    error: str = field(default="", compare=False)
     """The message for an error in the storage's settings, or "" if the settings are valid.
 
     The message names the file, the line, the key and the allowed values.
@@ -95,7 +95,7 @@ def flag(text: str | None) -> bool:
 def is_on(text: str | None) -> bool:
     """Returns the value of a boolean option, or ``False`` if the value is invalid.
 
-    Unlike ``flag``, this never raises. An invalid value is reported in ``StorageEntry.wrong``.
+    Unlike ``flag``, this never raises. An invalid value is reported in ``StorageEntry.error``.
     """
     try:
         return flag(text)

@@ -49,11 +49,11 @@ class RemoteFileInfo(NamedTuple):
 
 
 async def query_file_info(
-    url: str, verify: bool, proxy: str = "", may: AddressFilter = allow_any_address
+    url: str, verify: bool, proxy: str = "", is_allowed: AddressFilter = allow_any_address
 ) -> RemoteFileInfo:
     """Returns a file's name, MIME type and size from a HEAD request. Raises ``StorageError``."""
-    async with _request("HEAD", url, verify, proxy, may) as answer:
-        return _parse_file_info(answer)
+    async with _request("HEAD", url, verify, proxy, is_allowed) as response:
+        return _parse_file_info(response)
 
 
 @asynccontextmanager
@@ -62,50 +62,50 @@ async def fetching(
     verify: bool,
     proxy: str = "",
     progress: Callable[[float], None] = lambda fraction: None,
-    may: AddressFilter = allow_any_address,
+    is_allowed: AddressFilter = allow_any_address,
 ) -> AsyncIterator[tuple[RemoteFileInfo, AsyncIterator[bytes]]]:
     """Starts a download, and yields the file's ``RemoteFileInfo`` and an iterator over its content.
 
     If the server sends the size, ``progress`` is called with the completed fraction, from 0 to 1. Raises
     ``StorageError``.
     """
-    async with _request("GET", url, verify, proxy, may) as answer:
-        offer = _parse_file_info(answer)
+    async with _request("GET", url, verify, proxy, is_allowed) as response:
+        info = _parse_file_info(response)
 
         async def chunks() -> AsyncIterator[bytes]:
             length = 0
-            async for chunk in answer.content.iter_chunked(CHUNK_BYTES):
+            async for chunk in response.content.iter_chunked(CHUNK_BYTES):
                 length += len(chunk)
-                if offer.size > 0:
-                    progress(min(1.0, length / offer.size))
+                if info.size > 0:
+                    progress(min(1.0, length / info.size))
                 yield chunk
 
-        yield offer, chunks()
+        yield info, chunks()
 
 
 @asynccontextmanager
 async def _request(
-    verb: str, url: str, verify: bool, proxy: str, may: AddressFilter
+    verb: str, url: str, verify: bool, proxy: str, is_allowed: AddressFilter
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     import aiohttp
 
     refused: list[str] = []
 
     def check(address: str) -> None:
-        if not may(address):
+        if not is_allowed(address):
             refused.append(address)
             raise PermissionError(errno.EPERM, "only root may download from this address")
 
-    def opened(found: aiohttp.AddrInfoType) -> socket.socket:
-        family, kind, protocol, _, address = found
+    def create_socket(address_info: aiohttp.AddrInfoType) -> socket.socket:
+        family, kind, protocol, _, address = address_info
         if not proxy:
             check(str(address[0]))
         return socket.socket(family, kind, protocol)
 
-    async def checked(
+    async def check_proxied_request(
         request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        if proxy and may is not allow_any_address:
+        if proxy and is_allowed is not allow_any_address:
             for address in await _addresses(request.url.raw_host or ""):
                 check(address)
         return await send(request)
@@ -114,10 +114,10 @@ async def _request(
     try:
         async with (
             aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(socket_factory=opened),
+                connector=aiohttp.TCPConnector(socket_factory=create_socket),
                 timeout=timeout,
                 auto_decompress=False,
-                middlewares=(checked,),
+                middlewares=(check_proxied_request,),
             ) as session,
             session.request(
                 verb,
@@ -126,14 +126,14 @@ async def _request(
                 proxy=proxy or None,
                 max_redirects=MAX_REDIRECTS,
                 headers={"Accept-Encoding": "identity"},
-            ) as answer,
+            ) as response,
         ):
-            if answer.status != 200:
-                raise StorageError(f"'{redact_url(url)}' answered {answer.status} {answer.reason}")
-            yield answer
+            if response.status != 200:
+                raise StorageError(f"'{redact_url(url)}' answered {response.status} {response.reason}")
+            yield response
     except aiohttp.ServerTimeoutError as error:
-        waited = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else READ_TIMEOUT_S
-        raise StorageError(f"'{redact_url(url)}' did not answer within {waited:g} s") from None
+        timeout_s = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else READ_TIMEOUT_S
+        raise StorageError(f"'{redact_url(url)}' did not answer within {timeout_s:g} s") from None
     except aiohttp.InvalidURL:
         raise StorageError(
             f"'{redact_url(url)}' is not a URL; write for example https://SERVER/FILE"
@@ -158,18 +158,18 @@ async def _addresses(host: str) -> list[str]:
     """
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            address_infos = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError:
         return []
-    return [str(address[0]) for *_, address in found]
+    return [str(address[0]) for *_, address in address_infos]
 
 
-def _parse_file_info(answer: aiohttp.ClientResponse) -> RemoteFileInfo:
-    disposition = answer.content_disposition
+def _parse_file_info(response: aiohttp.ClientResponse) -> RemoteFileInfo:
+    disposition = response.content_disposition
     name = disposition.filename if disposition and disposition.filename else ""
-    size = answer.headers.get("Content-Length", "")
+    size = response.headers.get("Content-Length", "")
     return RemoteFileInfo(
-        name or unquote(urlsplit(str(answer.url)).path.rpartition("/")[2]),
-        answer.content_type,
+        name or unquote(urlsplit(str(response.url)).path.rpartition("/")[2]),
+        response.content_type,
         int(size) if size.isdigit() else -1,
     )

@@ -52,22 +52,22 @@ class IncompleteVolumes:
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:
         """Yield a callback that records new volumes. If the block raises, those volumes are removed."""
-        made: list[Intent[Note]] = []
+        intents: list[Intent[Note]] = []
 
         def reserving(volume: VolumeId | None) -> None:
             if volume is None:
-                self.delete_record(made.pop())
+                self.delete_record(intents.pop())
             else:
                 self.check_name(volume)
-                made.append(self.begin_record(volume=str(volume)))
+                intents.append(self.begin_record(volume=str(volume)))
 
         try:
             yield reserving
         except BaseException:
-            for intent in made:
+            for intent in intents:
                 await asyncio.shield(self._undo(intent))
             raise
-        for intent in made:
+        for intent in intents:
             await asyncio.shield(asyncio.to_thread(self.delete_record, intent))
 
     def begin_record(self, *, volume: str = "", file: Path | None = None) -> Intent[Note]:
@@ -108,40 +108,40 @@ class IncompleteVolumes:
         """
         return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
 
-    async def remove_leftovers(self, tell: ReportError | None = None) -> None:
+    async def remove_leftovers(self, report: ReportError | None = None) -> None:
         """Remove the volumes and files that were left incomplete by a failure or a restart of the daemon.
 
-        Each removal and each failure is reported to ``tell``, or logged if ``tell`` is not given. If a volume
-        or file can't be removed now, its record is kept for the next call.
+        Each removal and each failure is reported to ``report``, or logged if ``report`` is not given. If a
+        volume or file can't be removed now, its record is kept for the next call.
         """
-        await self._intents.finish(lambda found: self._remove(found, tell or log.info), tell)
+        await self._intents.finish(lambda record: self._remove(record, report or log.info), report)
 
     async def _undo(self, intent: Intent[Note]) -> None:
         try:
             if intent.record is not None:
                 await self._intents.finish_one(
-                    intent, intent.record, lambda found: self._remove(found, log.info)
+                    intent, intent.record, lambda record: self._remove(record, log.info)
                 )
         finally:
             self._intents.end(intent)
 
-    async def _remove(self, found: Note, tell: ReportError) -> None:
-        what = f"'{found.volume or found.file}'"
+    async def _remove(self, record: Note, report: ReportError) -> None:
+        name = f"'{record.volume or record.file}'"
         try:
             async with asyncio.timeout(REMOVE_DEADLINE_S):
-                if await self._free(found):
-                    tell(f"removed {what}, which was incomplete")
+                if await self._free(record):
+                    report(f"removed {name}, which was incomplete")
         except TimeoutError:
             raise StorageError(
-                f"{what} is incomplete, and its storage did not answer within {REMOVE_DEADLINE_S:g} s"
+                f"{name} is incomplete, and its storage did not answer within {REMOVE_DEADLINE_S:g} s"
             ) from None
 
-    async def _free(self, found: Note) -> bool:
+    async def _free(self, record: Note) -> bool:
         """Remove a volume or a file; returns whether it existed."""
-        if found.volume:
-            volume = VolumeId.parse(found.volume)
+        if record.volume:
+            volume = VolumeId.parse(record.volume)
             return await self._storages.of(volume).free(volume)
-        file = Path(found.file)
+        file = Path(record.file)
         kind = self._storages.find_by_path(file)
         return await (kind.access(_remove, file) if kind else asyncio.to_thread(_remove, file))
 

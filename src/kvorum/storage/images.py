@@ -117,15 +117,15 @@ async def convert(
     ):
         progress(1.0)
         return
-    arguments, named = ["convert", "-p"], str(source)
+    arguments, source_argument = ["convert", "-p"], str(source)
     if isinstance(source, Part):
         arguments.append("--image-opts")
-        named = ",".join((f"driver={source_format}", *qemu_img.part_options(source)))
+        source_argument = ",".join((f"driver={source_format}", *qemu_img.part_options(source)))
     elif size_bytes:
         arguments.append("--image-opts")
         protocol, path = protocol_of(await asyncio.to_thread(source.resolve)), str(source).replace(",", ",,")
-        named = f"driver=raw,size={size_bytes},file.driver={source_format}"
-        named += f",file.file.driver={protocol},file.file.filename={path}"
+        source_argument = f"driver=raw,size={size_bytes},file.driver={source_format}"
+        source_argument += f",file.file.driver={protocol},file.file.filename={path}"
     else:
         arguments += ["-f", source_format]
     if snapshot:
@@ -138,7 +138,7 @@ async def convert(
         supports_direct_io, Path(target[-1]), target[target.index("-O") + 1]
     ):
         arguments += ["-t", "none"]
-    arguments += [*target[:-1], named, target[-1]]
+    arguments += [*target[:-1], source_argument, target[-1]]
     files = [source.path if isinstance(source, Part) else source]
     files += [Path(target[-1])] if target[-1].startswith("/") else []
     try:

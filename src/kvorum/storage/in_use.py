@@ -21,7 +21,7 @@ def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
     Blocks. Only the processes that the current user may inspect are checked; for root, that is all of them.
     """
     try:
-        wanted = _identity(path.stat())
+        file_identity = _identity(path.stat())
     except OSError:
         return
     for process in proc.glob("[0-9]*"):
@@ -30,10 +30,10 @@ def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
                 continue
             for descriptor in (process / "fd").iterdir():
                 with contextlib.suppress(OSError):
-                    if _identity(descriptor.stat()) == wanted:
+                    if _identity(descriptor.stat()) == file_identity:
                         raise StorageError(f"'{name}' is in use by QEMU (pid {process.name})")
 
 
-def _identity(of: os.stat_result) -> tuple[int, int]:
+def _identity(info: os.stat_result) -> tuple[int, int]:
     """Returns a key that identifies a file or block device, whichever path was used to reach it."""
-    return (0, of.st_rdev) if stat.S_ISBLK(of.st_mode) else (of.st_dev, of.st_ino)
+    return (0, info.st_rdev) if stat.S_ISBLK(info.st_mode) else (info.st_dev, info.st_ino)

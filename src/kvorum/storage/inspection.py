@@ -63,8 +63,8 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{path}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        kind = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
-        raise kind(f"'{path}' can't be read as a disk image: {error}") from None
+        error_class = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
+        raise error_class(f"'{path}' can't be read as a disk image: {error}") from None
 
 
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
@@ -93,10 +93,10 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
             f"'{path}' needs another file as its base ('{info.backing_filename}'); convert it to a "
             "complete image first: qemu-img convert -O qcow2 OLD NEW"
         )
-    foreign = _foreign_file(path, info)
-    if foreign:
+    external_file = _external_data_file(path, info)
+    if external_file:
         raise NotADiskImage(
-            f"'{path}' stores its data in another file ('{foreign}'); convert it to a single file"
+            f"'{path}' stores its data in another file ('{external_file}'); convert it to a single file"
         )
     if info.virtual_size <= 0:
         raise NotADiskImage(f"'{path}' is empty (0 bytes)")
@@ -141,17 +141,17 @@ async def check_file_references(path: Path, format: str, backing_file: str) -> N
     different backing file, or keeps its data in another file.
     """
     info = await inspect(path, format)
-    named = info.backing_filename or ""
-    if named != backing_file:
-        has = f"the backing file '{named}'" if named else "no backing file"
+    actual_backing = info.backing_filename or ""
+    if actual_backing != backing_file:
+        actual = f"the backing file '{actual_backing}'" if actual_backing else "no backing file"
         expected = f"'{backing_file}'" if backing_file else "none"
         raise NotADiskImage(
-            f"'{path}' has {has}, but by its name it should have {expected}; convert it to a complete image "
-            "first: qemu-img convert -O qcow2 OLD NEW"
+            f"'{path}' has {actual}, but by its name it should have {expected}; convert it to a complete "
+            "image first: qemu-img convert -O qcow2 OLD NEW"
         )
-    if foreign := _foreign_file(path, info):
+    if external_file := _external_data_file(path, info):
         raise NotADiskImage(
-            f"'{path}' stores its data in another file ('{foreign}'); convert it to a single file"
+            f"'{path}' stores its data in another file ('{external_file}'); convert it to a single file"
         )
 
 
@@ -165,7 +165,7 @@ def _is_readable_image_file(path: Path) -> bool:
         return False
 
 
-def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
+def _external_data_file(path: Path | Part, info: ImageInfo) -> str | None:
     """Returns the external file in which an image keeps data (qcow2 data file, VMDK extent), or ``None``."""
     data = info.format_specific.get("data")
     if not isinstance(data, dict):
@@ -173,23 +173,23 @@ def _foreign_file(path: Path | Part, info: ImageInfo) -> str | None:
     if data.get("data-file"):
         return str(data["data-file"])
     for extent in data.get("extents", ()):
-        if isinstance(extent, dict) and not _is_itself(path, str(extent.get("filename", path))):
+        if isinstance(extent, dict) and not _is_same_file(path, str(extent.get("filename", path))):
             return str(extent["filename"])
     return None
 
 
-def _is_itself(source: Path | Part, named: str) -> bool:
-    """Returns whether ``named``, the file name of a VMDK extent, refers to the image itself.
+def _is_same_file(source: Path | Part, extent_file: str) -> bool:
+    """Returns whether ``extent_file``, the file name of a VMDK extent, refers to the image itself.
 
     For an image inside an OVA, QEMU reports this file name as JSON (see ``_JsonFileRange``).
     """
     if not isinstance(source, Part):
-        return Path(named) == source
+        return Path(extent_file) == source
     try:
-        told = msgspec.json.decode(named.removeprefix("json:"), type=_JsonFileRange, strict=False)
+        file_range = msgspec.json.decode(extent_file.removeprefix("json:"), type=_JsonFileRange, strict=False)
     except msgspec.MsgspecError:
         return False
-    return (told.offset, told.size, told.file.filename) == (
+    return (file_range.offset, file_range.size, file_range.file.filename) == (
         source.offset,
         qemu_img.padded_size_bytes(source),
         str(source.path),
@@ -225,10 +225,10 @@ _SIGNATURES: tuple[tuple[int, bytes], ...] = (
 
 def _head(source: Path | Part, length: int) -> bytes:
     """Returns the first ``length`` bytes of a file, which may be inside an OVA."""
-    at, size = (source.offset, source.size) if isinstance(source, Part) else (0, length)
+    offset, size = (source.offset, source.size) if isinstance(source, Part) else (0, length)
     try:
         with (source.path if isinstance(source, Part) else source).open("rb") as file:
-            file.seek(at)
+            file.seek(offset)
             return file.read(min(length, size))
     except OSError as error:
         raise NotADiskImage(f"'{source}' can't be read: {error.strerror}") from error
@@ -248,4 +248,6 @@ def _looks_like_a_disk(path: Path | Part) -> bool:
             size = file.seek(0, 2)
     if not head or size % 512:
         return False
-    return not any(head) or any(head[at : at + len(mark)] == mark for at, mark in _SIGNATURES)
+    return not any(head) or any(
+        head[offset : offset + len(signature)] == signature for offset, signature in _SIGNATURES
+    )

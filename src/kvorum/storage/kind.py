@@ -82,7 +82,7 @@ class Capabilities:
     """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns who takes the snapshots of a running guest's volume in ``format``: QEMU or the storage.
+        """Returns whether QEMU or the storage takes the snapshots of a running guest's volume in ``format``.
 
         Returns ``None`` if the storage has no snapshots for this format. Set ``small`` if the volume is small
         enough to be snapshotted by copying its file (see ``copied_snapshots``).
@@ -335,7 +335,7 @@ class StorageKind(ABC):
         open.
         """
 
-    async def reclaim(self, say: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only ``free``
+    async def reclaim(self, log: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only free()
         """Free the space of removed backups. Raises ``StorageError``.
 
         This method may take a long time. When removing several backups, call it only once, at the end.
@@ -388,10 +388,10 @@ class StorageKind(ABC):
         raise self._no_snapshots(volume)
 
     def _no_snapshots(self, volume: VolumeId) -> StorageError:
-        can = ", ".join(sorted(self.capabilities.snapshots)) or "none"
+        formats = ", ".join(sorted(self.capabilities.snapshots)) or "none"
         return StorageError(
             f"storage '{self.id}' can't create snapshots of '{volume}' (format {self.format(volume)}); "
-            f"formats with snapshots there: {can}"
+            f"formats with snapshots there: {formats}"
         )
 
     # Bases and linked clones, for the formats in ``Capabilities.clones``

@@ -19,7 +19,7 @@ from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.ovf import Appliance
 
 MAX_MEMBERS = 1000
-_PLAIN = re.compile(r"(?:\./)?(?P<name>[^/\\\x00-\x1f\x7f]+)")
+_PLAIN_NAME = re.compile(r"(?:\./)?(?P<name>[^/\\\x00-\x1f\x7f]+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,26 +37,26 @@ class Part:
 
 def parts(path: Path) -> dict[str, Part]:
     """Returns the regular files in an OVA by name. Raises ``NotAnAppliance`` if it is not a tar file."""
-    found: dict[str, Part] = {}
+    members: dict[str, Part] = {}
     try:
-        whole = path.stat().st_size
+        archive_size = path.stat().st_size
         with tarfile.open(path, "r:") as archive:
             for number, member in enumerate(archive):
                 if number >= MAX_MEMBERS:
                     raise NotAnAppliance(f"'{path}' has more than {MAX_MEMBERS} files")
-                match = _PLAIN.fullmatch(member.name)
-                if match is None or not member.isreg() or member.issparse() or match["name"] in found:
+                match = _PLAIN_NAME.fullmatch(member.name)
+                if match is None or not member.isreg() or member.issparse() or match["name"] in members:
                     continue
-                if member.offset_data + member.size > whole:
+                if member.offset_data + member.size > archive_size:
                     raise NotAnAppliance(f"'{path}' is incomplete: it ends within '{match['name']}'")
-                found[match["name"]] = Part(path, member.offset_data, member.size, match["name"])
+                members[match["name"]] = Part(path, member.offset_data, member.size, match["name"])
     except NotAnAppliance:
         raise
     except (tarfile.TarError, ValueError, OverflowError, EOFError, LookupError) as error:
         raise NotAnAppliance(f"'{path}' is not an OVA file, which is a tar archive: {error}") from None
     except OSError as error:
         raise NotAnAppliance(f"'{path}' can't be read: {error.strerror}") from None
-    return found
+    return members
 
 
 def part(path: Path, name: str) -> Part:
@@ -64,11 +64,11 @@ def part(path: Path, name: str) -> Part:
 
     If there is no such file, raises ``NotAnAppliance`` with a list of the files in the OVA.
     """
-    found = parts(path)
-    name = match_file_name(name, found)
-    if name not in found:
-        raise NotAnAppliance(f"'{path}' has no '{name[:80]}'; it has: {', '.join(found) or 'nothing'}")
-    return found[name]
+    members = parts(path)
+    name = match_file_name(name, members)
+    if name not in members:
+        raise NotAnAppliance(f"'{path}' has no '{name[:80]}'; it has: {', '.join(members) or 'nothing'}")
+    return members[name]
 
 
 def read(path: Path) -> Appliance:
@@ -82,43 +82,50 @@ def read(path: Path) -> Appliance:
                 data = file.read(ovf_xml.MAX_BYTES + 1)
         except OSError as error:
             raise NotAnAppliance(f"'{path}' can't be read: {error.strerror}") from None
-        return _with_files(ovf.parse(data), [each.name for each in path.parent.iterdir()])
-    found = parts(path)
-    descriptor = next((each for name, each in found.items() if name.lower().endswith(".ovf")), None)
+        return _with_actual_file_names(
+            ovf.parse(data), [candidate.name for candidate in path.parent.iterdir()]
+        )
+    members = parts(path)
+    descriptor = next(
+        (candidate for name, candidate in members.items() if name.lower().endswith(".ovf")), None
+    )
     if descriptor is None:
-        raise NotAnAppliance(f"'{path}' has no OVF descriptor; it has: {', '.join(found) or 'nothing'}")
+        raise NotAnAppliance(f"'{path}' has no OVF descriptor; it has: {', '.join(members) or 'nothing'}")
     with path.open("rb") as file:
         file.seek(descriptor.offset)
-        machine = _with_files(ovf.parse(file.read(min(descriptor.size, ovf_xml.MAX_BYTES + 1))), found)
+        machine = _with_actual_file_names(
+            ovf.parse(file.read(min(descriptor.size, ovf_xml.MAX_BYTES + 1))), members
+        )
     for disk in machine.disks:
-        if disk.file and disk.file not in found:
+        if disk.file and disk.file not in members:
             raise NotAnAppliance(
                 f"'{path}' does not contain '{disk.file}', which its descriptor lists as {disk.key}"
             )
     return machine
 
 
-def _with_files(machine: Appliance, there: Collection[str]) -> Appliance:
+def _with_actual_file_names(machine: Appliance, existing: Collection[str]) -> Appliance:
     """Returns a copy of ``machine`` whose disks use the actual spelling of their file names.
 
-    ``there`` contains the names of the files that exist. See ``match_file_name`` for how names are matched.
+    ``existing`` contains the names of the files that exist. See ``match_file_name`` for how names are
+    matched.
     """
     disks = tuple(
-        replace(disk, file=disk.file and match_file_name(disk.file, there)) for disk in machine.disks
+        replace(disk, file=disk.file and match_file_name(disk.file, existing)) for disk in machine.disks
     )
     return replace(machine, disks=disks)
 
 
-def match_file_name(name: str, there: Collection[str]) -> str:
+def match_file_name(name: str, existing: Collection[str]) -> str:
     """Returns the actual name of the file that an OVF descriptor calls ``name``.
 
-    ``there`` contains the names of the files that exist. The descriptor's spelling may differ from these by
-    percent-encoding or by Unicode normalization. If no file matches, ``name`` is returned unchanged.
+    ``existing`` contains the names of the files that exist. The descriptor's spelling may differ from these
+    by percent-encoding or by Unicode normalization. If no file matches, ``name`` is returned unchanged.
     """
-    for wanted in (name, unquote(name)):
-        if wanted in there:
-            return wanted
-        for each in there:
-            if unicodedata.normalize("NFC", each) == unicodedata.normalize("NFC", wanted):
-                return each
+    for spelling in (name, unquote(name)):
+        if spelling in existing:
+            return spelling
+        for actual in existing:
+            if unicodedata.normalize("NFC", actual) == unicodedata.normalize("NFC", spelling):
+                return actual
     return name

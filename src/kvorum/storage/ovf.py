@@ -18,7 +18,7 @@ from kvorum.storage.ovf_xml import Element, read_xml
 MAX_DISKS = 64
 MAX_NICS = 32
 
-_NAME = re.compile(r"[^/\\\x00-\x1f\x7f]{1,200}")
+_FILE_NAME = re.compile(r"[^/\\\x00-\x1f\x7f]{1,200}")
 _UNITS = re.compile(r"bytes?(?:\s*\*\s*(2|10|1000|1024)\s*\^\s*(\d{1,2}))?")
 _UNIT_NAMES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 _LARGEST_UNIT = 1 << 50
@@ -72,7 +72,7 @@ def parse(data: bytes) -> Appliance:
     root = read_xml(data)
     if root.name != "Envelope":
         raise NotAnAppliance(f"the OVF descriptor starts with '{root.name[:40]}', not with an Envelope")
-    systems = [each for each in root.all() if each.name == "VirtualSystem"]
+    systems = [element for element in root.all() if element.name == "VirtualSystem"]
     if len(systems) != 1:
         raise NotAnAppliance(f"the OVF descriptor has {len(systems)} virtual systems; exactly one is needed")
     return _machine(root, systems[0])
@@ -82,32 +82,32 @@ def _machine(root: Element, system: Element) -> Appliance:
     notes: list[str] = []
     items = _items(root, system, notes)
     sources = _Sources.of(root)
-    kinds = {each.child("InstanceID"): _number(each, "ResourceType") for each in items}
-    found, cores, sockets, memory, cdroms, scsihw = [], 1, 1, 512, 0, ""
+    resource_types = {element.child("InstanceID"): _number(element, "ResourceType") for element in items}
+    disks, cores, sockets, memory, cdroms, scsihw = [], 1, 1, 512, 0, ""
     nics: list[str] = []
     macs: dict[int, str] = {}
     for item in items:
         match _number(item, "ResourceType"):
-            case int(kind) if kind == _CPU:
-                cores = _bounded(item, "VirtualQuantity", "CPUs", 1, 4096)
-                each_socket = _number(item, "CoresPerSocket") or cores
-                sockets = cores // each_socket if cores % each_socket == 0 else 1
+            case int(resource_type) if resource_type == _CPU:
+                cores = _number_in_range(item, "VirtualQuantity", "CPUs", 1, 4096)
+                cores_per_socket = _number(item, "CoresPerSocket") or cores
+                sockets = cores // cores_per_socket if cores % cores_per_socket == 0 else 1
                 cores //= sockets
-            case int(kind) if kind == _MEMORY:
-                memory = _memory(item)
-            case int(kind) if kind == _SCSI:
+            case int(resource_type) if resource_type == _MEMORY:
+                memory = _memory_mib(item)
+            case int(resource_type) if resource_type == _SCSI:
                 scsihw = scsihw or _SCSI_MODELS.get(item.child("ResourceSubType").lower(), "")
-            case int(kind) if kind == _NETWORK:
+            case int(resource_type) if resource_type == _NETWORK:
                 if _MAC.fullmatch(address := item.child("Address")):  # some exporters write a plain number
                     macs[len(nics)] = address.upper().replace("-", ":")
                 nics.append(_NIC_MODELS.get(item.child("ResourceSubType").lower(), "e1000"))
-            case int(kind) if kind in (_CD, _DVD):
+            case int(resource_type) if resource_type in (_CD, _DVD):
                 cdroms += 1
-            case int(kind) if kind == _DISK:
-                bus = {_IDE: "ide", _SATA: "sata"}.get(kinds.get(item.child("Parent")) or 0, "scsi")
-                place = (item.child("Parent"), _number(item, "AddressOnParent") or 0)
-                found.append((place, (bus, *sources.of_item(item))))
-    if len(found) > MAX_DISKS or len(nics) > MAX_NICS:
+            case int(resource_type) if resource_type == _DISK:
+                bus = {_IDE: "ide", _SATA: "sata"}.get(resource_types.get(item.child("Parent")) or 0, "scsi")
+                position = (item.child("Parent"), _number(item, "AddressOnParent") or 0)
+                disks.append((position, (bus, *sources.of_item(item))))
+    if len(disks) > MAX_DISKS or len(nics) > MAX_NICS:
         raise NotAnAppliance(
             f"the OVF descriptor has more than {MAX_DISKS} disks or {MAX_NICS} network cards"
         )
@@ -116,15 +116,15 @@ def _machine(root: Element, system: Element) -> Appliance:
         cores=cores,
         sockets=sockets,
         memory_mib=memory,
-        disks=_numbered(_by_address(found)),
+        disks=_assign_keys(_sort_by_address(disks)),
         nics=tuple(nics),
         macs=macs,
         scsihw=scsihw,
         uefi=_has_uefi(system),
         ostype=ostype(_system_names(system)),
-        description=next((each.text.strip() for each in system.all() if each.name == "Annotation"), "")[
-            :8192
-        ],
+        description=next(
+            (element.text.strip() for element in system.all() if element.name == "Annotation"), ""
+        )[:8192],
         cdroms=cdroms,
         notes=tuple(notes),
     )
@@ -135,50 +135,56 @@ def _items(root: Element, system: Element, notes: list[str]) -> list[Element]:
 
     If no configuration is marked as the default, the first one is used.
     """
-    offered = [each for each in root.all() if each.name == "Configuration"]
-    defaults = [each for each in offered if each.attributes.get("default", "").strip() in ("true", "1")]
-    chosen = next((each.attributes.get("id", "") for each in (*defaults, *offered)), "")
-    if len(offered) > 1:
-        names = ", ".join(each.attributes.get("id", "")[:40] for each in offered[:20])
-        notes.append(f"The descriptor offers the configurations {names}; '{chosen[:40]}' is used.")
-    found: dict[str, Element] = {}
+    configurations = [element for element in root.all() if element.name == "Configuration"]
+    defaults = [
+        element
+        for element in configurations
+        if element.attributes.get("default", "").strip() in ("true", "1")
+    ]
+    chosen_id = next((element.attributes.get("id", "") for element in (*defaults, *configurations)), "")
+    if len(configurations) > 1:
+        names = ", ".join(element.attributes.get("id", "")[:40] for element in configurations[:20])
+        notes.append(f"The descriptor offers the configurations {names}; '{chosen_id[:40]}' is used.")
+    items: dict[str, Element] = {}
     for number, item in enumerate(system.all()):
         if item.name not in ("Item", "StorageItem", "EthernetPortItem") or item.attributes.get("bound"):
             continue  # an item with "bound" gives a minimum or maximum, not actual hardware
-        wanted = item.attributes.get("configuration", "").split()
-        if not wanted or chosen in wanted:
+        item_configurations = item.attributes.get("configuration", "").split()
+        if not item_configurations or chosen_id in item_configurations:
             key = item.child("InstanceID") or f"#{number}"
-            if key not in found or wanted:  # an item for the chosen configuration overrides a general one
-                found[key] = item
-    return list(found.values())
+            if (
+                key not in items or item_configurations
+            ):  # an item for the chosen configuration overrides a general one
+                items[key] = item
+    return list(items.values())
 
 
 def _has_uefi(system: Element) -> bool:
     """Returns whether the machine uses UEFI, according to the OVF extensions of VMware or VirtualBox."""
     return any(
-        (each.attributes.get("key") == "firmware" and each.attributes.get("value", "").lower() == "efi")
-        or (each.name == "Firmware" and each.attributes.get("type", "").upper().startswith("EFI"))
-        for each in system.all()
+        (element.attributes.get("key") == "firmware" and element.attributes.get("value", "").lower() == "efi")
+        or (element.name == "Firmware" and element.attributes.get("type", "").upper().startswith("EFI"))
+        for element in system.all()
     )
 
 
 def _system_names(system: Element) -> Iterator[str]:
     """Yields the texts that name the guest OS: VMware's identifier, VirtualBox's, and the description."""
-    for section in (each for each in system.children if each.name == "OperatingSystemSection"):
+    for section in (element for element in system.children if element.name == "OperatingSystemSection"):
         yield section.attributes.get("osType", "")
         yield section.child("OSType")
         yield section.child("Description")
 
 
-def _by_address(
-    found: list[tuple[tuple[str, int], tuple[str, str, int]]],
+def _sort_by_address(
+    disks: list[tuple[tuple[str, int], tuple[str, str, int]]],
 ) -> list[tuple[str, str, int]]:
     """Returns the disks sorted by controller and address. The first one is the boot disk."""
-    parents = list(dict.fromkeys(parent for (parent, _), _ in found))
-    return [disk for _, disk in sorted(found, key=lambda each: (parents.index(each[0][0]), each[0][1]))]
+    parents = list(dict.fromkeys(parent for (parent, _), _ in disks))
+    return [disk for _, disk in sorted(disks, key=lambda pair: (parents.index(pair[0][0]), pair[0][1]))]
 
 
-def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
+def _assign_keys(sorted_disks: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
     """Returns the disks, each with the next free key on its bus, such as ``sata1``.
 
     If a disk's IDE or SATA bus is full, the disk gets a SCSI key.
@@ -186,8 +192,8 @@ def _numbered(found: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
     bus_size = {"ide": 4, "sata": 6, "scsi": 31}
     used = dict.fromkeys(bus_size, 0)
     disks = []
-    for wanted, file, capacity in found:
-        bus = wanted if used[wanted] < bus_size[wanted] else "scsi"
+    for preferred_bus, file, capacity in sorted_disks:
+        bus = preferred_bus if used[preferred_bus] < bus_size[preferred_bus] else "scsi"
         if used[bus] >= bus_size[bus]:
             raise NotAnAppliance(f"the OVF descriptor has more than {bus_size['scsi']} SCSI disks")
         disks.append(ApplianceDisk(f"{bus}{used[bus]}", file, capacity))
@@ -205,11 +211,15 @@ class _Sources:
 
     @classmethod
     def of(cls, root: Element) -> _Sources:
-        def by(name: str, key: str) -> dict[str, Element]:
-            return {each.attributes.get(key, ""): each for each in root.all() if each.name == name}
+        def index_by(name: str, key: str) -> dict[str, Element]:
+            return {
+                element.attributes.get(key, ""): element for element in root.all() if element.name == name
+            }
 
-        values = {key: each.attributes.get("value", "") for key, each in by("Property", "key").items()}
-        return cls(by("File", "id"), by("Disk", "diskId"), values)
+        values = {
+            key: element.attributes.get("value", "") for key, element in index_by("Property", "key").items()
+        }
+        return cls(index_by("File", "id"), index_by("Disk", "diskId"), values)
 
     def of_item(self, item: Element) -> tuple[str, int]:
         """Returns ``(file name, 0)`` for a disk with an image, or ``("", size in bytes)`` for an empty one.
@@ -217,28 +227,28 @@ class _Sources:
         The item's ``HostResource`` names either a Disk element (``ovf:/disk/ID``) or a File element
         (``ovf:/file/ID``).
         """
-        named = item.child("HostResource").removeprefix("ovf:")
-        kind, _, id = named.strip("/").partition("/")
+        resource = item.child("HostResource").removeprefix("ovf:")
+        kind, _, id = resource.strip("/").partition("/")
         if kind == "disk" and (disk := self.disks.get(id)) is not None:
             if not disk.attributes.get("fileRef"):
                 return "", self._capacity(disk)
             id = disk.attributes["fileRef"]
         file = self.files.get(id)
         name = file.attributes.get("href", "").removeprefix("./") if file is not None else ""
-        if not _NAME.fullmatch(name) or name.startswith(".") or ":" in name:
+        if not _FILE_NAME.fullmatch(name) or name.startswith(".") or ":" in name:
             raise NotAnAppliance(
-                f"the disk '{named[:80]}' in the OVF descriptor has the file '{name[:80]}', which is not "
+                f"the disk '{resource[:80]}' in the OVF descriptor has the file '{name[:80]}', which is not "
                 "a plain file name"
             )
         if "," in name:
             raise NotAnAppliance(
                 f"the file name '{name[:80]}' contains a comma; rename the file, also in the descriptor"
             )
-        packed = file.attributes.get("compression", "") if file is not None else ""
-        if packed not in ("", "identity"):
+        compression = file.attributes.get("compression", "") if file is not None else ""
+        if compression not in ("", "identity"):
             raise NotAnAppliance(
-                f"the disk '{name[:80]}' is compressed with {packed[:20]}; decompress it, and remove "
-                f'ovf:compression="{packed[:20]}" from the descriptor'
+                f"the disk '{name[:80]}' is compressed with {compression[:20]}; decompress it, and remove "
+                f'ovf:compression="{compression[:20]}" from the descriptor'
             )
         if file is not None and file.attributes.get("chunkSize"):
             raise NotAnAppliance(f"the disk '{name[:80]}' is split into several files; join them first")
@@ -267,13 +277,13 @@ class _Sources:
         return size
 
 
-def _memory(item: Element) -> int:
+def _memory_mib(item: Element) -> int:
     """Returns the memory in MiB, from a quantity and units such as ``byte * 2^20``."""
     text = item.child("AllocationUnits")
     unit = _unit_bytes(text or "MB")
     if unit is None:
         raise NotAnAppliance(f"the OVF descriptor has an unknown unit of memory: '{text[:40]}'")
-    quantity = _bounded(item, "VirtualQuantity", "units of memory", 1, 1 << 40)
+    quantity = _number_in_range(item, "VirtualQuantity", "units of memory", 1, 1 << 40)
     mib = quantity * unit >> 20
     if not 16 <= mib <= 4 << 20:
         raise NotAnAppliance(f"the OVF descriptor asks for {mib} MiB of memory; allowed: 16 MiB to 4 TiB")
@@ -295,10 +305,12 @@ def _number(item: Element, name: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else None
 
 
-def _bounded(item: Element, name: str, what: str, least: int, most: int) -> int:
+def _number_in_range(item: Element, name: str, description: str, minimum: int, maximum: int) -> int:
     value = _number(item, name)
-    if value is None or not least <= value <= most:
-        raise NotAnAppliance(f"the OVF descriptor has an invalid number of {what}: '{item.child(name)[:40]}'")
+    if value is None or not minimum <= value <= maximum:
+        raise NotAnAppliance(
+            f"the OVF descriptor has an invalid number of {description}: '{item.child(name)[:40]}'"
+        )
     return value
 
 
@@ -309,19 +321,19 @@ def _host_name(text: str) -> str:
 
 def settings(machine: Appliance) -> dict[str, object]:
     """Returns the guest settings for an imported appliance, except for its disks and network cards."""
-    found: dict[str, object] = {"cores": machine.cores, "memory": machine.memory_mib}
+    config: dict[str, object] = {"cores": machine.cores, "memory": machine.memory_mib}
     if machine.sockets > 1:
-        found["sockets"] = machine.sockets
+        config["sockets"] = machine.sockets
     if machine.name:
-        found["name"] = machine.name
+        config["name"] = machine.name
     if machine.ostype:
-        found["ostype"] = machine.ostype
+        config["ostype"] = machine.ostype
     if machine.description:
-        found["description"] = machine.description
+        config["description"] = machine.description
     if machine.scsihw:
-        found["scsihw"] = machine.scsihw
+        config["scsihw"] = machine.scsihw
     if machine.uefi:
-        found["bios"] = "ovmf"
+        config["bios"] = "ovmf"
     if machine.disks:
-        found["boot"] = f"order={machine.disks[0].key}"
-    return found
+        config["boot"] = f"order={machine.disks[0].key}"
+    return config

@@ -28,7 +28,7 @@ _TYPES: Mapping[str, str] = {
 def ostype(names: Iterable[str]) -> str:
     """Returns the ``ostype`` for the first known operating system in ``names``, or "" if there is none."""
     for name in names:
-        for pattern, found in _TYPES.items():
+        for pattern, os_type in _TYPES.items():
             if re.search(pattern, name.lower().replace("_", " ")):
-                return found
+                return os_type
     return ""

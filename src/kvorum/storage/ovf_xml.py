@@ -35,20 +35,20 @@ class Element:
 
     def child(self, name: str) -> str:
         """Returns the text of the first child with this name."""
-        return next((each.text.strip() for each in self.children if each.name == name), "")
+        return next((element.text.strip() for element in self.children if element.name == name), "")
 
 
 def read_xml(data: bytes) -> Element:
     """Returns the document's outermost element. Raises ``NotAnAppliance``."""
     if len(data) > MAX_BYTES:
         raise NotAnAppliance(f"the OVF descriptor has more than {MAX_BYTES >> 20} MiB")
-    top = Element("", {})
-    stack = [top]
+    document = Element("", {})
+    stack = [document]
 
     def start(name: str, attributes: dict[str, str]) -> None:
         if len(stack) > MAX_DEPTH:
             raise NotAnAppliance(f"the OVF descriptor is nested deeper than {MAX_DEPTH}")
-        element = Element(_local(name), {_local(key): value for key, value in attributes.items()})
+        element = Element(_local_name(name), {_local_name(key): value for key, value in attributes.items()})
         stack[-1].children.append(element)
         stack.append(element)
 
@@ -74,7 +74,7 @@ def read_xml(data: bytes) -> Element:
         parser.Parse(data.lstrip() if data[:1].isspace() else data, True)
     except (expat.ExpatError, ValueError, LookupError) as error:
         raise NotAnAppliance(f"the OVF descriptor is not valid XML: {error}") from None
-    return top.children[0]
+    return document.children[0]
 
 
 def _undeclared_encoding(data: bytes) -> str | None:
@@ -91,5 +91,5 @@ def _undeclared_encoding(data: bytes) -> str | None:
     return None
 
 
-def _local(name: str) -> str:
+def _local_name(name: str) -> str:
     return name.rpartition(" ")[2]

@@ -28,8 +28,8 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:
             lines = file.text.removeprefix("\ufeff").splitlines()
-            marked = [line.partition("=")[2] for line in lines if line.startswith("password=")]
-            return (marked or lines or [""])[0]
+            passwords = [line.partition("=")[2] for line in lines if line.startswith("password=")]
+            return (passwords or lines or [""])[0]
     return ""
 
 

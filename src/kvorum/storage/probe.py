@@ -1,4 +1,4 @@
-"""Uses threads to run functions that may hang on a dead storage, and remembers their last results.
+"""Runs functions that may hang on a dead storage in threads, and remembers their last results.
 
 A thread that is blocked in the kernel can't be killed. So each ``Probe`` has at most one thread, and does not
 start another while the first one hangs. The threads are daemon threads, so they don't keep the process from
@@ -29,17 +29,17 @@ class ProbeResult(Generic[T]):
 class Probe(Generic[T]):
     """Uses a thread to run a function that may hang, and remembers the function's last result."""
 
-    def __init__(self, name: str, question: Callable[[], T], silence: str = "") -> None:
-        """Create a probe for the function ``question``.
+    def __init__(self, name: str, function: Callable[[], T], timeout_message: str = "") -> None:
+        """Create a probe for ``function``.
 
-        ``silence`` is the error message to report if the function hangs. The default message says that
-        ``name`` did not answer within the deadline.
+        ``timeout_message`` is the error message to report if the function hangs. The default message says
+        that ``name`` did not answer within the deadline.
         """
         self._name = name
-        self._timeout_message = silence
-        self._function = question
+        self._timeout_message = timeout_message
+        self._function = function
         self._value: T | None = None
-        self._time = 0.0
+        self._value_time = 0.0
         self._running: asyncio.Future[T] | None = None
 
     @property
@@ -50,24 +50,24 @@ class Probe(Generic[T]):
     async def ask(self, deadline_s: float) -> ProbeResult[T]:
         """Run the function and return its result. If it is already running, wait for that run instead.
 
-        If the function raises or misses the deadline, the answer contains the error and the last known value.
+        If the function raises or misses the deadline, the result contains the error and the last known value.
         """
         if self._running is None:
-            self._running = self._begin()
+            self._running = self._start_thread()
         running = self._running
         await asyncio.wait({running}, timeout=deadline_s)
         error = self._timeout_message or f"{self._name} did not answer within {deadline_s:g} s"
         if running.done():
             self._running = None
             if (failure := running.exception()) is None:
-                self._value, self._time = running.result(), time.monotonic()
+                self._value, self._value_time = running.result(), time.monotonic()
                 return ProbeResult(self._value, 0.0)
             error = str(failure) or error
         return ProbeResult(
-            self._value, time.monotonic() - self._time if self._value is not None else 0.0, error
+            self._value, time.monotonic() - self._value_time if self._value is not None else 0.0, error
         )
 
-    def _begin(self) -> asyncio.Future[T]:
+    def _start_thread(self) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         future.add_done_callback(lambda done: done.cancelled() or done.exception())

@@ -10,6 +10,6 @@ def protocol_of(path: str | Path) -> str:
 
     Only the text of the path is examined, because the device may not exist yet.
     """
-    place = Path(path)
-    is_device = place.is_relative_to("/dev") and not place.is_relative_to("/dev/shm")  # noqa: S108
+    file = Path(path)
+    is_device = file.is_relative_to("/dev") and not file.is_relative_to("/dev/shm")  # noqa: S108
     return "host_device" if is_device else "file"

@@ -79,42 +79,48 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
     groups: dict[tuple[str, int], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
     for volume in volumes:
-        told = parse_backup_name(volume.volid)
-        if told is None:
+        parsed = parse_backup_name(volume.volid)
+        if parsed is None:
             result.append(Backup(volume.volid, "unknown", volume.vmid, volume.ctime, "renamed"))
             continue
-        type, vmid, at = told
+        type, vmid, backup_time = parsed
         if volume.protected:
-            result.append(Backup(volume.volid, type, vmid, _unix(at), "protected"))
+            result.append(Backup(volume.volid, type, vmid, _unix_time(backup_time), "protected"))
         else:
-            groups.setdefault((type, vmid), []).append((at, volume))
-    for (type, vmid), found in groups.items():
-        found.sort(key=lambda one: (one[0], one[1].volid), reverse=True)
-        kept = _kept([at for at, _ in found], rules)
+            groups.setdefault((type, vmid), []).append((backup_time, volume))
+    for (type, vmid), backups in groups.items():
+        backups.sort(key=lambda backup: (backup[0], backup[1].volid), reverse=True)
+        keep_indexes = _indexes_to_keep([backup_time for backup_time, _ in backups], rules)
         result += [
-            Backup(volume.volid, type, vmid, _unix(at), "keep" if number in kept else "remove")
-            for number, (at, volume) in enumerate(found)
+            Backup(
+                volume.volid,
+                type,
+                vmid,
+                _unix_time(backup_time),
+                "keep" if number in keep_indexes else "remove",
+            )
+            for number, (backup_time, volume) in enumerate(backups)
         ]
-    return sorted(result, key=lambda one: (one.type, one.vmid or 0, -one.ctime, one.volid))
+    return sorted(result, key=lambda backup: (backup.type, backup.vmid or 0, -backup.ctime, backup.volid))
 
 
-def _kept(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
+def _indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
     """Returns the indexes of the backups to keep. ``times`` has the backups' times, newest first."""
     counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
     if not counts:
         return set(range(len(times)))
-    kept = set(range(min(counts.get("keep-last", 0), len(times))))
+    keep_indexes = set(range(min(counts.get("keep-last", 0), len(times))))
     for name, period in _PERIODS.items():
-        covered = {period(times[number]) for number in kept}
-        left = counts.get(name, 0)
-        for number, at in enumerate(times):
-            if left == 0:
+        covered = {period(times[number]) for number in keep_indexes}
+        remaining = counts.get(name, 0)
+        for number, backup_time in enumerate(times):
+            if remaining == 0:
                 break
-            if number not in kept and period(at) not in covered:
-                covered.add(period(at))
-                kept.add(number)
-                left -= 1
-    return kept
+            if number not in keep_indexes and period(backup_time) not in covered:
+                covered.add(period(backup_time))
+                keep_indexes.add(number)
+                remaining -= 1
+    return keep_indexes
 
 
 def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
@@ -132,6 +138,6 @@ def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
         return None
 
 
-def _unix(at: datetime.datetime) -> int:
+def _unix_time(backup_time: datetime.datetime) -> int:
     """Converts the time in a backup's name, which is the node's local time, to Unix seconds."""
-    return int(at.timestamp())
+    return int(backup_time.timestamp())

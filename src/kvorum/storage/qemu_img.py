@@ -70,8 +70,7 @@ async def running(arguments: Sequence[str]) -> AsyncIterator[asyncio.subprocess.
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
             with contextlib.suppress(TimeoutError):
-                # A process that is blocked by a dead storage can't be killed. It ends when the storage is
-                # back.
+                # A process that hangs on a dead storage only ends when the storage is back.
                 async with asyncio.timeout(5.0):
                     await process.communicate()
 

@@ -40,18 +40,18 @@ def try_clone(source: Path, target: Path) -> bool:
     smaller. A preallocated target is left unchanged, and the result is ``False``. This call blocks. Raises
     ``OSError``.
     """
-    with _opened(source, os.O_RDONLY) as read, _opened(target, os.O_RDWR | os.O_CREAT) as written:
-        found = os.fstat(written)
-        if found.st_blocks * 512 > _FIRST_BLOCK_BYTES:
+    with _opened(source, os.O_RDONLY) as source_fd, _opened(target, os.O_RDWR | os.O_CREAT) as target_fd:
+        target_stat = os.fstat(target_fd)
+        if target_stat.st_blocks * 512 > _FIRST_BLOCK_BYTES:
             return False
         try:
-            fcntl.ioctl(written, _FICLONE, read)
+            fcntl.ioctl(target_fd, _FICLONE, source_fd)
         except OSError as error:
             if error.errno in _UNSUPPORTED_ERRNOS:
                 return False
             raise
-        if os.fstat(written).st_size < found.st_size:
-            os.ftruncate(written, found.st_size)
+        if os.fstat(target_fd).st_size < target_stat.st_size:
+            os.ftruncate(target_fd, target_stat.st_size)
     return True
 
 

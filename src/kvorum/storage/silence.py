@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.network import programs
-from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
 CHECK_EVERY_S = 10.0
 ANSWER_DEADLINE_S = 5.0
@@ -21,22 +21,22 @@ CLEANUP_TIMEOUT_S = 15.0
 T = TypeVar("T")
 
 
-async def run_with_watchdog(silent: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
+async def run_with_watchdog(watchdog: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
     """Await ``work`` and return its result, unless the storage stops answering first.
 
-    ``silent`` is a coroutine that watches the storage. If the storage stops answering, ``silent`` returns an
-    error message. This function then cancels ``work`` and raises ``StorageError`` with that message.
+    ``watchdog`` is a coroutine that watches the storage. If the storage stops answering, ``watchdog`` returns
+    an error message. This function then cancels ``work`` and raises ``StorageError`` with that message.
     """
-    working, watching = asyncio.ensure_future(work), asyncio.ensure_future(silent)
+    work_task, watchdog_task = asyncio.ensure_future(work), asyncio.ensure_future(watchdog)
     try:
-        await asyncio.wait({working, watching}, return_when=asyncio.FIRST_COMPLETED)
-        if working.done():
-            return working.result()
-        raise StorageError(await watching)
+        await asyncio.wait({work_task, watchdog_task}, return_when=asyncio.FIRST_COMPLETED)
+        if work_task.done():
+            return work_task.result()
+        raise StorageError(await watchdog_task)
     finally:
-        for task in (working, watching):
+        for task in (work_task, watchdog_task):
             task.cancel()
-        await asyncio.wait({working, watching}, timeout=CLEANUP_TIMEOUT_S)
+        await asyncio.wait({work_task, watchdog_task}, timeout=CLEANUP_TIMEOUT_S)
 
 
 async def wait_until_unresponsive(paths: Sequence[Path]) -> str:
@@ -44,13 +44,13 @@ async def wait_until_unresponsive(paths: Sequence[Path]) -> str:
 
     The function returns only when a file system has not answered for ``UNRESPONSIVE_TIMEOUT_S``.
     """
-    answered = dict.fromkeys(paths, time.monotonic())
+    last_answer_at = dict.fromkeys(paths, time.monotonic())
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         for path in paths:
             if await asyncio.to_thread(_answers, path):
-                answered[path] = time.monotonic()
-            elif time.monotonic() - answered[path] > UNRESPONSIVE_TIMEOUT_S:
+                last_answer_at[path] = time.monotonic()
+            elif time.monotonic() - last_answer_at[path] > UNRESPONSIVE_TIMEOUT_S:
                 return f"the file system of '{path}' does not answer; check whether its server is on"
 
 
@@ -58,7 +58,7 @@ def _answers(path: Path) -> bool:
     """Returns whether a file system answers. The check runs in a process that can be killed."""
     try:
         programs.run(("stat", "--file-system", "--", str(path)), ANSWER_DEADLINE_S)
-    except ProgramSilent:
+    except ProgramTimedOut:
         return False
     except ProgramFailed:
         return True  # an error such as a missing path is still an answer

@@ -44,14 +44,14 @@ def encode(records: list[StorageRecord]) -> bytes:
     return msgspec.msgpack.encode(records)
 
 
-def read_records(store: Store, only: str = "") -> Mapping[str, list[StorageRecord]]:
+def read_records(store: Store, only_node: str = "") -> Mapping[str, list[StorageRecord]]:
     """Returns a mapping from node name to the storage records that the node last published.
 
-    Nodes whose data is invalid are left out. If ``only`` is given, the result is limited to that node.
+    Nodes whose data is invalid are left out. If ``only_node`` is given, the result is limited to that node.
     """
     result: dict[str, list[StorageRecord]] = {}
     for node, value in store.published(KEY).items():
-        if only not in ("", node):
+        if only_node not in ("", node):
             continue
         try:
             result[node] = msgspec.msgpack.decode(value, type=list[StorageRecord])

@@ -49,7 +49,7 @@ class Storages:
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         self._mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._resources = NodeResources(partial(password_of, store), paths.state, self._mounts)
-        self._releasing = Probe("the mounts", self._release)
+        self._release_probe = Probe("the mounts", self._release)
 
     @property
     def node_folder(self) -> Path:
@@ -80,8 +80,8 @@ class Storages:
     def open(self, entry: StorageEntry) -> StorageKind:
         """Returns the ``StorageKind`` for an entry. Raises ``StorageError`` if this node can't use it."""
         node = self._store.node
-        if entry.wrong:
-            raise StorageConfigError(entry.wrong)
+        if entry.error:
+            raise StorageConfigError(entry.error)
         if entry.disabled:
             raise StorageError(
                 f"storage '{entry.id}' is disabled; run 'pvesm set {entry.id} --disable 0' to enable it"
@@ -152,8 +152,8 @@ class Storages:
         probe = self._probes.setdefault(
             _key(entry), Probe(f"storage '{entry.id}'", kind.status_blocking, kind.timeout_message)
         )
-        answer: ProbeResult[StorageStatus] = await probe.ask(deadline_s)
-        return StorageState(entry, answer.value, answer.error, answer.age_s)
+        result: ProbeResult[StorageStatus] = await probe.ask(deadline_s)
+        return StorageState(entry, result.value, result.error, result.age_s)
 
     async def content(
         self, storage: str, vmid: int | None = None, content: Sequence[str] = ()
@@ -165,27 +165,27 @@ class Storages:
         """
         kind = self.get(storage)
         key = (_key(kind.entry), frozenset(content))
-        if (hung := self._hung_listings.get(key)) is not None and hung.is_running:
-            waited = await hung.ask(CONTENT_DEADLINE_S)
-            if hung.is_running:
-                raise StorageError(waited.error)
+        if (hung_probe := self._hung_listings.get(key)) is not None and hung_probe.is_running:
+            hung_result = await hung_probe.ask(CONTENT_DEADLINE_S)
+            if hung_probe.is_running:
+                raise StorageError(hung_result.error)
         self._hung_listings.pop(key, None)
         probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.timeout_message)
         try:
-            answer = await probe.ask(CONTENT_DEADLINE_S)
+            result = await probe.ask(CONTENT_DEADLINE_S)
         finally:
             if probe.is_running:
                 self._hung_listings[key] = probe
-        if answer.value is None:
-            raise StorageError(answer.error)
-        return answer.value
+        if result.value is None:
+            raise StorageError(result.error)
+        return result.value
 
     async def release_mounts(self) -> None:
         """Unmount network storages that were removed, disabled, or restricted to other nodes.
 
         A mount that is in use stays; the next call tries again.
         """
-        await self._releasing.ask(STATUS_DEADLINE_S)
+        await self._release_probe.ask(STATUS_DEADLINE_S)
 
     def _release(self) -> None:
         entries = (entry for entry in self.config().entries if entry.available_on(self._store.node))
@@ -198,9 +198,9 @@ class Storages:
         *,
         who: str,
         digest: str = "",
-        also: Sequence[Operation] = (),
+        extra_operations: Sequence[Operation] = (),
     ) -> None:
-        """Write ``config`` to storage.cfg, and apply the store operations ``also`` in the same transaction.
+        """Write ``config`` to storage.cfg, and apply ``extra_operations`` in the same transaction.
 
         Raises ``Conflict`` if storage.cfg has changed since ``old`` was read.
         """
@@ -210,7 +210,7 @@ class Storages:
         expect = Expect(FILE, file.version if file else None)
         if digest:
             expect = expect_digest(file, FILE, digest)
-        await self._store.transact([Write.of(FILE, config.render()), *also], [expect], who=who)
+        await self._store.transact([Write.of(FILE, config.render()), *extra_operations], [expect], who=who)
 
 
 StorageEntryKey = tuple[str, str, tuple[tuple[str, str], ...]]

@@ -46,38 +46,40 @@ def is_btrfs(folder: Path) -> bool:
 def is_subvolume(path: Path) -> bool:
     """Returns whether ``path``, which must be on btrfs, is a subvolume."""
     try:
-        found = path.lstat()
+        info = path.lstat()
     except FileNotFoundError:
         return False
-    return path.is_dir() and found.st_ino == _ROOT_INODE
+    return path.is_dir() and info.st_ino == _ROOT_INODE
 
 
 def create(path: Path) -> None:
     """Create an empty subvolume. Raises ``FileExistsError`` if the path exists."""
     with _opened(path.parent) as parent:
-        _call(parent, _SUBVOL_CREATE, _ARGUMENTS.pack(0, os.fsencode(path.name)), path)
+        _ioctl(parent, _SUBVOL_CREATE, _ARGUMENTS.pack(0, os.fsencode(path.name)), path)
 
 
 def snapshot(source: Path, target: Path, *, read_only: bool = False) -> None:
     """Create the subvolume ``target`` as an atomic snapshot of ``source``."""
     with _opened(source) as origin, _opened(target.parent) as parent:
         flags = _READ_ONLY if read_only else 0
-        _call(parent, _SNAP_CREATE_V2, _ARGUMENTS_V2.pack(origin, 0, flags, os.fsencode(target.name)), target)
+        _ioctl(
+            parent, _SNAP_CREATE_V2, _ARGUMENTS_V2.pack(origin, 0, flags, os.fsencode(target.name)), target
+        )
 
 
 def delete(path: Path) -> None:
     """Remove a subvolume with its content. Raises ``FileNotFoundError`` if it does not exist."""
     with _opened(path.parent) as parent:
-        _call(parent, _SNAP_DESTROY, _ARGUMENTS.pack(0, os.fsencode(path.name)), path)
+        _ioctl(parent, _SNAP_DESTROY, _ARGUMENTS.pack(0, os.fsencode(path.name)), path)
 
 
-def exchange(one: Path, other: Path) -> None:
+def exchange(first: Path, second: Path) -> None:
     """Exchange two paths atomically (renameat2(2), ``RENAME_EXCHANGE``)."""
     libc = ctypes.CDLL(None, use_errno=True)
-    here = ctypes.c_int(-100)  # AT_FDCWD
-    if libc.renameat2(here, os.fsencode(one), here, os.fsencode(other), ctypes.c_uint(_EXCHANGE)):
+    at_cwd = ctypes.c_int(-100)  # AT_FDCWD
+    if libc.renameat2(at_cwd, os.fsencode(first), at_cwd, os.fsencode(second), ctypes.c_uint(_EXCHANGE)):
         code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code), str(one))
+        raise OSError(code, os.strerror(code), str(first))
 
 
 def set_nocow(folder: Path) -> None:
@@ -103,12 +105,12 @@ def keeps_checksums(path: Path) -> bool:
     return not struct.unpack("=l", flags[: struct.calcsize("=l")])[0] & _NO_COPY_ON_WRITE
 
 
-def _call(descriptor: int, number: int, arguments: bytes, about: Path) -> None:
+def _ioctl(descriptor: int, request: int, arguments: bytes, path: Path) -> None:
     try:
         # Pass a bytearray, because fcntl.ioctl accepts at most 1 KiB as ``bytes``.
-        fcntl.ioctl(descriptor, number, bytearray(arguments))
+        fcntl.ioctl(descriptor, request, bytearray(arguments))
     except OSError as error:
-        raise OSError(error.errno, error.strerror, str(about)) from None
+        raise OSError(error.errno, error.strerror, str(path)) from None
 
 
 @contextmanager

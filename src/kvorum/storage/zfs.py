@@ -32,81 +32,84 @@ class DatasetExists(StorageError):
     """A dataset with this name exists."""
 
 
-def run(*arguments: str, patient: bool = False) -> str:
+def run(*arguments: str, retry_if_busy: bool = False) -> str:
     """Run ``zfs`` and return its output.
 
     Raises ``NoDataset``, ``DatasetExists``, ``NoSpace``, or ``StorageError`` with ZFS's message. With
-    ``patient``, the command is repeated while the dataset is busy.
+    ``retry_if_busy``, the command is repeated while the dataset is busy.
     """
-    end = time.monotonic() + BUSY_TIMEOUT_S
+    deadline = time.monotonic() + BUSY_TIMEOUT_S
     while True:
         try:
             return _run(arguments)
         except StorageError as error:
-            late = "busy" in str(error) or (arguments[0] == "rollback" and "I/O error" in str(error))
-            if not patient or not late or time.monotonic() > end:
+            is_busy = "busy" in str(error) or (arguments[0] == "rollback" and "I/O error" in str(error))
+            if not retry_if_busy or not is_busy or time.monotonic() > deadline:
                 raise
         time.sleep(_BUSY_PAUSE_S)
 
 
-def properties(names: Sequence[str], dataset: str, *, below: bool = False) -> dict[str, dict[str, str]]:
+def properties(
+    names: Sequence[str], dataset: str, *, with_children: bool = False
+) -> dict[str, dict[str, str]]:
     """Returns the ZFS properties ``names`` of a dataset, as ``{dataset: {property: value}}``.
 
-    With ``below``, the dataset's children are included. All values are strings. Sizes are in bytes, and times
+    ``with_children`` includes the dataset's children. All values are strings. Sizes are in bytes, and times
     are in Unix seconds.
     """
-    depth = ("-r", "-d", "1") if below else ()
-    answer = run("get", *depth, "-Hp", "-o", "name,property,value", ",".join(names), dataset)
-    found: dict[str, dict[str, str]] = {}
-    for name, key, value in _rows(answer):
-        found.setdefault(name, {})[key] = value
-    return found
+    depth = ("-r", "-d", "1") if with_children else ()
+    output = run("get", *depth, "-Hp", "-o", "name,property,value", ",".join(names), dataset)
+    datasets: dict[str, dict[str, str]] = {}
+    for name, key, value in _rows(output):
+        datasets.setdefault(name, {})[key] = value
+    return datasets
 
 
 def children(dataset: str) -> list[str]:
     """Returns the names of a dataset's children, relative to it."""
-    answer = run("list", "-H", "-r", "-d", "1", "-t", "filesystem,volume", "-o", "name", dataset)
-    return [line.removeprefix(f"{dataset}/") for line in answer.splitlines() if line != dataset]
+    output = run("list", "-H", "-r", "-d", "1", "-t", "filesystem,volume", "-o", "name", dataset)
+    return [line.removeprefix(f"{dataset}/") for line in output.splitlines() if line != dataset]
 
 
 def snapshots(dataset: str) -> list[str]:
     """Returns the names of a dataset's snapshots, oldest first."""
-    answer = run("list", "-H", "-r", "-d", "1", "-t", "snapshot", "-s", "creation", "-o", "name", dataset)
-    return [line.partition("@")[2] for line in answer.splitlines()]
+    output = run("list", "-H", "-r", "-d", "1", "-t", "snapshot", "-s", "creation", "-o", "name", dataset)
+    return [line.partition("@")[2] for line in output.splitlines()]
 
 
 def pools() -> list[dict[str, object]]:
-    """Returns the name, space and health of each ZFS pool of this host. May take ``POOL_LIST_TIMEOUT_S``
-    seconds.
+    """Returns the name, space and health of each ZFS pool of this host.
 
-    The list is empty if ZFS is not installed or hangs.
+    The call may take ``POOL_LIST_TIMEOUT_S`` seconds. The list is empty if ZFS is not installed or hangs.
     """
     columns = ("name", "size", "alloc", "free", "frag", "dedup", "health")
     argv = ["zpool", "list", "-Hp", "-o", ",".join(columns)]
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=POOL_LIST_TIMEOUT_S, check=False)
+        process = subprocess.run(
+            argv, capture_output=True, text=True, timeout=POOL_LIST_TIMEOUT_S, check=False
+        )
     except (OSError, subprocess.TimeoutExpired):
         return []
-    found = []
-    for line in done.stdout.splitlines():
+    rows = []
+    for line in process.stdout.splitlines():
         row: dict[str, object] = dict(zip(columns, line.split("\t"), strict=False))
         for name in ("size", "alloc", "free", "frag"):
             digits = str(row.get(name, "")).rstrip("%")
             row[name] = int(digits) if digits.isdecimal() else 0
         row["dedup"] = float(str(row.get("dedup", "1")).rstrip("x") or 1)
-        found.append(row)
-    return found
+        rows.append(row)
+    return rows
 
 
-def _rows(answer: str) -> Iterator[tuple[str, str, str]]:
-    for line in answer.splitlines():
+def _rows(output: str) -> Iterator[tuple[str, str, str]]:
+    for line in output.splitlines():
         name, key, value = line.split("\t")
         yield name, key, value
 
 
 def _run(arguments: Sequence[str]) -> str:
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             ["zfs", *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -117,22 +120,26 @@ def _run(arguments: Sequence[str]) -> str:
         raise StorageError("ZFS is not installed on this node; install the package zfsutils-linux") from None
     except subprocess.TimeoutExpired:
         raise StorageError(f"zfs {arguments[0]} did not answer within {DEADLINE_S:g} s") from None
-    said = done.stderr.decode(errors="replace").strip()
-    if done.returncode and not (arguments[0] == "rollback" and said.startswith(_ROLLED_BACK)):
-        raise _failure(arguments, said, done.returncode)
-    return done.stdout.decode(errors="replace")
+    stderr = process.stderr.decode(errors="replace").strip()
+    if process.returncode and not (arguments[0] == "rollback" and stderr.startswith(_ROLLED_BACK)):
+        raise _parse_error(arguments, stderr, process.returncode)
+    return process.stdout.decode(errors="replace")
 
 
-def _failure(arguments: Sequence[str], said: str, status: int) -> StorageError:
-    if "does not exist" in said:
-        return NoDataset(said.splitlines()[0])
-    if "already exists" in said:
-        return DatasetExists(said.splitlines()[0])
-    if "out of space" in said or "size is greater than available" in said:
-        return NoSpace(said.splitlines()[0])
-    if "daemon is running" in said or "modules are not loaded" in said or "failed to initialize" in said:
+def _parse_error(arguments: Sequence[str], stderr: str, status: int) -> StorageError:
+    if "does not exist" in stderr:
+        return NoDataset(stderr.splitlines()[0])
+    if "already exists" in stderr:
+        return DatasetExists(stderr.splitlines()[0])
+    if "out of space" in stderr or "size is greater than available" in stderr:
+        return NoSpace(stderr.splitlines()[0])
+    if (
+        "daemon is running" in stderr
+        or "modules are not loaded" in stderr
+        or "failed to initialize" in stderr
+    ):
         return StorageError(
             "ZFS does not run on this node, because its kernel module is not loaded; run 'modprobe zfs'"
         )
-    first = said.splitlines()[0] if said else f"it ended with status {status}"
-    return StorageError(f"zfs {arguments[0]}: {first}")
+    first_line = stderr.splitlines()[0] if stderr else f"it ended with status {status}"
+    return StorageError(f"zfs {arguments[0]}: {first_line}")

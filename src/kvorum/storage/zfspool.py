@@ -44,7 +44,7 @@ from kvorum.storage.kind import (
 CONTROL_DEVICE = Path("/dev/zfs")
 """The control device of the ZFS kernel module. It does not exist with zfs-fuse."""
 
-_FILE = "disk.raw"
+_DISK_FILE = "disk.raw"
 _POOL = re.compile(r"[A-Za-z][A-Za-z0-9_.:-]*(/[A-Za-z0-9_.:-]+)*")
 _DISK = re.compile(
     r"(?:(?P<parent>base-\d+-[A-Za-z0-9_.-]+)/)?"
@@ -116,7 +116,7 @@ class ZfsPoolStorage(DiskStorage):
 
     def _activate(self) -> None:
         try:
-            found = zfs.properties(("mountpoint", "mounted"), self.pool)[self.pool]
+            properties = zfs.properties(("mountpoint", "mounted"), self.pool)[self.pool]
         except zfs.NoDataset:
             raise StorageError(
                 f"unable to activate storage '{self.id}': there is no ZFS pool '{self.pool}' on this node; "
@@ -124,13 +124,13 @@ class ZfsPoolStorage(DiskStorage):
             ) from None
         except StorageError as error:
             raise StorageError(f"unable to activate storage '{self.id}': {error}") from error
-        if not self.zvols and found["mountpoint"] != str(self._mountpoint):
+        if not self.zvols and properties["mountpoint"] != str(self._mountpoint):
             raise StorageError(
                 f"unable to activate storage '{self.id}': pool '{self.pool}' is mounted at "
-                f"'{found['mountpoint']}', not '{self._mountpoint}'; change the mountpoint of the "
-                f"storage to '{found['mountpoint']}'"
+                f"'{properties['mountpoint']}', not '{self._mountpoint}'; change the mountpoint of the "
+                f"storage to '{properties['mountpoint']}'"
             )
-        if not self.zvols and found["mounted"] != "yes":
+        if not self.zvols and properties["mounted"] != "yes":
             raise StorageError(
                 f"unable to activate storage '{self.id}': pool '{self.pool}' is not mounted; "
                 "run: zfs mount -a"
@@ -144,8 +144,8 @@ class ZfsPoolStorage(DiskStorage):
         return "raw"
 
     async def free(self, volume: VolumeId) -> bool:
-        if resting := await self.clones(volume):
-            raise has_clones_error(volume, resting)
+        if clones := await self.clones(volume):
+            raise has_clones_error(volume, clones)
         await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
         removed = await asyncio.shield(asyncio.to_thread(self._datasets.destroy, self._dataset(volume)))
         await self._wait_for_device_removal(volume)
@@ -176,13 +176,13 @@ class ZfsPoolStorage(DiskStorage):
             raise StorageError(f"'{volume}' already has a snapshot '{name}'") from None
 
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
-        found = await asyncio.to_thread(self._snapshots, volume)
-        if name not in found:
+        snapshots = await asyncio.to_thread(self._snapshots, volume)
+        if name not in snapshots:
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
-        if later := found[found.index(name) + 1 :]:
+        if newer := snapshots[snapshots.index(name) + 1 :]:
             raise StorageError(
                 f"ZFS can only roll back to the most recent snapshot, and '{volume}' has newer snapshots "
-                f"than '{name}'; delete these first: {', '.join(later)}"
+                f"than '{name}'; delete these first: {', '.join(newer)}"
             )
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
@@ -227,13 +227,13 @@ class ZfsPoolStorage(DiskStorage):
         self._check_content_allowed("images")
         origin = f"{self._dataset(volume)}@{BASE}"
 
-        def claim(made: VolumeId) -> None:
+        def claim(new_volume: VolumeId) -> None:
             try:
-                zfs.run("clone", origin, self._dataset(made))
+                zfs.run("clone", origin, self._dataset(new_volume))
             except zfs.DatasetExists as error:
                 raise FileExistsError(str(error)) from error
             if self.zvols:
-                zvols.await_device(self.path(made))
+                zvols.await_device(self.path(new_volume))
 
         return await self._reserve(vmid, "raw", 0, None, reserving, base=match["base"], claim=claim)
 
@@ -264,9 +264,9 @@ class ZfsPoolStorage(DiskStorage):
             await super().grow(volume, size_bytes)
 
     async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
-        present = await self.size(volume)
-        if size_bytes < present:
-            raise StorageError(f"'{volume}' has {present} bytes and can't be shrunk")
+        current_size = await self.size(volume)
+        if size_bytes < current_size:
+            raise StorageError(f"'{volume}' has {current_size} bytes and can't be shrunk")
         dataset = self._dataset(volume)
         if self.zvols:
             await asyncio.to_thread(zfs.run, "set", f"volsize={_round_up_to_mib(size_bytes)}", dataset)
@@ -276,13 +276,15 @@ class ZfsPoolStorage(DiskStorage):
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if "images" not in self.entry.content or (content and "images" not in content):
             return []
-        found = zfs.properties(("type", "used", "volsize", "creation", "origin"), self.pool, below=True)
+        datasets = zfs.properties(
+            ("type", "used", "volsize", "creation", "origin"), self.pool, with_children=True
+        )
         volumes = []
-        for dataset, told in found.items():
-            match = _DISK.fullmatch(self._volume_name(dataset, told["origin"]))
+        for dataset, properties in datasets.items():
+            match = _DISK.fullmatch(self._volume_name(dataset, properties["origin"]))
             if match is None or vmid not in (None, int(match["vmid"])):
                 continue
-            size = self._size_of(match["base"], told)
+            size = self._size_of(match["base"], properties)
             if size is not None:
                 volumes.append(
                     Volume(
@@ -291,17 +293,17 @@ class ZfsPoolStorage(DiskStorage):
                         content="images",
                         format="raw",
                         size=size,
-                        used=int(told["used"]),
+                        used=int(properties["used"]),
                         vmid=int(match["vmid"]),
-                        ctime=int(told["creation"]),
+                        ctime=int(properties["creation"]),
                     )
                 )
         return sorted(volumes, key=lambda volume: volume.volid)
 
     def status_blocking(self) -> StorageStatus:
         self._activate()
-        found = zfs.properties(("used", "available"), self.pool)[self.pool]
-        used, avail = int(found["used"]), int(found["available"])
+        properties = zfs.properties(("used", "available"), self.pool)[self.pool]
+        used, avail = int(properties["used"]), int(properties["available"])
         return StorageStatus(total=used + avail, used=used, avail=avail)
 
     async def _wait_for_device(self, volume: VolumeId) -> None:
@@ -324,23 +326,23 @@ class ZfsPoolStorage(DiskStorage):
 
     # Creating disks
 
-    def _disk_name(self, vmid: int, base: str, format: str) -> str:
-        return base.removesuffix(".raw")
+    def _disk_name(self, vmid: int, stem: str, format: str) -> str:
+        return stem.removesuffix(".raw")
 
     def _used_numbers(self, vmid: int) -> frozenset[int]:
-        own = (f"vm-{vmid}-", f"base-{vmid}-")
-        return numbers(name for name in zfs.children(self.pool) if name.startswith(own))
+        prefixes = (f"vm-{vmid}-", f"base-{vmid}-")
+        return numbers(name for name in zfs.children(self.pool) if name.startswith(prefixes))
 
     def _claim(self, volume: VolumeId, size_bytes: int) -> None:
         dataset = self._dataset(volume)
-        block = self.entry.options.get("blocksize")
+        block_size = self.entry.options.get("blocksize")
         try:
             if self.zvols:
-                options = [*(["-s"] if self.sparse else []), *(["-b", block] if block else [])]
+                options = [*(["-s"] if self.sparse else []), *(["-b", block_size] if block_size else [])]
                 zfs.run("create", *options, "-V", str(_round_up_to_mib(size_bytes)), dataset)
                 zvols.await_device(self.path(volume))
                 return
-            options = ["-o", f"recordsize={block}"] if block else []
+            options = ["-o", f"recordsize={block_size}"] if block_size else []
             options += [] if self.sparse else ["-o", f"refreservation={size_bytes}"]
             zfs.run("create", *options, dataset)
         except zfs.DatasetExists as error:
@@ -375,26 +377,26 @@ class ZfsPoolStorage(DiskStorage):
 
     def _disk_path(self, name: str) -> Path:
         """Returns the path at which a disk is opened: the zvol's device, or ``disk.raw`` in the dataset."""
-        return zvols.DEVICES / self.pool / name if self.zvols else self._mountpoint / name / _FILE
+        return zvols.DEVICES / self.pool / name if self.zvols else self._mountpoint / name / _DISK_FILE
 
     def _snapshots(self, volume: VolumeId) -> list[str]:
         """Returns the names of a disk's snapshots, oldest first."""
         try:
-            found = zfs.snapshots(self._dataset(volume))
+            snapshots = zfs.snapshots(self._dataset(volume))
         except zfs.NoDataset:
             raise NoVolume(f"volume '{volume}' does not exist ('{self.path(volume)}')") from None
-        return [name for name in found if name != BASE]
+        return [name for name in snapshots if name != BASE]
 
     def _clones(self, volume: VolumeId) -> list[VolumeId]:
         """Returns the linked clones of a base."""
         if self._parse_name(volume)["kind"] != "base":
             return []
-        origins = zfs.properties(("origin",), self.pool, below=True)
-        mine = f"{self._dataset(volume)}@"
+        origins = zfs.properties(("origin",), self.pool, with_children=True)
+        origin_prefix = f"{self._dataset(volume)}@"
         return [
-            VolumeId(self.id, self._volume_name(name, told["origin"]))
-            for name, told in sorted(origins.items())
-            if told["origin"].startswith(mine) and READ_CLONE_PREFIX not in name
+            VolumeId(self.id, self._volume_name(name, properties["origin"]))
+            for name, properties in sorted(origins.items())
+            if properties["origin"].startswith(origin_prefix) and READ_CLONE_PREFIX not in name
         ]
 
     def _volume_name(self, dataset: str, origin: str) -> str:
@@ -406,10 +408,10 @@ class ZfsPoolStorage(DiskStorage):
         base, at, snapshot = origin.removeprefix(f"{self.pool}/").partition("@")
         return f"{base}/{name}" if at and snapshot == BASE else name
 
-    def _size_of(self, name: str, told: dict[str, str]) -> int | None:
+    def _size_of(self, name: str, properties: dict[str, str]) -> int | None:
         """Returns a disk's size in bytes, or ``None`` if the dataset is not a disk or was just removed."""
-        if told["type"] == "volume":
-            return int(told["volsize"])
+        if properties["type"] == "volume":
+            return int(properties["volsize"])
         try:
             return self._disk_path(name).stat().st_size
         except OSError:

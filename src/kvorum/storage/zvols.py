@@ -24,14 +24,14 @@ _NAME_BYTES = 256
 
 def is_ready(path: Path) -> bool:
     """Returns whether the link ``/dev/zvol/POOL/NAME`` really leads to the device of ``POOL/NAME``."""
-    return _volume(path) == str(path.relative_to(DEVICES))
+    return _zvol_name(path) == str(path.relative_to(DEVICES))
 
 
 def await_device(path: Path) -> None:
     """Wait until a new or renamed volume can be used. Raises ``StorageError``."""
-    end = time.monotonic() + DEADLINE_S
+    deadline = time.monotonic() + DEADLINE_S
     while not is_ready(path):
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise StorageError(
                 f"'{path}' did not appear within {DEADLINE_S:g} s; check whether udev is running"
             )
@@ -43,12 +43,12 @@ def await_removal(path: Path) -> None:
 
     Gives up without an error after ``DEADLINE_S``.
     """
-    end = time.monotonic() + DEADLINE_S
-    while path.is_symlink() and not is_ready(path) and time.monotonic() < end:
+    deadline = time.monotonic() + DEADLINE_S
+    while path.is_symlink() and not is_ready(path) and time.monotonic() < deadline:
         time.sleep(_PAUSE_S)
 
 
-def _volume(path: Path) -> str:
+def _zvol_name(path: Path) -> str:
     """Returns the name of the zvol behind a device, or "" if the path is not a zvol."""
     name = bytearray(_NAME_BYTES)
     try:

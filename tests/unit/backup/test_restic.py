@@ -169,7 +169,7 @@ async def test_an_interrupted_backup_is_not_listed_and_the_next_one_has_its_chan
 async def test_damage_in_the_repository_fails_the_backup_before_anything_is_pruned(vault):
     # Store one piece beforehand, so that the repository's files contain nothing else.
     piece = os.urandom(2 * MIB).hex()
-    vault.kind.repository.run("backup", "--stdin", given=piece)
+    vault.kind.repository.run("backup", "--stdin", stdin=piece)
     damaged = [pack for pack in vault.packs() if pack.stat().st_size > 64 << 10]
     vault.write_while_off(bytes(8 * MIB) + piece.encode())
     await vault.node.manager.start(100)

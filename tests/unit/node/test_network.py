@@ -10,7 +10,7 @@ from kvorum.node.network_probe import gateways_of
 LINKS = [
     Link(1, "lo", loopback=True, addresses=(Address(ip_interface("127.0.0.1/8")),)),
     Link(2, "eth0", master=4),
-    Link(3, "eth1", addresses=(Address(ip_interface("192.0.2.9/24"), lasting=False),)),
+    Link(3, "eth1", addresses=(Address(ip_interface("192.0.2.9/24"), permanent=False),)),
     Link(
         4,
         "vmbr0",

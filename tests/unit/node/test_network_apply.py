@@ -58,7 +58,7 @@ KEPT = {"interfaces": NEW}
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path)
-    monkeypatch.setattr(network_apply, "_find", lambda command: f"/usr/sbin/{command}")
+    monkeypatch.setattr(network_apply, "_find_program", lambda command: f"/usr/sbin/{command}")
     monkeypatch.setattr(network_apply, "_run", made.run)
     monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(network_rollback, "SETTLE_S", 0.05)
@@ -233,7 +233,7 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
 async def test_without_ifupdown2_it_counts_from_the_next_boot(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network_apply, "_find", {"ifup": "/usr/sbin/ifup"}.get)
+    monkeypatch.setattr(network_apply, "_find_program", {"ifup": "/usr/sbin/ifup"}.get)
     log = Lines()
     await world.change.apply(NEW, log, remote=True, confirm_s=0.2)
     assert (world.found(), world.loaded) == (KEPT, [])
@@ -243,7 +243,7 @@ async def test_without_ifupdown2_it_counts_from_the_next_boot(
 async def test_a_network_that_something_else_manages_is_left_alone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network_apply, "_find", {}.get)
+    monkeypatch.setattr(network_apply, "_find_program", {}.get)
     with pytest.raises(KvorumError, match="another program manages its network"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
     assert world.found() == TAKEN_BACK

@@ -16,12 +16,12 @@ def test_other_nodes_must_answer_without_a_break_until_corosync_would_have_notic
     trial = Trial(AMONG, remote=False).observe(AMONG, 1)
     assert trial.verdict is Verdict.WAIT
     trial = trial.observe(Reachability(frozenset({"n2"}), quorate=True, gateway=True), 3)
-    assert (trial.verdict, trial.why) == (Verdict.WAIT, "no answer from n3")
+    assert (trial.verdict, trial.reason) == (Verdict.WAIT, "no answer from n3")
     trial = trial.observe(AMONG, 4).observe(AMONG, 4 + SETTLE_S - 0.1)
     assert trial.verdict is Verdict.WAIT, "it counts from when all of them answered again"
     trial = trial.observe(AMONG, 4 + SETTLE_S)
     assert trial.verdict is Verdict.KEEP
-    assert trial.why == "the node is reachable: n2, n3 answer, the default gateway answers"
+    assert trial.reason == "the node is reachable: n2, n3 answer, the default gateway answers"
 
 
 @pytest.mark.parametrize(
@@ -37,16 +37,16 @@ def test_a_host_that_stays_silent_causes_a_rollback(now: Reachability, sentence:
     trial = Trial(AMONG, remote=False).observe(now, CONFIRM_S - 1)
     assert trial.verdict is Verdict.WAIT
     trial = trial.observe(now, CONFIRM_S)
-    assert trial.verdict is Verdict.BACK
-    assert trial.why == f"the node was not reachable again within 60 s: {sentence}"
+    assert trial.verdict is Verdict.ROLL_BACK
+    assert trial.reason == f"the node was not reachable again within 60 s: {sentence}"
 
 
 def test_a_remote_caller_must_confirm() -> None:
     trial = Trial(ALONE, remote=True).observe(ALONE, 1)
-    assert (trial.verdict, trial.why) == (Verdict.WAIT, "no request from the client that made the change")
-    assert trial.observe(ALONE, CONFIRM_S).verdict is Verdict.BACK
+    assert (trial.verdict, trial.reason) == (Verdict.WAIT, "no request from the client that made the change")
+    assert trial.observe(ALONE, CONFIRM_S).verdict is Verdict.ROLL_BACK
     kept = trial.record_confirmation().observe(ALONE, 2)
-    assert (kept.verdict, kept.why) == (
+    assert (kept.verdict, kept.reason) == (
         Verdict.KEEP,
         "the node is reachable: the client that made the change is connected",
     )
@@ -60,7 +60,7 @@ def test_a_host_that_was_silent_before_need_not_answer() -> None:
 
 
 def test_with_no_host_to_check_the_change_is_kept_and_that_is_reported() -> None:
-    assert "no other node, gateway or client" in Trial(ALONE, remote=False).observe(ALONE, 0).why
+    assert "no other node, gateway or client" in Trial(ALONE, remote=False).observe(ALONE, 0).reason
 
 
 PROBES = st.builds(Reachability, st.frozensets(st.sampled_from(["n2", "n3"])), st.booleans(), st.booleans())
@@ -76,7 +76,7 @@ def test_it_is_never_kept_while_something_that_answered_is_silent_and_always_dec
         trial = (trial.record_confirmation() if heard else trial).observe(now, clock)
         if trial.verdict is Verdict.KEEP:
             assert before.nodes <= now.nodes and before.quorate <= now.quorate
-            assert before.gateway <= now.gateway and (trial.heard or not remote)
+            assert before.gateway <= now.gateway and (trial.confirmed or not remote)
         if trial.verdict is not Verdict.WAIT:
             return
     raise AssertionError("it was never decided")

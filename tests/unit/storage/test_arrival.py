@@ -172,7 +172,7 @@ async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
 
     for path in ("x.iso", "round"):
         with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1, which is .* only root"):
-            await query_file_info(f"{server}/{path}", True, may=may)
+            await query_file_info(f"{server}/{path}", True, is_allowed=may)
     assert asked == ["127.0.0.1"] * 2
 
 

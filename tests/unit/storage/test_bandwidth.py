@@ -58,4 +58,4 @@ def test_a_wrong_setting_gives_the_reason(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         check(text)
     entry = StorageConfig.parse(f"dir: vz\n\tpath /a\n\tbwlimit {text}\n").get("vz")
-    assert why in entry.wrong and "key 'bwlimit'" in entry.wrong
+    assert why in entry.error and "key 'bwlimit'" in entry.error

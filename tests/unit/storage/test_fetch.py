@@ -66,7 +66,7 @@ async def test_only_root_downloads_from_the_node(server: Server, host: str, by_p
 async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) -> None:
     url = server.url("far.test", "/moved")
     with pytest.raises(StorageError, match="only root"):
-        async with fetch.fetching(url, True, server.url(), may=user):
+        async with fetch.fetching(url, True, server.url(), is_allowed=user):
             pass
     assert server.asked == [url]
 

@@ -20,7 +20,7 @@ from kvorum.storage.kinds import KINDS
 from kvorum.storage.network import directory as network
 from kvorum.storage.network import mounts, programs, scan
 from kvorum.storage.network.mounts import Mounts
-from kvorum.storage.network.programs import ProgramFailed, ProgramMissing, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
@@ -97,7 +97,7 @@ def test_an_administrators_mount_is_used_and_never_unmounted(
     assert server.count("mount.nfs") == 1 and server.count("umount") == 0
 
 
-@pytest.mark.parametrize("failure", [ProgramFailed, ProgramMissing, ProgramSilent])
+@pytest.mark.parametrize("failure", [ProgramFailed, ProgramMissing, ProgramTimedOut])
 def test_an_administrators_mount_after_a_failed_one_is_never_unmounted(
     server: FileServer, tmp_path: Path, failure: type[StorageError]
 ) -> None:
@@ -121,7 +121,7 @@ def test_a_mount_that_is_made_just_before_its_deadline_is_unmounted(
     def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
         output = server.run(command, deadline_s)
         if command[0] == "mount.nfs":
-            raise ProgramSilent("late")
+            raise ProgramTimedOut("late")
         return output
 
     mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
@@ -231,7 +231,7 @@ async def test_work_is_ended_when_the_server_stops_answering(
 
 
 def test_a_program_that_hangs_is_killed_with_its_children(tmp_path: Path) -> None:
-    with pytest.raises(ProgramSilent):
+    with pytest.raises(ProgramTimedOut):
         programs.run(("sh", "-c", f"sleep 60 & echo $! > {tmp_path}/pid; wait"), 0.5)
     with suppress(psutil.NoSuchProcess):
         psutil.Process(int((tmp_path / "pid").read_text())).wait(10)

@@ -10,7 +10,7 @@ from kvorum.storage.probe import Probe
 @pytest.mark.parametrize("turns", range(5))
 async def test_an_answer_does_not_hide_a_cancellation(turns, monkeypatch):
     probe, answer = Probe("a storage", int), asyncio.get_running_loop().create_future()
-    monkeypatch.setattr(probe, "_begin", lambda: answer)
+    monkeypatch.setattr(probe, "_start_thread", lambda: answer)
     asking = asyncio.create_task(probe.ask(30))
     await asyncio.sleep(0)
     answer.set_result(1)

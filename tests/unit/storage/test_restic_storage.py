@@ -88,7 +88,7 @@ async def test_a_disk_that_is_not_mounted_gets_no_new_repository(world, kind, tm
 
 
 async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind):
-    kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), given="data")
+    kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), stdin="data")
     await kind.complete(VOLUME, Record(key="k", size=4))
     await kind.annotate(VOLUME, "--a, b\n€", True)
     await kind.save_verification(VOLUME, result := Verification(state="ok", time=1, text="it booted"))
@@ -143,7 +143,7 @@ async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkey
             await world.storages.content("vault")
         kind = world.storages.get("vault")
         with pytest.raises(StorageError, match="does not answer"):
-            await kind.run_with_watchdog(kind.repository.follow("prune", say=print))
+            await kind.run_with_watchdog(kind.repository.follow("prune", log=print))
 
 
 @pytest.mark.parametrize(

@@ -45,13 +45,13 @@ def test_a_wrong_setting_is_named_at_its_storage_and_the_others_can_be_used(
 ) -> None:
     config = StorageConfig.parse(f"{text}\ndir: good\n\tpath /good\n")
     for part in ("storage.cfg", *parts):
-        assert part in config.get("a1").wrong
-    assert not config.get("good").wrong
+        assert part in config.get("a1").error
+    assert not config.get("good").error
     assert not config.get("a1").shared
     assert (
         not config.update("a1", {"path": "/x", "content": "images", "shared": "1", "nodes": "n1"}, ("paht",))
         .get("a1")
-        .wrong
+        .error
     )
     with pytest.raises(StorageConfigError):
         config.update("a1", {"disable": "0"})
@@ -74,7 +74,7 @@ def test_a_wrong_setting_is_named_at_its_storage_and_the_others_can_be_used(
 def test_each_kind_names_its_own_wrong_settings(text: str, parts: tuple[str, ...]) -> None:
     entry = StorageConfig.parse(text).get("a1")
     for part in ("storage.cfg", *parts):
-        assert part in entry.wrong
+        assert part in entry.error
     with pytest.raises(StorageConfigError):
         StorageConfig(()).add(entry)
 
@@ -101,10 +101,10 @@ def test_a_bad_section_disables_only_its_own_storage(section: str, parts: tuple[
     ):
         config = StorageConfig.parse(text)
         assert config.render() == text
-        assert [entry.id for entry in config.entries if not entry.wrong] == ["good", "more"]
+        assert [entry.id for entry in config.entries if not entry.error] == ["good", "more"]
         for part in ("storage.cfg", *parts):
-            assert part in config.get("bad").wrong
-        assert config.problems == (config.get("bad").wrong,)
+            assert part in config.get("bad").error
+        assert config.problems == (config.get("bad").error,)
         assert (
             config.remove("bad").render().strip()
             == text.replace(section, "").replace("\n\n\n", "\n\n").strip()
@@ -125,7 +125,7 @@ def test_a_bad_section_disables_only_its_own_storage(section: str, parts: tuple[
 )
 def test_a_section_that_is_no_storage_is_named_beside_the_one_before_it(section: str, said: str) -> None:
     config = StorageConfig.parse(f"{GOOD}\n{section}\ndir: more\n\tpath /more\n")
-    assert [(entry.id, entry.path, entry.wrong) for entry in config.entries] == [
+    assert [(entry.id, entry.path, entry.error) for entry in config.entries] == [
         ("good", "/good", ""),
         ("more", "/more", ""),
     ]
@@ -166,7 +166,7 @@ def test_comments_stay_with_the_storage_that_they_describe() -> None:
 
 def test_a_setting_without_effect_is_named_and_the_storage_works() -> None:
     entry = StorageConfig.parse("dir: a1\n\tpath /x\n\tmaxfiles 3\n").get("a1")
-    assert not entry.wrong
+    assert not entry.error
     assert entry.notice == (
         "storage.cfg line 3: 'maxfiles' is ignored; write 'prune-backups keep-last=N' instead"
     )

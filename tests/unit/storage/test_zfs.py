@@ -60,14 +60,14 @@ def test_a_node_without_zfs_names_the_package_to_install(
 def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     busy = "sys.exit('cannot destroy: dataset is busy')"
     (say / "answer").write_text(f"if (here / 'calls').read_text().count(chr(10)) < 3: {busy}")
-    zfs.run("destroy", "x", patient=True)
+    zfs.run("destroy", "x", retry_if_busy=True)
     assert (say / "calls").read_text() == "destroy x\n" * 3
     (say / "answer").write_text(busy)
     with pytest.raises(StorageError, match="busy"):
         zfs.run("destroy", "x")
     monkeypatch.setattr(zfs, "BUSY_TIMEOUT_S", 0.1)
     with pytest.raises(StorageError, match="busy"):
-        zfs.run("destroy", "x", patient=True)
+        zfs.run("destroy", "x", retry_if_busy=True)
 
 
 @pytest.mark.parametrize(("sparse", "flag"), [("1", " -s"), ("0", "")])
@@ -124,7 +124,7 @@ def test_a_link_to_the_device_of_another_volume_is_not_used(
     monkeypatch.setattr(zvols, "DEVICES", tmp_path)
     monkeypatch.setattr(zvols, "DEADLINE_S", 0.1)
     names = {"zd0": "tank/vm-101-disk-0"}
-    monkeypatch.setattr(zvols, "_volume", lambda path: names[path.resolve().name])
+    monkeypatch.setattr(zvols, "_zvol_name", lambda path: names[path.resolve().name])
     (tmp_path / "zd0").touch()
     (tmp_path / "tank").mkdir()
     link = tmp_path / "tank/vm-100-disk-0"
@@ -137,4 +137,4 @@ def test_a_link_to_the_device_of_another_volume_is_not_used(
 
 def test_a_device_of_no_volume_has_no_name(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    assert [zvols._volume(path) for path in (tmp_path / "file", tmp_path / "none")] == ["", ""]
+    assert [zvols._zvol_name(path) for path in (tmp_path / "file", tmp_path / "none")] == ["", ""]

@@ -119,4 +119,6 @@ class NodeGuests:
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]
         cluster = cluster_option(self._manager.store, "bwlimit")
-        return rate_kib_s("migration", None, cluster, [UsedStorage(each, exceeds=False) for each in limits])
+        return rate_kib_s(
+            "migration", None, cluster, [UsedStorage(each, may_exceed=False) for each in limits]
+        )

@@ -25,31 +25,31 @@ _MAX_PICTURES = 100
 The images are stored in /run, so they take up memory.
 """
 _COLOURS = ("#0066cc", "#3e8635", "#f0ab00", "#c9190b", "#6753ac", "#009596")
-_MAX_SILENT_S = 30 * 86400
+_MAX_AGE_S = 30 * 86400
 """How long a database's copy on disk is kept after its last sample, in seconds."""
 
 
 class Databases:
     """This node's round-robin databases.
 
-    ``run`` is the directory of the working files. ``kept`` is the directory of their copies on disk.
+    ``run_dir`` contains the working files, and ``saved_dir`` contains their copies on disk.
     """
 
-    def __init__(self, run: Path, kept: Path) -> None:
-        self._run = run
-        self._saved_dir = kept
-        self._pictures = run / "pictures"
-        self._known: set[Path] = set()
+    def __init__(self, run_dir: Path, saved_dir: Path) -> None:
+        self._run_dir = run_dir
+        self._saved_dir = saved_dir
+        self._pictures_dir = run_dir / "pictures"
+        self._prepared_files: set[Path] = set()
 
     def file(self, schema: Schema, name: str) -> Path:
         """Returns the path of a database. ``name`` may contain one slash (``NODE/STORAGE``)."""
         assert not name.startswith("/") and ".." not in name.split("/"), name
-        return self._run / schema.name / name
+        return self._run_dir / schema.name / name
 
     def load(self) -> None:
         """Restore missing databases from their copies on disk, after a reboot. Skips unreadable copies."""
         for saved in self._files(self._saved_dir):
-            file = self._run / saved.relative_to(self._saved_dir)
+            file = self._run_dir / saved.relative_to(self._saved_dir)
             if not file.exists():
                 with contextlib.suppress(OSError):
                     _copy(saved, file)
@@ -59,28 +59,30 @@ class Databases:
 
         A copy is removed when its database has received no sample for 30 days.
         """
-        for file in self._files(self._run):
-            _copy(file, self._saved_dir / file.relative_to(self._run))
+        for file in self._files(self._run_dir):
+            _copy(file, self._saved_dir / file.relative_to(self._run_dir))
         for saved in self._files(self._saved_dir):
-            if time.time() - saved.stat().st_mtime > _MAX_SILENT_S:
+            if time.time() - saved.stat().st_mtime > _MAX_AGE_S:
                 saved.unlink(missing_ok=True)
 
-    def update(self, schema: Schema, name: str, at: int, values: Mapping[str, float | int | None]) -> None:
-        """Add one sample to a database. ``at`` is the sample's Unix time.
+    def update(
+        self, schema: Schema, name: str, timestamp: int, values: Mapping[str, float | int | None]
+    ) -> None:
+        """Add one sample to a database. ``timestamp`` is the sample's Unix time.
 
         Columns missing from ``values`` are recorded as unknown. Samples older than the last one are ignored.
         """
-        rrdtool = _binding()
+        rrdtool = _import_rrdtool()
         file = self.file(schema, name)
-        if file not in self._known:
-            self._prepare(schema, file, at)
-            self._known.add(file)
+        if file not in self._prepared_files:
+            self._prepare(schema, file, timestamp)
+            self._prepared_files.add(file)
         sample = ":".join(_number(values.get(column)) for column in schema.columns)
         try:
-            rrdtool.update(str(file), f"{at}:{sample}")
+            rrdtool.update(str(file), f"{timestamp}:{sample}")
         except rrdtool.OperationalError as error:
             if not file.exists():
-                self._known.discard(file)
+                self._prepared_files.discard(file)
             elif "illegal attempt to update" not in str(error):  # that error means the clock was set back
                 raise KvorumError(f"can't write the history in '{file}': {error}") from error
 
@@ -91,7 +93,7 @@ class Databases:
 
         The list is empty if the database does not exist.
         """
-        rrdtool = _binding()
+        rrdtool = _import_rrdtool()
         file = self.file(schema, name)
         if not file.exists():
             return []
@@ -106,13 +108,13 @@ class Databases:
             )
         except rrdtool.OperationalError as error:
             raise KvorumError(f"can't read the history in '{file}': {error}") from error
-        wanted = frozenset(columns) or frozenset(names)
+        wanted_columns = frozenset(columns) or frozenset(names)
         return [
             {"time": first + step * number}
             | {
                 column: value
                 for column, value in zip(names, row, strict=True)
-                if column in wanted and value is not None and not math.isnan(value)
+                if column in wanted_columns and value is not None and not math.isnan(value)
             }
             for number, row in enumerate(values, 1)
         ][-frame.rows :]
@@ -125,13 +127,13 @@ class Databases:
         There is one file for each database and timeframe, so the next graph overwrites it. Returns ``None``
         if the database does not exist.
         """
-        rrdtool = _binding()
+        rrdtool = _import_rrdtool()
         file = self.file(schema, name)
         if not file.exists():
             return None
         frame = TIMEFRAMES[timeframe]
-        picture = self._pictures / f"{schema.name}.{name.replace('/', '.')}.{timeframe}.png"
-        beside = picture.with_name(f".{picture.name}.new")
+        picture = self._pictures_dir / f"{schema.name}.{name.replace('/', '.')}.{timeframe}.png"
+        temporary = picture.with_name(f".{picture.name}.new")
         picture.parent.mkdir(parents=True, exist_ok=True)
         lines = [
             text
@@ -144,13 +146,13 @@ class Databases:
         span = ("--start", f"-{frame.resolution_s * frame.rows}", "--end", "now")
         size = ("--width", "800", "--height", "200", "--border", "0", "--title", f"{name}: {timeframe}")
         try:
-            rrdtool.graph(str(beside), *span, *size, *lines)
-            beside.replace(picture)
+            rrdtool.graph(str(temporary), *span, *size, *lines)
+            temporary.replace(picture)
         except (rrdtool.OperationalError, OSError) as error:
-            beside.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
             raise KvorumError(f"can't draw the history in '{file}': {error}") from error
-        drawn = sorted(self._pictures.glob("*.png"), key=lambda one: one.stat().st_mtime)
-        for old in drawn[:-_MAX_PICTURES]:
+        pictures = sorted(self._pictures_dir.glob("*.png"), key=lambda path: path.stat().st_mtime)
+        for old in pictures[:-_MAX_PICTURES]:
             old.unlink(missing_ok=True)
         return picture
 
@@ -159,46 +161,48 @@ class Databases:
         for name in names:
             file = self.file(schema, name)
             with contextlib.suppress(FileNotFoundError):
-                _copy(file, self._saved_dir / file.relative_to(self._run))
+                _copy(file, self._saved_dir / file.relative_to(self._run_dir))
             file.unlink(missing_ok=True)
-            self._known.discard(file)
+            self._prepared_files.discard(file)
 
     def names(self, schema: Schema) -> list[str]:
         """Returns the names of the existing databases."""
-        place = self._run / schema.name
-        return [str(file.relative_to(place)) for file in self._files(place)]
+        folder = self._run_dir / schema.name
+        return [str(file.relative_to(folder)) for file in self._files(folder)]
 
-    def _prepare(self, schema: Schema, file: Path, at: int) -> None:
+    def _prepare(self, schema: Schema, file: Path, timestamp: int) -> None:
         """Create the database, or convert an older one to the current columns."""
-        rrdtool = _binding()
+        rrdtool = _import_rrdtool()
         file.parent.mkdir(parents=True, exist_ok=True)
-        saved = self._saved_dir / file.relative_to(self._run)
+        saved = self._saved_dir / file.relative_to(self._run_dir)
         if not file.exists() and saved.exists():
             _copy(saved, file)
-        old: list[str] = []
+        source_options: list[str] = []
         if file.exists():
             if _columns(file) == list(schema.columns):
                 return
-            old = ["--source", str(file)] if _columns(file) else []
-        beside = file.with_name(f".{file.name}.new")
-        start = str(at - STEP_S)
-        begun = [] if old else ["--start", start]
+            source_options = ["--source", str(file)] if _columns(file) else []
+        temporary = file.with_name(f".{file.name}.new")
+        start = str(timestamp - STEP_S)
+        start_options = [] if source_options else ["--start", start]
         try:
-            rrdtool.create(str(beside), *begun, "--step", str(STEP_S), *old, *schema.arguments())
-            beside.replace(file)
+            rrdtool.create(
+                str(temporary), *start_options, "--step", str(STEP_S), *source_options, *schema.arguments()
+            )
+            temporary.replace(file)
         except (rrdtool.OperationalError, OSError) as error:
-            beside.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
             raise KvorumError(f"can't create the history in '{file}': {error}") from error
 
-    def _files(self, place: Path) -> list[Path]:
+    def _files(self, folder: Path) -> list[Path]:
         return sorted(
             file
-            for file in place.rglob("*")
-            if file.is_file() and not file.name.startswith(".") and self._pictures not in file.parents
+            for file in folder.rglob("*")
+            if file.is_file() and not file.name.startswith(".") and self._pictures_dir not in file.parents
         )
 
 
-def _binding() -> ModuleType:
+def _import_rrdtool() -> ModuleType:
     """Returns the module ``rrdtool``. It is imported at its first use, since only pvedaemon needs it."""
     try:
         import rrdtool  # type: ignore[import-not-found]  # it ships no types
@@ -218,25 +222,25 @@ def _escaped(file: Path) -> str:
 
 def _columns(file: Path) -> list[str]:
     """Returns the columns of a database, or an empty list if the file is not a database."""
-    rrdtool = _binding()
+    rrdtool = _import_rrdtool()
     try:
-        found = rrdtool.info(str(file))
+        info = rrdtool.info(str(file))
     except rrdtool.OperationalError:
         return []
     indexes = {
-        key[3:-7]: value for key, value in found.items() if key.startswith("ds[") and key.endswith("].index")
+        key[3:-7]: value for key, value in info.items() if key.startswith("ds[") and key.endswith("].index")
     }
     return sorted(indexes, key=lambda name: int(indexes[name]))
 
 
 def _copy(source: Path, target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
-    beside = target.with_name(f".{target.name}.new")
+    temporary = target.with_name(f".{target.name}.new")
     try:
-        shutil.copy2(source, beside)  # preserves the mtime, which is the time of the last sample
-        os.replace(beside, target)  # noqa: PTH105  # one system call
+        shutil.copy2(source, temporary)  # preserves the mtime, which is the time of the last sample
+        os.replace(temporary, target)  # noqa: PTH105  # one system call
     except OSError:
-        beside.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise
 
 

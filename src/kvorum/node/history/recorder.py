@@ -54,11 +54,11 @@ class Recorder:
     async def run(self) -> None:
         """Record samples until cancelled. A recurring error is logged only once, and recording continues."""
         await self._in_thread(self._run_logging_errors, self._databases.load)
-        saved = time.monotonic()
+        saved_at = time.monotonic()
         while True:
             await self.record()
-            if time.monotonic() - saved >= SAVE_S:
-                saved = time.monotonic()
+            if time.monotonic() - saved_at >= SAVE_S:
+                saved_at = time.monotonic()
                 await self._in_thread(self._run_logging_errors, self._databases.save)
             await asyncio.sleep(pause_s(self._cost_s))
 
@@ -72,10 +72,12 @@ class Recorder:
 
         The values are written to the databases and published to the other nodes.
         """
-        at = int(time.time())
+        timestamp = int(time.time())
         samples = self._samples()
-        await self._in_thread(self._run_logging_errors, lambda: self._write(at, samples))
-        lines = [line(schema.name, name, at, sample, schema.columns) for schema, name, sample in samples]
+        await self._in_thread(self._run_logging_errors, lambda: self._write(timestamp, samples))
+        lines = [
+            line(schema.name, name, timestamp, sample, schema.columns) for schema, name, sample in samples
+        ]
         try:
             await self._store.publish(KEY, "".join(f"{text}\n" for text in lines).encode(), TTL_S)
         except KvorumError as error:
@@ -85,9 +87,9 @@ class Recorder:
         self, schema: Schema, name: str, timeframe: str, function: str | None, columns: Iterable[str] = ()
     ) -> list[dict[str, object]]:
         """Returns the rows of one timeframe. Raises ``KvorumError`` or ``DeadlineExceeded``."""
-        wanted = tuple(columns)
+        wanted_columns = tuple(columns)
         return await self._read(
-            lambda: self._databases.rows(schema, name, timeframe, function or "AVERAGE", wanted)
+            lambda: self._databases.rows(schema, name, timeframe, function or "AVERAGE", wanted_columns)
         )
 
     async def picture(
@@ -98,12 +100,12 @@ class Recorder:
         Raises ``KvorumError`` if drawing fails or there is no history yet. Raises ``DeadlineExceeded`` if
         drawing takes too long.
         """
-        drawn = await self._read(
+        file = await self._read(
             lambda: self._databases.draw(schema, name, timeframe, function or "AVERAGE", columns)
         )
-        if drawn is None:
+        if file is None:
             raise KvorumError(f"there is no history of '{name}' on this node yet; try again in a minute")
-        return drawn
+        return file
 
     async def _read(self, function: Callable[[], T]) -> T:
         try:
@@ -124,23 +126,23 @@ class Recorder:
         ]
         return samples
 
-    def _write(self, at: int, samples: Samples) -> None:
-        began = time.thread_time()
+    def _write(self, timestamp: int, samples: Samples) -> None:
+        cpu_start_s = time.thread_time()
         try:
-            self._update(at, samples)
+            self._update(timestamp, samples)
         finally:
-            self._cost_s = time.thread_time() - began
+            self._cost_s = time.thread_time() - cpu_start_s
 
-    def _update(self, at: int, samples: Samples) -> None:
-        present: dict[str, set[str]] = {}
+    def _update(self, timestamp: int, samples: Samples) -> None:
+        names_by_schema: dict[str, set[str]] = {}
         for schema, name, sample in samples:
-            present.setdefault(schema.name, set()).add(name)
-            self._databases.update(schema, name, at, sample)
+            names_by_schema.setdefault(schema.name, set()).add(name)
+            self._databases.update(schema, name, timestamp, sample)
         # Free memory in /run by removing the databases of guests and storages that have left this node.
         for schema in (GUEST, STORAGE):
-            if here := present.get(schema.name):
-                gone = set(self._databases.names(schema)) - here
-                self._databases.forget(schema, gone)
+            if current_names := names_by_schema.get(schema.name):
+                stale_names = set(self._databases.names(schema)) - current_names
+                self._databases.forget(schema, stale_names)
 
     def _run_logging_errors(self, work: Callable[[], None]) -> None:
         try:

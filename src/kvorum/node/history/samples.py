@@ -28,7 +28,7 @@ def node_sample(record: NodeRecord) -> Sample:
     """Returns the sample for this node's database."""
     memory, swap = psutil.virtual_memory(), psutil.swap_memory()
     counters = psutil.net_io_counters(pernic=True)
-    real = [each for name, each in counters.items() if name.startswith(_PHYSICAL_PREFIXES)]
+    physical = [nic for name, nic in counters.items() if name.startswith(_PHYSICAL_PREFIXES)]
     return {
         "loadavg": psutil.getloadavg()[0],
         "maxcpu": record.maxcpu,
@@ -41,25 +41,25 @@ def node_sample(record: NodeRecord) -> Sample:
         "swapused": swap.used,
         "roottotal": record.maxdisk,
         "rootused": record.disk,
-        "netin": sum(each.bytes_recv for each in real),
-        "netout": sum(each.bytes_sent for each in real),
+        "netin": sum(nic.bytes_recv for nic in physical),
+        "netout": sum(nic.bytes_sent for nic in physical),
         **pressure(),
     }
 
 
-def pressure(place: Path = _PRESSURE) -> Sample:
+def pressure(folder: Path = _PRESSURE) -> Sample:
     """Returns the pressure stall information (PSI) of the last ten seconds, in per cent."""
-    found: dict[str, float | int | None] = {}
-    for what in ("cpu", "io", "memory"):
+    sample: dict[str, float | int | None] = {}
+    for resource in ("cpu", "io", "memory"):
         try:
-            lines = (place / what).read_text().splitlines()
+            lines = (folder / resource).read_text().splitlines()
         except OSError:
             continue  # a kernel without PSI
         for line in lines:
             kind, _, rest = line.partition(" ")
-            if kind == "some" or (kind == "full" and what != "cpu"):
-                found[f"pressure{what}{kind}"] = float(rest.partition("avg10=")[2].partition(" ")[0])
-    return found
+            if kind == "some" or (kind == "full" and resource != "cpu"):
+                sample[f"pressure{resource}{kind}"] = float(rest.partition("avg10=")[2].partition(" ")[0])
+    return sample
 
 
 def guest_sample(record: GuestRecord) -> Sample:
@@ -86,7 +86,7 @@ def storage_sample(record: StorageRecord) -> Sample:
     return {"total": record.maxdisk, "used": record.disk}
 
 
-def line(schema: str, name: str, at: int, sample: Sample, columns: tuple[str, ...]) -> str:
+def line(schema: str, name: str, timestamp: int, sample: Sample, columns: tuple[str, ...]) -> str:
     """Returns one line of /etc/pve/.rrd: ``SCHEMA/NAME:TIME:VALUE:…``. Unknown values are ``U``."""
     values = ("U" if sample.get(column) is None else f"{sample[column]:.10g}" for column in columns)
-    return f"{schema}/{name}:{at}:{':'.join(values)}"
+    return f"{schema}/{name}:{timestamp}:{':'.join(values)}"

@@ -70,8 +70,8 @@ async def upload(ctx: Context, p: Upload) -> Row:
     certificates.check_pair(chain, key)
     operations = [Write(f"{path}.key", key), Write(f"{path}.pem", chain)]
     expect = [
-        Expect(f"{path}.{end}", file.version if file else None)
-        for end, file in (("pem", old), ("key", old_key))
+        Expect(f"{path}.{extension}", file.version if file else None)
+        for extension, file in (("pem", old), ("key", old_key))
     ]
     await ctx.store.transact(operations, expect, who=ctx.identity.name)
     return certificates.row("pveproxy-ssl.pem", chain)
@@ -87,7 +87,7 @@ async def upload(ctx: Context, p: Upload) -> Row:
 )
 async def remove(ctx: Context, p: Removal) -> None:
     """DELETE custom certificate chain and key."""
-    paths = [f"nodes/{p.node}/pveproxy-ssl.{end}" for end in ("pem", "key")]
+    paths = [f"nodes/{p.node}/pveproxy-ssl.{extension}" for extension in ("pem", "key")]
     operations: list[Operation] = [Delete(path) for path in paths if ctx.store.read(path) is not None]
     if operations:
         await ctx.store.transact(operations, who=ctx.identity.name)

@@ -113,21 +113,21 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
     text = file.text if file else ""
     if not ctx.allowed("/", "Sys.Modify"):
         text = datacenter.without_password(text)
-    shown = datacenter.api_options(OptionsFile.parse(text))
+    options = datacenter.api_options(OptionsFile.parse(text))
     if not ctx.allowed("/", "Sys.Audit"):
-        return {key: value for key, value in shown.items() if key in datacenter.PUBLIC_OPTIONS}
-    return shown
+        return {key: value for key, value in options.items() if key in datacenter.PUBLIC_OPTIONS}
+    return options
 
 
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Set datacenter options."""
-    given = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
-    if both := sorted(set(p.delete) & given.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
+    changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
+    if conflicts := sorted(set(p.delete) & changes.keys()):
+        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
     file = ctx.store.read(datacenter.FILE)
     old = OptionsFile.parse(file.text if file else "")
-    new = old.changed({key: str(value) for key, value in given.items()}, p.delete)
+    new = old.changed({key: str(value) for key, value in changes.items()}, p.delete)
     if p.description is not None or "description" in p.delete:
         new = new.with_description(p.description or "")
     expect = Expect(datacenter.FILE, file.version if file else None)

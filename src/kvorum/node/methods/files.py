@@ -57,7 +57,7 @@ async def set_dns(ctx: Context, p: Dns) -> None:
     """Write DNS settings."""
     servers = [server for server in (p.dns1, p.dns2, p.dns3) if server]
     files = ctx.service(HostFiles)
-    async with files.editing:
+    async with files.edit_lock:
         await asyncio.to_thread(files.set_dns, p.search, servers)
 
 
@@ -73,7 +73,7 @@ async def read_time(ctx: Context, p: NodePath) -> Row:
 async def set_time(ctx: Context, p: TimeZone) -> None:
     """Set time zone."""
     files = ctx.service(HostFiles)
-    async with files.editing:
+    async with files.edit_lock:
         await asyncio.to_thread(files.set_timezone, p.timezone)
     time.tzset()
 
@@ -89,7 +89,7 @@ async def read_hosts(ctx: Context, p: NodePath) -> Row:
 async def set_hosts(ctx: Context, p: Hosts) -> None:
     """Write /etc/hosts."""
     files = ctx.service(HostFiles)
-    async with files.editing:
+    async with files.edit_lock:
         if p.digest and (await asyncio.to_thread(files.hosts))[1] != p.digest:
             raise Conflict("detected modified configuration - file changed by other user? Try again.")
         await asyncio.to_thread(files.set_hosts, p.data)

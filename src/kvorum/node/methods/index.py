@@ -31,9 +31,9 @@ class NextId(Parameters):
 @method("GET", "/nodes", permission=LoggedIn())
 async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
     """Cluster node index."""
-    may = ctx.rights()
+    is_allowed = ctx.rights()
     rows = [
-        row if may(f"/nodes/{row['node']}", "Sys.Audit") else resources.bare_node_row(row)
+        row if is_allowed(f"/nodes/{row['node']}", "Sys.Audit") else resources.bare_node_row(row)
         for row in resources.node_rows(Snapshot(ctx.store.membership, _nodes(ctx.store), {}, {}))
     ]
     for row in rows:
@@ -45,18 +45,19 @@ async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
 @method("GET", "/cluster/resources", permission=LoggedIn())
 async def cluster_resources(ctx: Context, p: ResourceFilter) -> Encoded[list[Row]]:
     """Resources index (cluster wide)."""
-    known, may, rows = ctx.service(ResourceRows), ctx.rights(), list[bytes]()
+    cache, is_allowed, rows = ctx.service(ResourceRows), ctx.rights(), list[bytes]()
     if p.type in (None, "vm"):
-        rows += [row for vmid, row in known.guests().items() if may(f"/vms/{vmid}", "VM.Audit")]
+        rows += [row for vmid, row in cache.guests().items() if is_allowed(f"/vms/{vmid}", "VM.Audit")]
     if p.type in (None, "node"):
-        bare = known.bare_nodes()
+        bare = cache.bare_nodes()
         rows += [
-            row if may(f"/nodes/{name}", "Sys.Audit") else bare[name] for name, row in known.nodes().items()
+            row if is_allowed(f"/nodes/{name}", "Sys.Audit") else bare[name]
+            for name, row in cache.nodes().items()
         ]
     if p.type in (None, "storage"):
-        rows += [row for (_, name), row in known.storages().items() if may_see_storage(may, name)]
+        rows += [row for (_, name), row in cache.storages().items() if may_see_storage(is_allowed, name)]
     if p.type is None:
-        rows += map(to_json, pools.pool_rows(known.pools(), lambda path: may(path, "Pool.Audit")))
+        rows += map(to_json, pools.pool_rows(cache.pools(), lambda path: is_allowed(path, "Pool.Audit")))
     return Encoded.rows(rows)
 
 
@@ -64,13 +65,13 @@ async def cluster_resources(ctx: Context, p: ResourceFilter) -> Encoded[list[Row
 async def cluster_nextid(ctx: Context, p: NextId) -> str:
     """Get next free VMID. Pass a VMID to assert that it is free (at time of check)."""
     running = {record.vmid for records in read_strays(ctx.store).values() for record in records}
-    taken = owners(ctx.store.guests()).keys() | running
+    used_ids = owners(ctx.store.guests()).keys() | running
     if p.vmid is not None:
-        if p.vmid in taken:
+        if p.vmid in used_ids:
             raise ParameterError({"vmid": f"VM {p.vmid} already exists"})
         return str(p.vmid)
     file = ctx.store.read(datacenter.FILE)
-    free = resources.next_id(taken, *datacenter.next_ids(file.text if file else ""))
+    free = resources.next_id(used_ids, *datacenter.next_ids(file.text if file else ""))
     if free is None:
         raise ParameterError(
             {"vmid": "no VM id is free; remove a guest, or extend next-id in datacenter.cfg"}
@@ -83,10 +84,10 @@ def own_snapshot(store: Store) -> Snapshot:
 
     The records of other nodes are not even decoded.
     """
-    own = record.decode(store.published(record.KEY).get(store.node, b""))
+    node_record = record.decode(store.published(record.KEY).get(store.node, b""))
     return Snapshot(
         store.membership,
-        {store.node: own} if own is not None else {},
+        {store.node: node_record} if node_record is not None else {},
         read_guests(store, store.node),
         owners(store.guests()),
         read_storages(store, store.node),
@@ -94,11 +95,11 @@ def own_snapshot(store: Store) -> Snapshot:
 
 
 def _nodes(store: Store) -> dict[str, NodeRecord]:
-    told = store.published(record.KEY).items()
-    return {name: decoded for name, data in told if (decoded := record.decode(data)) is not None}
+    published = store.published(record.KEY).items()
+    return {name: decoded for name, data in published if (decoded := record.decode(data)) is not None}
 
 
-def may_see_storage(may: Callable[[str, str], bool], storage: str) -> bool:
-    """Returns whether the caller may see a storage. ``may`` is the result of ``Context.rights``."""
+def may_see_storage(is_allowed: Callable[[str, str], bool], storage: str) -> bool:
+    """Returns whether the caller may see a storage. ``is_allowed`` is the result of ``Context.rights``."""
     path = f"/storage/{storage}"
-    return may(path, "Datastore.Audit") or may(path, "Datastore.AllocateSpace")
+    return is_allowed(path, "Datastore.Audit") or is_allowed(path, "Datastore.AllocateSpace")

@@ -28,10 +28,10 @@ async def schedule_analyze(ctx: Context, p: ScheduleQuery) -> list[Row]:
         return []
     rows: list[Row] = []
     for _ in range(p.iterations):
-        following = event.next_after(moment)
-        if following is None:
+        next_run = event.next_after(moment)
+        if next_run is None:
             break
-        moment = following
-        stamp = int(moment.timestamp())
-        rows.append({"timestamp": stamp, "utc": time.asctime(time.gmtime(stamp))})
+        moment = next_run
+        timestamp = int(moment.timestamp())
+        rows.append({"timestamp": timestamp, "utc": time.asctime(time.gmtime(timestamp))})
     return rows

@@ -44,7 +44,7 @@ class JournalQuery(NodePath):
 async def syslog(ctx: Context, p: SyslogQuery) -> Page[Row]:
     """Read system log."""
     lines, total = await journal.page(
-        p.start, p.limit, since=_stamp(p.since), until=_stamp(p.until), service=p.service
+        p.start, p.limit, since=_unix_time(p.since), until=_unix_time(p.until), service=p.service
     )
     return Page([{"n": number, "t": text} for number, text in enumerate(lines, p.start + 1)], total)
 
@@ -61,5 +61,5 @@ async def read_journal(ctx: Context, p: JournalQuery) -> list[str]:
     )
 
 
-def _stamp(text: str | None) -> float | None:
+def _unix_time(text: str | None) -> float | None:
     return datetime.datetime.fromisoformat(text).timestamp() if text else None

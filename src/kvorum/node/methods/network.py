@@ -133,7 +133,7 @@ class Interface(InterfacePath):
         None, alias="vlan-raw-device", description="The parent interface of the VLAN."
     )
 
-    def given(self) -> dict[str, object]:
+    def settings(self) -> dict[str, object]:
         """Returns the settings that the caller sent, by their API names. Empty strings are left out."""
         values = self.model_dump(by_alias=True, exclude_none=True, exclude={"node", "iface", "delete"})
         for name in ("bridge_ports", "slaves", "ovs_bonds", "ovs_ports"):
@@ -172,9 +172,9 @@ async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
     """List the network interfaces with pending changes included. The field 'changes' has the pending diff."""
     files = ctx.service(HostFiles)
     rows = [row for row in await _rows(files) if network.matches_type(row, p.type)]
-    current, pending = await asyncio.to_thread(_texts, files)
-    beside = {} if pending is None else {"changes": network_config.difference(current, pending)}
-    return Page(rows, len(rows), beside)
+    current, pending = await asyncio.to_thread(_read_current_and_pending, files)
+    extra_fields = {} if pending is None else {"changes": network_config.difference(current, pending)}
+    return Page(rows, len(rows), extra_fields)
 
 
 @method("GET", "/nodes/{node}/network/{iface}", permission=AUDIT, where=Where.NODE, protected=True)
@@ -190,13 +190,13 @@ async def read(ctx: Context, p: InterfacePath) -> Row:
 async def create(ctx: Context, p: Interface) -> None:
     """Create network device configuration."""
     files = ctx.service(HostFiles)
-    async with files.editing:
-        current, pending = await asyncio.to_thread(_texts, files)
+    async with files.edit_lock:
+        current, pending = await asyncio.to_thread(_read_current_and_pending, files)
         old = Interfaces.parse(current if pending is None else pending)
         included = await asyncio.to_thread(sourced, files, old)
         if p.iface in old.names():
             raise ParameterError({"iface": f"interface '{p.iface}' is already configured"})
-        new = network_config.change(old, p.iface, p.given())
+        new = network_config.change(old, p.iface, p.settings())
         await _check(new, included, p)
         await durable.in_thread(files.write, PENDING, new.render())
 
@@ -205,14 +205,14 @@ async def create(ctx: Context, p: Interface) -> None:
 async def update(ctx: Context, p: ChangedInterface) -> None:
     """Update network device configuration."""
     files = ctx.service(HostFiles)
-    async with files.editing:
-        current, pending = await asyncio.to_thread(_texts, files)
+    async with files.edit_lock:
+        current, pending = await asyncio.to_thread(_read_current_and_pending, files)
         old = Interfaces.parse(current if pending is None else pending)
         included = await asyncio.to_thread(sourced, files, old)
         refuse_sourced(included, p.iface)
-        if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel()):
+        if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel_rows()):
             raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
-        new = network_config.change(old, p.iface, p.given(), p.delete)
+        new = network_config.change(old, p.iface, p.settings(), p.delete)
         await _check(new, included, p)
         await durable.in_thread(files.write, PENDING, new.render())
 
@@ -221,8 +221,8 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
 async def delete(ctx: Context, p: InterfacePath) -> None:
     """Delete network device configuration."""
     files = ctx.service(HostFiles)
-    async with files.editing:
-        current, pending = await asyncio.to_thread(_texts, files)
+    async with files.edit_lock:
+        current, pending = await asyncio.to_thread(_read_current_and_pending, files)
         old = Interfaces.parse(current if pending is None else pending)
         refuse_sourced(await asyncio.to_thread(sourced, files, old), p.iface)
         check_unused(old, p.iface)
@@ -237,7 +237,7 @@ async def delete(ctx: Context, p: InterfacePath) -> None:
 async def revert(ctx: Context, p: NodePath) -> None:
     """Revert network configuration changes."""
     files = ctx.service(HostFiles)
-    async with files.editing:
+    async with files.edit_lock:
         await durable.in_thread(files.remove, PENDING)
 
 
@@ -251,22 +251,22 @@ async def reload(ctx: Context, p: Apply) -> Work:
     requests the task's status or log, or calls `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
-    remote = _remote(ctx.identity)
-    current, pending = await asyncio.to_thread(_texts, files)
+    remote = _is_remote(ctx.identity)
+    current, pending = await asyncio.to_thread(_read_current_and_pending, files)
 
     async def run(log: TaskLog) -> None:
-        before, wanted = await asyncio.to_thread(_texts, files)
-        if (before, wanted) != (current, pending):
+        latest_current, latest_pending = await asyncio.to_thread(_read_current_and_pending, files)
+        if (latest_current, latest_pending) != (current, pending):
             raise Conflict("the network configuration was changed in the meantime; check it, then try again")
-        if wanted is None:
+        if latest_pending is None:
             log.line("no changes are pending; reloading the current configuration")
-        await change.apply(wanted, log, remote=remote, confirm_s=p.revert_after)
+        await change.apply(latest_pending, log, remote=remote, confirm_s=p.revert_after)
 
-    def asked(identity: Identity) -> None:
-        if _remote(identity):
+    def on_status_request(identity: Identity) -> None:
+        if _is_remote(identity):
             change.record_confirmation()
 
-    return Work("srvreload", "networking", run, asked)
+    return Work("srvreload", "networking", run, on_status_request)
 
 
 @method(
@@ -282,12 +282,12 @@ async def confirm(ctx: Context, p: NodePath) -> None:
         raise Conflict("no network configuration is waiting for confirmation")
 
 
-def _remote(identity: Identity) -> bool:
+def _is_remote(identity: Identity) -> bool:
     """Returns whether a call came over the network, rather than through pvedaemon's local socket."""
     return identity.address not in ("", "local")
 
 
-def _texts(files: HostFiles) -> tuple[str, str | None]:
+def _read_current_and_pending(files: HostFiles) -> tuple[str, str | None]:
     """Returns the text of the current interfaces file and the text of the pending one.
 
     The second item is ``None`` if no change is pending.
@@ -297,12 +297,12 @@ def _texts(files: HostFiles) -> tuple[str, str | None]:
 
 
 async def _rows(files: HostFiles) -> list[Row]:
-    current, pending = await asyncio.to_thread(_texts, files)
+    current, pending = await asyncio.to_thread(_read_current_and_pending, files)
     file = Interfaces.parse(current if pending is None else pending)
     configured: dict[str, Row] = {}
-    for each in await asyncio.to_thread(sourced, files, file):
-        configured |= network_config.configured_rows(each.file)
-    return network_config.merged(configured | network_config.configured_rows(file), await _kernel())
+    for source in await asyncio.to_thread(sourced, files, file):
+        configured |= network_config.configured_rows(source.file)
+    return network_config.merged(configured | network_config.configured_rows(file), await _kernel_rows())
 
 
 async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None:
@@ -311,12 +311,12 @@ async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None
     The interface is checked against the new interfaces file, the included files and the existing devices.
     """
     refuse_sourced(included, p.iface)
-    present = {str(row["iface"]) for row in await _kernel()}
-    present.update(name for each in included for name in each.file.names())
-    check(new, p.iface, p.type, present)
+    existing = {str(row["iface"]) for row in await _kernel_rows()}
+    existing.update(name for source in included for name in source.file.names())
+    check(new, p.iface, p.type, existing)
 
 
-async def _kernel() -> list[Row]:
+async def _kernel_rows() -> list[Row]:
     """Returns the node's current interfaces. Raises ``KvorumError`` if the kernel does not list them."""
     try:
         async with asyncio.timeout(network.DEADLINE_S):

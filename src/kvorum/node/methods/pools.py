@@ -37,14 +37,16 @@ async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
     """List pools, or one with its members."""
     if p.type is not None and p.poolid is None:
         raise ParameterError({"type": "needs 'poolid'"})
-    known = read_users(ctx.store).pools
+    all_pools = read_users(ctx.store).pools
     if p.poolid is None:
         return [
-            {"poolid": name, **_comment(pool)} for name, pool in sorted(known.items()) if _may_see(ctx, name)
+            {"poolid": name, **_comment(pool)}
+            for name, pool in sorted(all_pools.items())
+            if _may_see(ctx, name)
         ]
     if not _may_see(ctx, p.poolid):
         return []
-    pool = _require_pool(known.get(p.poolid), p.poolid)
+    pool = _require_pool(all_pools.get(p.poolid), p.poolid)
     return [{"poolid": p.poolid, **_comment(pool), "members": _members(ctx, pool, p.type)}]
 
 
@@ -70,15 +72,15 @@ def _may_see(ctx: Context, name: str) -> bool:
 
 
 def _members(ctx: Context, pool: Pool, kind: str | None) -> list[Row]:
-    rows, may = ctx.service(ResourceRows), ctx.rights()
+    rows, is_allowed = ctx.service(ResourceRows), ctx.rights()
     guests = [
         json.decode(row)
         for vmid, row in rows.guests().items()
-        if vmid in pool.vms and may(f"/vms/{vmid}", "VM.Audit")
+        if vmid in pool.vms and is_allowed(f"/vms/{vmid}", "VM.Audit")
     ]
     storages = [
         json.decode(row)
         for (_, name), row in rows.storages().items()
-        if name in pool.storages and may_see_storage(may, name)
+        if name in pool.storages and may_see_storage(is_allowed, name)
     ]
     return pools.members(pool, guests, storages, ctx.store.node, kind)

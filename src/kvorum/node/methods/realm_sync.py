@@ -54,8 +54,8 @@ class SyncJob(JobId):
 
     def settings(self) -> dict[str, str]:
         """Returns the given options in the format of jobs.cfg."""
-        given = self.model_dump(by_alias=True, exclude_none=True, exclude={"id", "delete"})
-        return {name: str(int(value)) if isinstance(value, bool) else value for name, value in given.items()}
+        values = self.model_dump(by_alias=True, exclude_none=True, exclude={"id", "delete"})
+        return {name: str(int(value)) if isinstance(value, bool) else value for name, value in values.items()}
 
 
 class NewJob(SyncJob):
@@ -83,8 +83,8 @@ async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
         row = _row(job)
         if job.id in runs and runs[job.id].ran:
             row["last-run"] = int(runs[job.id].ran)
-        following = _next(job)
-        rows.append(row if following is None else {**row, "next-run": int(following)})
+        next_time = _next_run_time(job)
+        rows.append(row if next_time is None else {**row, "next-run": int(next_time)})
     return rows
 
 
@@ -138,11 +138,11 @@ async def delete_job(ctx: Context, p: JobId) -> None:
 
 
 def _row(job: Section) -> Row:
-    shown = {name: text not in OFF if name in _FLAGS else text for name, text in job.options.items()}
-    return {"id": job.id, "enabled": True, **shown}
+    options = {name: text not in OFF if name in _FLAGS else text for name, text in job.options.items()}
+    return {"id": job.id, "enabled": True, **options}
 
 
-def _next(job: Section) -> float | None:
+def _next_run_time(job: Section) -> float | None:
     try:
         return (
             next_run(CalendarEvent.parse(job.options.get("schedule", "")), time.time())
@@ -167,5 +167,5 @@ def _check(ctx: Context, settings: Mapping[str, str]) -> None:
         raise ParameterError(
             {"realm": f"'{name}' is of type {realm.type}; only realms of type ldap and ad have a directory"}
         )
-    given = {name: settings[name] for name in OPTIONS if name in settings}
-    SyncOptions.of(given, realm.options.get("sync-defaults-options", ""))
+    sync_options = {name: settings[name] for name in OPTIONS if name in settings}
+    SyncOptions.of(sync_options, realm.options.get("sync-defaults-options", ""))

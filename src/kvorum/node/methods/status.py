@@ -159,16 +159,16 @@ async def read_config(ctx: Context, p: ConfigQuery) -> Row:
 )
 async def set_config(ctx: Context, p: Config) -> None:
     """Set node configuration options."""
-    given = p.model_dump(
+    changes = p.model_dump(
         by_alias=True, exclude_none=True, exclude={"node", "delete", "digest", "description"}
     )
-    if both := sorted(set(p.delete) & given.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
-    node_config.check(given)
+    if conflicts := sorted(set(p.delete) & changes.keys()):
+        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
+    node_config.check(changes)
     path = node_config.path(p.node)
     file = ctx.store.read(path)
     new = OptionsFile.parse(file.text if file else "")
-    new = new.changed({key: str(value) for key, value in given.items()}, p.delete)
+    new = new.changed({key: str(value) for key, value in changes.items()}, p.delete)
     if p.description is not None or "description" in p.delete:
         new = new.with_description(p.description or "")
     expect = expect_digest(file, path, p.digest) if p.digest else Expect.as_read(path, file)

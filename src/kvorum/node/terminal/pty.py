@@ -55,7 +55,7 @@ class Pty:
                 return data
             except BlockingIOError:
                 self._closed_at = None
-                await self._ready(asyncio.get_running_loop().add_reader, self._loop_reader)
+                await self._wait_until_ready(asyncio.get_running_loop().add_reader, self._remove_reader)
             except OSError as error:
                 if error.errno != errno.EIO:
                     raise
@@ -71,7 +71,7 @@ class Pty:
             try:
                 view = view[os.write(self._master, view) :]
             except BlockingIOError:
-                await self._ready(asyncio.get_running_loop().add_writer, self._loop_writer)
+                await self._wait_until_ready(asyncio.get_running_loop().add_writer, self._remove_writer)
 
     def resize(self, columns: int, rows: int) -> None:
         """Set the size of the terminal."""
@@ -88,7 +88,7 @@ class Pty:
                 self._process.kill()
             await self._process.wait()
 
-    async def _ready(self, watch: Callable[..., None], unwatch: Callable[[], None]) -> None:
+    async def _wait_until_ready(self, watch: Callable[..., None], unwatch: Callable[[], None]) -> None:
         ready = asyncio.Event()
         watch(self._master, ready.set)
         try:
@@ -108,8 +108,8 @@ class Pty:
         await asyncio.sleep(_POLL_INTERVAL_S)
         return self._process.returncode is None and now - self._closed_at < REOPEN_WITHIN_S
 
-    def _loop_reader(self) -> None:
+    def _remove_reader(self) -> None:
         asyncio.get_running_loop().remove_reader(self._master)
 
-    def _loop_writer(self) -> None:
+    def _remove_writer(self) -> None:
         asyncio.get_running_loop().remove_writer(self._master)

@@ -65,12 +65,12 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
         )
     kind = ctx.service(Storages).of(volume)
     machine = await kind.access(ova.read, kind.path(volume))
-    beside = f"{volume}/" if name.lower().endswith(".ova") else f"{p.storage}:import/"
+    volume_prefix = f"{volume}/" if name.lower().endswith(".ova") else f"{p.storage}:import/"
     return {
         "type": "vm",
         "source": "esxi",  # the API's schema allows no other value
         "create-args": ovf.settings(machine),
-        "disks": {disk.key: f"{beside}{disk.file}" for disk in machine.disks if disk.file},
+        "disks": {disk.key: f"{volume_prefix}{disk.file}" for disk in machine.disks if disk.file},
         "net": {f"net{number}": _card(machine, number) for number in range(len(machine.nics))},
         "warnings": _warnings(machine),
     }
@@ -82,7 +82,7 @@ def _card(machine: ovf.Appliance, number: int) -> dict[str, str]:
 
 
 def _warnings(machine: ovf.Appliance) -> list[ApplianceWarning]:
-    found: list[ApplianceWarning] = [{"type": "cdrom-image-ignored"}] if machine.cdroms else []
+    warnings: list[ApplianceWarning] = [{"type": "cdrom-image-ignored"}] if machine.cdroms else []
     if machine.uefi:
-        found.append({"type": "efi-state-lost", "key": "bios"})
-    return found
+        warnings.append({"type": "efi-state-lost", "key": "bios"})
+    return warnings

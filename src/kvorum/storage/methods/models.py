@@ -28,9 +28,9 @@ DiskFormat = Annotated[str, SchemaPattern("raw|qcow2|subvol|vmdk")]
 
 
 def _content_types(text: str) -> str:
-    for each in split_list(text):
-        if each not in CONTENT_TYPES:
-            raise ValueError(f"'{each}' is not a type of content; allowed: {', '.join(CONTENT_TYPES)}")
+    for content in split_list(text):
+        if content not in CONTENT_TYPES:
+            raise ValueError(f"'{content}' is not a type of content; allowed: {', '.join(CONTENT_TYPES)}")
     return text
 
 

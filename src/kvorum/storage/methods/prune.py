@@ -75,18 +75,18 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
         commands=(Command("pvesm prune-backups", "storage"),))  # fmt: skip
 async def remove(ctx: Context, p: PruneParameters) -> Work:
     """Prune backups. Only those using the standard naming scheme are considered."""
-    place = f"/storage/{p.storage}"
-    own = p.vmid is not None and ctx.allowed(place, "Datastore.AllocateSpace") and ctx.allowed(
+    acl_path = f"/storage/{p.storage}"
+    may_prune_guest = p.vmid is not None and ctx.allowed(acl_path, "Datastore.AllocateSpace") and ctx.allowed(
         f"/vms/{p.vmid}", "VM.Backup"
     )  # fmt: skip
-    if not own:
-        ctx.require(place, "Datastore.Allocate")
+    if not may_prune_guest:
+        ctx.require(acl_path, "Datastore.Allocate")
     rules = _rules(ctx, p)
     kind = ctx.service(Storages).get(p.storage)
 
     async def run(log: TaskLog) -> None:
-        told = ", ".join(f"{name}={count}" for name, count in rules.items())
-        log.line(f"prune options: {told or 'keep-all=1: no backup is removed'}")
+        options = ", ".join(f"{name}={count}" for name, count in rules.items())
+        log.line(f"prune options: {options or 'keep-all=1: no backup is removed'}")
         for backup in await _marked_backups(ctx, p, rules):
             log.line(f"{backup.mark:<9} {backup.volid}")
             if backup.mark != "remove":

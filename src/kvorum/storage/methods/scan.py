@@ -87,6 +87,6 @@ async def zfs_file_systems(ctx: Context, p: NodePath) -> list[Pool]:
 
 
 def _server(text: str) -> str:
-    if wrong := server_error(StorageEntry("nfs", "scan", {"server": text})):
-        raise ParameterError({"server": f"{wrong.cause}; allowed: {wrong.allowed}"})
+    if invalid := server_error(StorageEntry("nfs", "scan", {"server": text})):
+        raise ParameterError({"server": f"{invalid.cause}; allowed: {invalid.allowed}"})
     return host(text)

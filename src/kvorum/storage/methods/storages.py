@@ -87,18 +87,18 @@ class StorageSettings(Parameters):
 
     def secrets(self) -> dict[str, str]:
         """Returns the passwords in the request, keyed by setting name (``password``, ``server-password``)."""
-        given = self.model_dump(exclude_none=True, by_alias=True)
-        return {name: given[name] for name in SECRETS if name in given}
+        values = self.model_dump(exclude_none=True, by_alias=True)
+        return {name: values[name] for name in SECRETS if name in values}
 
-    def options(self, leave: frozenset[str]) -> dict[str, str]:
+    def options(self, exclude: frozenset[str]) -> dict[str, str]:
         """Returns the request's settings as strings for storage.cfg.
 
-        Passwords and the keys in ``leave`` are omitted. An empty value means that the setting is to be
+        Passwords and the keys in ``exclude`` are omitted. An empty value means that the setting is to be
         removed.
         """
         values = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
         return {
-            key: _text(value) for key, value in values.items() if key not in leave | {"storage", *SECRETS}
+            key: _text(value) for key, value in values.items() if key not in exclude | {"storage", *SECRETS}
         }
 
 
@@ -153,11 +153,11 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     if path := StorageEntry(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = StorageEntry(p.type, p.storage, options), storages.config()
-    changed, also = old.add(entry), _secret_operations(entry, p.secrets())
+    changed, secret_operations = old.add(entry), _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
-    await storages.change(changed, old, who=ctx.identity.name, also=also)
+    await storages.change(changed, old, who=ctx.identity.name, extra_operations=secret_operations)
     return {"storage": p.storage, "type": p.type}
 
 
@@ -183,21 +183,23 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     """Update storage configuration."""
     storages = ctx.service(Storages)
     old = storages.config()
-    given = p.options(frozenset({"delete", "digest"}))
-    changes = {key: value for key, value in given.items() if value}
-    delete = (*split_list(p.delete or ""), *(key for key in given if not given[key]))
+    options = p.options(frozenset({"delete", "digest"}))
+    changes = {key: value for key, value in options.items() if value}
+    delete = (*split_list(p.delete or ""), *(key for key in options if not options[key]))
     if fixed := sorted(_FIXED.union(old.get(p.storage).kind.fixed_keys) & {*changes, *delete}):
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
-    if both := sorted(set(delete) & changes.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
+    if conflicts := sorted(set(delete) & changes.keys()):
+        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
     changed = old.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
     entry = changed.get(p.storage)
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
         raise _missing_password_error(entry)
-    also = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
-    also += _secret_operations(entry, p.secrets())
+    secret_operations = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
+    secret_operations += _secret_operations(entry, p.secrets())
     await storages.try_secrets(entry, p.secrets(), is_new=False)
-    await storages.change(changed, old, who=ctx.identity.name, digest=p.digest or "", also=also)
+    await storages.change(
+        changed, old, who=ctx.identity.name, digest=p.digest or "", extra_operations=secret_operations
+    )
     return {"storage": p.storage, "type": entry.type}
 
 
@@ -212,8 +214,10 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     """Delete storage configuration; the data stays where it is."""
     storages = ctx.service(Storages)
     old = storages.config()
-    also = drop_passwords(ctx.store, p.storage, *SECRETS)
-    await storages.change(old.remove(p.storage), old, who=ctx.identity.name, also=also)
+    secret_operations = drop_passwords(ctx.store, p.storage, *SECRETS)
+    await storages.change(
+        old.remove(p.storage), old, who=ctx.identity.name, extra_operations=secret_operations
+    )
 
 
 @method(
@@ -228,11 +232,11 @@ async def node_index(ctx: Context, p: NodeParameters) -> list[Row]:
     """Get status for all datastores."""
     storages = ctx.service(Storages)
     rows = []
-    wanted = frozenset(split_list(p.content or ""))
+    content_types = frozenset(split_list(p.content or ""))
     for entry in storages.config().entries:
         if (p.storage and entry.id != p.storage) or not is_visible(ctx, entry.id):
             continue
-        if (p.enabled and entry.disabled) or (wanted and not wanted & set(entry.content)):
+        if (p.enabled and entry.disabled) or (content_types and not content_types & set(entry.content)):
             continue
         if (entry.nodes and p.node not in entry.nodes) or (p.target and not entry.available_on(p.target)):
             continue
@@ -260,9 +264,9 @@ def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[
         required_keys = entry.kind.secrets.get(name)
         if required_keys is None or not all(entry.options.get(key) for key in required_keys):
             raise _unexpected_secret_error(name)
-    if wrong := [name for name, text in secrets.items() if not text.isprintable()]:
-        raise ParameterError(dict.fromkeys(wrong, "it contains a control character"))
-    return [each for name, text in secrets.items() for each in put_password(entry.id, text, name)]
+    if unprintable := [name for name, text in secrets.items() if not text.isprintable()]:
+        raise ParameterError(dict.fromkeys(unprintable, "it contains a control character"))
+    return [operation for name, text in secrets.items() for operation in put_password(entry.id, text, name)]
 
 
 def _unexpected_secret_error(name: str) -> ParameterError:

@@ -56,8 +56,8 @@ class _NewFile(Parameters):
     def check_checksum_pair(self) -> None:
         """Raise ``ParameterError`` if a checksum was given without its algorithm, or vice versa."""
         if (self.checksum is None) != (self.checksum_algorithm is None):
-            lacking = "checksum" if self.checksum is None else "checksum-algorithm"
-            raise ParameterError({lacking: "set the checksum and its algorithm together"})
+            missing = "checksum" if self.checksum is None else "checksum-algorithm"
+            raise ParameterError({missing: "set the checksum and its algorithm together"})
 
 
 class UploadParameters(_NewFile):
@@ -109,12 +109,12 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
     await kind.activate()
     if await kind.access(os.path.lexists, path):
         raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
-    arrival = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
-    length = await arrival.receive(ctx.upload.chunks())
+    incoming = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
+    length = await incoming.receive(ctx.upload.chunks())
 
     async def run(log: TaskLog) -> None:
         log.line(f"received {length} bytes for '{volume}'")
-        await arrival.commit(p.checksum or "")
+        await incoming.commit(p.checksum or "")
         log.line("finished file import successfully")
 
     return Work("imgcopy", p.storage, run)
@@ -140,18 +140,18 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
     await kind.activate()
     if await kind.access(os.path.lexists, path):
         raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
-    proxy, may = _proxy(ctx), _address_filter(ctx)
+    proxy, is_allowed = _proxy(ctx), _address_filter(ctx)
 
     async def run(log: TaskLog) -> None:
         log.line(f"downloading {redact_url(p.url)} to {path}")
-        arrival = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
-        async with fetching(p.url, p.verify_certificates, proxy, log.progress, may) as (offer, chunks):
-            if offer.size > (space := (await asyncio.to_thread(kind.status_blocking)).avail):
+        incoming = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
+        async with fetching(p.url, p.verify_certificates, proxy, log.progress, is_allowed) as (info, chunks):
+            if info.size > (free_bytes := (await asyncio.to_thread(kind.status_blocking)).avail):
                 raise KvorumError(
-                    f"storage '{kind.id}' has {space} bytes free; '{volume}' needs {offer.size}"
+                    f"storage '{kind.id}' has {free_bytes} bytes free; '{volume}' needs {info.size}"
                 )
-            length = await arrival.receive(chunks)
-        await arrival.commit(p.checksum or "")
+            length = await incoming.receive(chunks)
+        await incoming.commit(p.checksum or "")
         log.line(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes")
 
     return Work("download", p.storage, run)
@@ -160,13 +160,13 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
 @method("GET", "/nodes/{node}/query-url-metadata", permission=_NETWORK, where=Where.NODE)
 async def metadata(ctx: Context, p: UrlMetadataParameters) -> UrlMetadata:
     """Query metadata of an URL: file size, file name and mime type."""
-    offer = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), _address_filter(ctx))
-    told = UrlMetadata(mimetype=offer.type)
-    if offer.name:
-        told["filename"] = offer.name
-    if offer.size >= 0:
-        told["size"] = offer.size
-    return told
+    info = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), _address_filter(ctx))
+    result = UrlMetadata(mimetype=info.type)
+    if info.name:
+        result["filename"] = info.name
+    if info.size >= 0:
+        result["size"] = info.size
+    return result
 
 
 def _address_filter(ctx: Context) -> AddressFilter:
@@ -177,22 +177,26 @@ def _address_filter(ctx: Context) -> AddressFilter:
     """
     if ctx.identity.user == ROOT:
         return allow_any_address
-    inner = {member.address for member in ctx.store.membership.members}
-    inner |= {each.address.partition("%")[0] for found in psutil.net_if_addrs().values() for each in found}
-    return lambda address: is_external_address(address, inner)
+    internal = {member.address for member in ctx.store.membership.members}
+    internal |= {
+        nic_address.address.partition("%")[0]
+        for nic_addresses in psutil.net_if_addrs().values()
+        for nic_address in nic_addresses
+    }
+    return lambda address: is_external_address(address, internal)
 
 
-def is_external_address(address: str, inner: Collection[str]) -> bool:
+def is_external_address(address: str, internal: Collection[str]) -> bool:
     """Returns whether an IP address is external.
 
-    The addresses in ``inner`` count as internal. So do loopback, link-local and multicast addresses, and the
-    unspecified address (``0.0.0.0`` or ``::``).
+    The addresses in ``internal`` count as internal. So do loopback, link-local and multicast addresses, and
+    the unspecified address (``0.0.0.0`` or ``::``).
     """
-    found = ipaddress.ip_address(address.partition("%")[0])
-    if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped is not None:
-        found = found.ipv4_mapped
-    local = found.is_loopback or found.is_link_local or found.is_unspecified or found.is_multicast
-    return not local and str(found) not in inner
+    ip = ipaddress.ip_address(address.partition("%")[0])
+    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
+        ip = ip.ipv4_mapped
+    is_local = ip.is_loopback or ip.is_link_local or ip.is_unspecified or ip.is_multicast
+    return not is_local and str(ip) not in internal
 
 
 def _proxy(ctx: Context) -> str:

@@ -104,8 +104,8 @@ class CopyParameters(VolumePath):
 )
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     """List storage content. Images and backups are listed only for VMs that the caller may see."""
-    found = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
-    return [volume for volume in found if may_access_volume(ctx, p.storage, volume.vmid, "VM.Audit")]
+    volumes = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
+    return [volume for volume in volumes if may_access_volume(ctx, p.storage, volume.vmid, "VM.Audit")]
 
 
 @method(
@@ -153,16 +153,16 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Audit)")
     storages = ctx.service(Storages)
     path = storages.of(volume).location(volume)
-    for found in await storages.content(volume.storage):
-        if found.volid == str(volume) and may_access_volume(ctx, volume.storage, found.vmid, "VM.Audit"):
+    for info in await storages.content(volume.storage):
+        if info.volid == str(volume) and may_access_volume(ctx, volume.storage, info.vmid, "VM.Audit"):
             return {
                 "path": path,
-                "format": found.format,
-                "size": found.size,
-                "used": found.used or found.size,
-                "notes": found.notes,
-                "protected": found.protected,
-                "verification": found.verification,
+                "format": info.format,
+                "size": info.size,
+                "used": info.used or info.size,
+                "notes": info.notes,
+                "protected": info.protected,
+                "verification": info.verification,
             }
     raise StorageError(f"storage '{volume.storage}' has no volume '{volume}'")
 
@@ -192,26 +192,30 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
         raise ParameterError(
             {"target": f"'{p.target[:80]}' is not a disk; write STORAGE:VMID/vm-VMID-NAME.FORMAT"}
         ) from None
-    there, here = storages.of(target), storages.of(source)
-    there.path(target)
-    size = await here.size(source)
+    target_storage, source_storage = storages.of(target), storages.of(source)
+    target_storage.path(target)
+    size = await source_storage.size(source)
 
-    half_made = ctx.service(IncompleteVolumes)
+    incomplete = ctx.service(IncompleteVolumes)
 
     async def run(log: TaskLog) -> None:
-        async with here.reading(source) as read, half_made.tracking() as reserving:
-            made = await there.allocate(vmid, size, there.format(target), name, reserving)
+        async with source_storage.reading(source) as image, incomplete.tracking() as reserving:
+            new_volume = await target_storage.allocate(
+                vmid, size, target_storage.format(target), name, reserving
+            )
             await images.convert(
-                read.path,
-                read.format,
-                ("-n", "-O", there.format(target), str(there.path(made))),
+                image.path,
+                image.format,
+                ("-n", "-O", target_storage.format(target), str(target_storage.path(new_volume))),
                 progress=log.progress,
             )
-            await asyncio.to_thread(images.make_durable, there.path(made))
-        log.line(f"copied '{source}' to '{made}'")
+            await asyncio.to_thread(images.make_durable, target_storage.path(new_volume))
+        log.line(f"copied '{source}' to '{new_volume}'")
 
-    if there.format(target) not in there.capabilities.formats:
-        raise StorageError(f"storage '{there.id}' does not support format '{there.format(target)}'")
+    if target_storage.format(target) not in target_storage.capabilities.formats:
+        raise StorageError(
+            f"storage '{target_storage.id}' does not support format '{target_storage.format(target)}'"
+        )
     return Work("imgcopy", str(source), run)
 
 

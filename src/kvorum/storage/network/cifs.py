@@ -75,7 +75,7 @@ class CifsStorage(NetworkStorage):
         options = self.entry.options
         server, user = host(options["server"]), options.get("username", "")
         version, domain = options.get("smbversion", "default"), options.get("domain")
-        words = (
+        mount_options = (
             "soft",
             f"username={user}" if user else "guest",
             domain and f"domain={domain}",
@@ -90,7 +90,7 @@ class CifsStorage(NetworkStorage):
             source=f"//{server}/{options['share']}{options.get('subdir', '').rstrip('/')}",
             path=Path(self.entry.path),
             types=("cifs", "smb3"),
-            options=",".join(word for word in words if word),
+            options=",".join(option for option in mount_options if option),
             program="mount.cifs",
             has_password=bool(user),
         )

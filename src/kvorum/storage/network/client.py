@@ -32,13 +32,13 @@ async def call(
     gets ``UNDO_S`` seconds to remove what it has created.
     """
     try:
-        source, target = await asyncio.open_connection(sock=LAUNCHER.connect())
+        reader, writer = await asyncio.open_connection(sock=LAUNCHER.connect())
     except OSError as error:
         raise StorageError(f"can't start a process for the storage: {error.strerror}") from error
     try:
-        _send(target, request)
+        _send(writer, request)
         while True:
-            message = await _receive(source)
+            message = await _receive(reader)
             if isinstance(message, Done):
                 return message.value
             if isinstance(message, Failed):
@@ -46,14 +46,14 @@ async def call(
             if isinstance(message, worker.Progress):
                 progress(message.fraction)
             if isinstance(message, worker.Reserving):
-                _send(target, await durable.in_thread(_record_reservation, reserving, message.volume))
+                _send(writer, await durable.in_thread(_record_reservation, reserving, message.volume))
     except asyncio.CancelledError:
-        await asyncio.shield(_undo(source, target))
+        await asyncio.shield(_cancel_call(reader, writer))
         raise
     finally:
-        target.close()  # this ends the worker and its child processes
+        writer.close()  # this ends the worker and its child processes
         with contextlib.suppress(OSError):
-            await target.wait_closed()
+            await writer.wait_closed()
 
 
 def _send(stream: asyncio.StreamWriter, message: object) -> None:
@@ -62,8 +62,8 @@ def _send(stream: asyncio.StreamWriter, message: object) -> None:
 
 async def _receive(stream: asyncio.StreamReader) -> Any:
     try:
-        head = await stream.readexactly(worker.LENGTH.size)
-        return worker.decode(await stream.readexactly(worker.LENGTH.unpack(head)[0]))
+        header = await stream.readexactly(worker.LENGTH.size)
+        return worker.decode(await stream.readexactly(worker.LENGTH.unpack(header)[0]))
     except (asyncio.IncompleteReadError, ConnectionError):
         raise StorageError("the process that accesses the storage ended unexpectedly") from None
 
@@ -76,9 +76,9 @@ def _record_reservation(reserving: Callable[[VolumeId | None], None], volume: Vo
     return Reserved()
 
 
-async def _undo(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+async def _cancel_call(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.suppress(TimeoutError, StorageError, OSError):
         async with asyncio.timeout(UNDO_S):
-            _send(target, Cancel())
-            while not isinstance(await _receive(source), Done | Failed):
+            _send(writer, Cancel())
+            while not isinstance(await _receive(reader), Done | Failed):
                 continue

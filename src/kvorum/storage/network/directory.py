@@ -82,12 +82,12 @@ class NetworkStorage(DirectoryStorage):
         await self._check()
 
     def status_blocking(self) -> StorageStatus:
-        answer = self._mounts.probe(self.mount)
-        self._make_folders_once(answer.device)
-        return answer.space
+        status = self._mounts.probe(self.mount)
+        self._make_folders_once(status.device)
+        return status.space
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        return cast(list[Volume], _blocking(self._call("list_blocking", vmid, tuple(content))))
+        return cast(list[Volume], _run_blocking(self._call("list_blocking", vmid, tuple(content))))
 
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         return await silence.run_with_watchdog(self._wait_until_unresponsive(), work)
@@ -104,8 +104,8 @@ class NetworkStorage(DirectoryStorage):
         reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
         self.check_new(format)
-        made = await self._call("allocate", vmid, size_bytes, format, name, reserving=reserving)
-        return cast(VolumeId, made)
+        volume = await self._call("allocate", vmid, size_bytes, format, name, reserving=reserving)
+        return cast(VolumeId, volume)
 
     async def import_disk(
         self,
@@ -117,10 +117,10 @@ class NetworkStorage(DirectoryStorage):
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         self.check_new(format)
-        made = await self._call(
+        volume = await self._call(
             "import_limited", vmid, source, format, rate_bytes_s, progress=progress, reserving=reserving
         )
-        return cast(VolumeId, made)
+        return cast(VolumeId, volume)
 
     async def free(self, volume: VolumeId) -> bool:
         self.path(volume)
@@ -193,40 +193,40 @@ class NetworkStorage(DirectoryStorage):
 
     async def _check(self) -> int:
         """Returns the device number of the mount. Raises ``StorageError`` if the server does not answer."""
-        answer = await Probe(f"storage '{self.id}'", self._ready, self.timeout_message).ask(CHECK_DEADLINE_S)
-        if answer.value is None:
-            raise StorageError(answer.error)
-        return answer.value
+        result = await Probe(f"storage '{self.id}'", self._prepare_mount, self.timeout_message).ask(
+            CHECK_DEADLINE_S
+        )
+        if result.value is None:
+            raise StorageError(result.error)
+        return result.value
 
-    def _ready(self) -> int:
-        answer = self._mounts.check(self.mount)
-        self._make_folders_once(answer.device)
-        return answer.device
+    def _prepare_mount(self) -> int:
+        status = self._mounts.check(self.mount)
+        self._make_folders_once(status.device)
+        return status.device
 
     def _make_folders_once(self, device: int) -> None:
         """Create the folders for ISO images, backups and other content, once per mount. This call blocks."""
-        made = (self.mount, device, *self.entry.content)
-        if made not in self._mounts.prepared:
+        mount_key = (self.mount, device, *self.entry.content)
+        if mount_key not in self._mounts.prepared:
             if all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path")):
-                _blocking(self._run(device, "make_folders"))
-            self._mounts.prepared.add(made)
+                _run_blocking(self._run(device, "make_folders"))
+            self._mounts.prepared.add(mount_key)
 
     async def _wait_until_unresponsive(self) -> str:
-        """Waits until the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``, then returns the error
-        message.
-        """
+        """Returns the error message once the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``."""
         probe = Probe(f"storage '{self.id}'", lambda: self._mounts.probe(self.mount), self.timeout_message)
-        answered = time.monotonic()
+        last_answer_at = time.monotonic()
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
-            answer = await probe.ask(CHECK_DEADLINE_S)
-            if not answer.error:
-                answered = time.monotonic()
-            elif time.monotonic() - answered > UNRESPONSIVE_TIMEOUT_S:
-                return answer.error
+            result = await probe.ask(CHECK_DEADLINE_S)
+            if not result.error:
+                last_answer_at = time.monotonic()
+            elif time.monotonic() - last_answer_at > UNRESPONSIVE_TIMEOUT_S:
+                return result.error
 
 
-def _blocking(work: Coroutine[Any, Any, T]) -> T:
+def _run_blocking(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine from blocking code, and return its result.
 
     The coroutine gets its own thread and event loop, because the calling thread may already be running a

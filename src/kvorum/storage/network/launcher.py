@@ -32,20 +32,20 @@ class Launcher:
 
     def connect(self) -> socket.socket:
         """Returns the connection to a new worker. Closing it ends the worker. Raises ``OSError``."""
-        ours, theirs = socket.socketpair()
-        with theirs, self._lock:
+        daemon_end, child_end = socket.socketpair()
+        with child_end, self._lock:
             try:
-                self._send(theirs)
+                self._send(child_end)
             except OSError:  # the process was not started yet, or was killed
-                self._end()
+                self._stop()
                 self._start()
-                self._send(theirs)
-        return ours
+                self._send(child_end)
+        return daemon_end
 
     def close(self) -> None:
         """End the process that forks the workers. Workers that are already connected keep running."""
         with self._lock:
-            self._end()
+            self._stop()
 
     def _send(self, connection: socket.socket) -> None:
         if self._control is None:
@@ -53,18 +53,18 @@ class Launcher:
         socket.send_fds(self._control, [b"."], [connection.fileno()])
 
     def _start(self) -> None:
-        self._control, theirs = socket.socketpair()
-        with theirs:
+        self._control, child_end = socket.socketpair()
+        with child_end:
             self._process = subprocess.Popen(
-                [sys.executable, "-c", _PROGRAM, str(theirs.fileno())],
+                [sys.executable, "-c", _PROGRAM, str(child_end.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_end.fileno()],
                 start_new_session=True,
                 env={**os.environ, "LC_ALL": "C"},
             )
 
-    def _end(self) -> None:
+    def _stop(self) -> None:
         if self._control is not None:
             self._control.close()
             self._control = None

@@ -23,7 +23,7 @@ from kvorum.storage.disk_files import make_traversable_dir
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageStatus
 from kvorum.storage.network import programs
-from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
@@ -43,8 +43,8 @@ class Run(Protocol):
         self,
         command: Sequence[str],
         deadline_s: float,
-        given: str = "",
-        settings: Mapping[str, str] | None = None,
+        stdin: str = "",
+        environment: Mapping[str, str] | None = None,
     ) -> str: ...
 
 
@@ -99,7 +99,7 @@ class MountRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(slots=True)
 class _CachedError:
-    sentence: str
+    message: str
     time: float
 
 
@@ -108,12 +108,12 @@ class Mounts:
 
     def __init__(
         self,
-        notes: Path,
+        records_dir: Path,
         password: Callable[[str], str] = lambda storage: "",
         table: Path = Path("/proc/self/mountinfo"),
         run: Run = programs.run,
     ) -> None:
-        self._records_dir = notes
+        self._records_dir = records_dir
         self._password = password
         self._table = table
         self._run = run
@@ -132,22 +132,22 @@ class Mounts:
         """
         with self._locked(mount):
             try:
-                answer = self._mount_and_stat(mount)
-            except ProgramSilent:
+                status = self._mount_and_stat(mount)
+            except ProgramTimedOut:
                 error = StorageError(mount.timeout_message)
             except StorageError as failure:
                 error = StorageError(f"storage '{mount.storage}': {failure}")
             else:
                 self._cached_errors.pop(mount.storage, None)
-                return answer
+                return status
             self._cached_errors[mount.storage] = _CachedError(str(error), time.monotonic())
             raise error
 
     def check(self, mount: Mount) -> MountStatus:
         """Returns the same as ``probe``, but raises at once if the server recently failed to answer."""
-        trouble = self._cached_errors.get(mount.storage)
-        if trouble is not None and time.monotonic() - trouble.time < ERROR_CACHE_TTL_S:
-            raise StorageError(trouble.sentence)
+        cached_error = self._cached_errors.get(mount.storage)
+        if cached_error is not None and time.monotonic() - cached_error.time < ERROR_CACHE_TTL_S:
+            raise StorageError(cached_error.message)
         return self.probe(mount)
 
     def release(self, needed: Collection[tuple[str, str]]) -> None:
@@ -157,52 +157,54 @@ class Mounts:
         are skipped, and so are mounts that Kvorum did not make.
         """
         for file in self._records_dir.glob("*.json"):
-            storage, note = file.stem, _read(file)
-            if note is None or (storage, note.path) in needed:
+            storage, record = file.stem, _read_record(file)
+            if record is None or (storage, record.path) in needed:
                 continue
             with contextlib.suppress(StorageError):
-                self._unmount(Path(note.path))
-            if self._find(Path(note.path)) is None:
+                self._unmount(Path(record.path))
+            if self._find(Path(record.path)) is None:
                 file.unlink(missing_ok=True)
                 self._cached_errors.pop(storage, None)
                 with contextlib.suppress(OSError):
-                    Path(note.path).rmdir()
+                    Path(record.path).rmdir()
 
     def _mount_and_stat(self, mount: Mount) -> MountStatus:
-        self._prepare(mount)
+        self._ensure_mounted(mount)
         try:
-            return self._state(mount)
+            return self._stat(mount)
         except ProgramFailed as failure:
             if "Stale file handle" not in str(failure):
                 # A soft mount reports a dead server as an error, such as "Host is down".
-                raise ProgramSilent(str(failure)) from None
+                raise ProgramTimedOut(str(failure)) from None
         # The server has replaced the exported directory. Programs can't use the old one any more, so remount.
         self._unmount(mount.path, "--lazy")
         self._mount(mount)
-        return self._state(mount)
+        return self._stat(mount)
 
-    def _state(self, mount: Mount) -> MountStatus:
-        found = self._find(mount.path)
-        if found is None:
+    def _stat(self, mount: Mount) -> MountStatus:
+        mounted = self._find(mount.path)
+        if mounted is None:
             raise StorageError(f"'{mount.path}' is not mounted")
         command = ("stat", "--file-system", "--format=%S %b %f %a", "--", str(mount.path))
-        block, total, free, avail = map(int, self._run(command, ANSWER_DEADLINE_S).split())
-        space = StorageStatus(total=total * block, used=(total - free) * block, avail=avail * block)
-        return MountStatus(space, found.device)
+        block_size, total, free, avail = map(int, self._run(command, ANSWER_DEADLINE_S).split())
+        space = StorageStatus(
+            total=total * block_size, used=(total - free) * block_size, avail=avail * block_size
+        )
+        return MountStatus(space, mounted.device)
 
-    def _prepare(self, mount: Mount) -> None:
+    def _ensure_mounted(self, mount: Mount) -> None:
         """Mount the directory if it is not mounted, and remount it if its settings have changed."""
-        found, note = self._find(mount.path), _read(self._record_path(mount))
-        if found is not None and found.type not in mount.types:
+        mounted, record = self._find(mount.path), _read_record(self._record_path(mount))
+        if mounted is not None and mounted.type not in mount.types:
             raise StorageError(
-                f"'{mount.path}' already has a file system of type '{found.type}' mounted; unmount it, "
+                f"'{mount.path}' already has a file system of type '{mounted.type}' mounted; unmount it, "
                 "or choose another path"
             )
-        if note is not None and note != _make_record(mount):
+        if record is not None and record != _make_record(mount):
             with contextlib.suppress(ProgramFailed):  # a busy mount keeps its old settings for now
-                self._unmount(Path(note.path))
-            found = self._find(mount.path)
-        if found is None:
+                self._unmount(Path(record.path))
+            mounted = self._find(mount.path)
+        if mounted is None:
             self._mount(mount)
 
     def _mount(self, mount: Mount) -> None:
@@ -224,23 +226,23 @@ class Mounts:
                 self._run(command, MOUNT_DEADLINE_S)
         except StorageError as error:
             # A program that was killed at its deadline may have mounted the directory already.
-            if not isinstance(error, ProgramSilent) or self._find(mount.path) is None:
+            if not isinstance(error, ProgramTimedOut) or self._find(mount.path) is None:
                 self._record_path(mount).unlink(missing_ok=True)
             raise
 
     def _unmount(self, path: Path, *options: str) -> None:
         if self._find(path) is not None:
             # Without these options, umount would first contact the server, which may hang.
-            quiet = ("--no-canonicalize", "--internal-only")
-            self._run(("umount", *quiet, *options, "--", str(path)), ANSWER_DEADLINE_S)
+            offline_options = ("--no-canonicalize", "--internal-only")
+            self._run(("umount", *offline_options, *options, "--", str(path)), ANSWER_DEADLINE_S)
 
     def _find(self, path: Path) -> Mounted | None:
         """Returns the mount at a path. If several are stacked there, returns the topmost one."""
-        found, place = None, str(Path(os.path.realpath(path.parent), path.name))
+        topmost, mount_point = None, str(Path(os.path.realpath(path.parent), path.name))
         for mounted in _read_table(self._table):
-            if mounted.path == place:
-                found = mounted
-        return found
+            if mounted.path == mount_point:
+                topmost = mounted
+        return topmost
 
     def _record_path(self, mount: Mount) -> Path:
         return self._records_dir / f"{mount.storage}.json"
@@ -260,10 +262,10 @@ class Mounts:
 def _read_table(table: Path) -> Iterator[Mounted]:
     """Yields the entries of the kernel's mount table. For the format, see proc_pid_mountinfo(5)."""
     for line in table.read_text(errors="surrogateescape").splitlines():
-        place, _, rest = line.partition(" - ")
-        words = place.split()
-        major, _, minor = words[2].partition(":")
-        path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), words[4])
+        mount_fields, _, rest = line.partition(" - ")
+        fields = mount_fields.split()
+        major, _, minor = fields[2].partition(":")
+        path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
         yield Mounted(path, rest.split()[0], os.makedev(int(major), int(minor)))
 
 
@@ -271,7 +273,7 @@ def _make_record(mount: Mount) -> MountRecord:
     return MountRecord(path=str(mount.path), source=mount.source, options=mount.options)
 
 
-def _read(file: Path) -> MountRecord | None:
+def _read_record(file: Path) -> MountRecord | None:
     try:
         return msgspec.json.decode(file.read_bytes(), type=MountRecord)
     except (FileNotFoundError, msgspec.MsgspecError):

@@ -38,13 +38,13 @@ class NfsStorage(NetworkStorage):
         # With retry=0, mounting an unresponsive server fails soon instead of after two minutes. The daemon
         # tries again later. Guests' reads and writes still wait for the server, because the mount option
         # "hard" is the default (nfs(5)).
-        words = ("retry=0", options, "nosuid", "nodev")
+        mount_options = ("retry=0", options, "nosuid", "nodev")
         return Mount(
             storage=self.id,
             server=server,
             source=f"{address}:{self.entry.options['export']}",
             path=Path(self.entry.path),
             types=("nfs", "nfs4"),
-            options=",".join(filter(None, words)),
+            options=",".join(filter(None, mount_options)),
             program="mount.nfs",
         )

@@ -30,7 +30,7 @@ class ProgramFailed(StorageError):
     """The program's whole error output."""
 
 
-class ProgramSilent(StorageError):
+class ProgramTimedOut(StorageError):
     """A program did not end before its deadline. It was killed."""
 
     errors = ""
@@ -38,13 +38,13 @@ class ProgramSilent(StorageError):
 
 
 def run(
-    command: Sequence[str], deadline_s: float, given: str = "", settings: Mapping[str, str] | None = None
+    command: Sequence[str], deadline_s: float, stdin: str = "", environment: Mapping[str, str] | None = None
 ) -> str:
     """Run a program and return its standard output. This call blocks.
 
-    ``given`` is sent to the program's standard input, and ``settings`` is added to its environment. At the
+    ``stdin`` is sent to the program's standard input, and ``environment`` is added to its environment. At the
     deadline, the program and its children are killed. Raises ``ProgramMissing``, ``ProgramFailed`` and
-    ``ProgramSilent``.
+    ``ProgramTimedOut``.
     """
     try:
         process = subprocess.Popen(
@@ -53,7 +53,7 @@ def run(
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
-            env={**os.environ, "LC_ALL": "C", **(settings or {})},
+            env={**os.environ, "LC_ALL": "C", **(environment or {})},
         )
     except FileNotFoundError:
         package = PACKAGES.get(command[0], command[0])
@@ -62,19 +62,19 @@ def run(
         ) from None
     with process:
         try:
-            output, errors = process.communicate(given.encode("utf-8", "replace"), deadline_s)
-        except subprocess.TimeoutExpired as late:
-            silent = ProgramSilent(f"'{command[0]}' did not end within {deadline_s:g} s")
-            silent.errors = (late.stderr or b"").decode(errors="replace")
-            raise silent from None
+            output, errors = process.communicate(stdin.encode("utf-8", "replace"), deadline_s)
+        except subprocess.TimeoutExpired as timeout:
+            timeout_error = ProgramTimedOut(f"'{command[0]}' did not end within {deadline_s:g} s")
+            timeout_error.errors = (timeout.stderr or b"").decode(errors="replace")
+            raise timeout_error from None
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
     if process.returncode:
-        said = errors.decode(errors="replace").strip().splitlines()
+        error_lines = errors.decode(errors="replace").strip().splitlines()
         # mount.cifs ends its output with a pointer to its manual, which says nothing about the error.
-        lines = [line for line in said if not line.startswith("Refer to the ")]
+        lines = [line for line in error_lines if not line.startswith("Refer to the ")]
         failure = ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {process.returncode}")
-        failure.errors = "\n".join(said)
+        failure.errors = "\n".join(error_lines)
         raise failure
     return output.decode(errors="replace")

@@ -7,7 +7,7 @@ from typing import TypedDict
 from kvorum.storage.errors import StorageError
 from kvorum.storage.network import programs
 from kvorum.storage.network.mounts import Run
-from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
 DEADLINE_S = 10.0
 
@@ -31,30 +31,30 @@ def exports(server: str, run: Run = programs.run) -> list[Export]:
     command = ("showmount", "--no-headers", "--exports", server)
     try:
         output = run(command, DEADLINE_S)
-    except ProgramSilent:
+    except ProgramTimedOut:
         raise _timeout_error(server) from None
     except ProgramFailed as error:
         raise StorageError(
             f"server '{server}' does not list its exports: {error}; servers with only NFS 4 never do, so "
             "enter the path yourself"
         ) from None
-    found = []
+    rows = []
     for line in output.splitlines():
         path, _, clients = line.rpartition(" ")  # a path may have spaces, the list of clients has none
-        found.append(Export(path=path.rstrip() or clients, options=clients if path else ""))
-    return found
+        rows.append(Export(path=path.rstrip() or clients, options=clients if path else ""))
+    return rows
 
 
 def shares(
     server: str, username: str = "", password: str = "", domain: str = "", run: Run = programs.run
 ) -> list[Share]:
     """Returns the file shares of an SMB server, as smbclient(1) lists them. Hidden shares are left out."""
-    who = ("--user", username) if username else ("--no-pass",)
-    group = ("--workgroup", domain) if domain else ()
-    command = ("smbclient", "--grepable", *who, *group, "--list", server)
+    user_options = ("--user", username) if username else ("--no-pass",)
+    domain_options = ("--workgroup", domain) if domain else ()
+    command = ("smbclient", "--grepable", *user_options, *domain_options, "--list", server)
     try:
         output = run(command, DEADLINE_S, f"{password}\n", {"PASSWD_FD": "0"} if username else None)
-    except ProgramSilent:
+    except ProgramTimedOut:
         raise _timeout_error(server) from None
     except ProgramFailed as error:
         raise StorageError(f"server '{server}' does not list its shares: {error}") from None

@@ -21,17 +21,17 @@ def server_error(entry: StorageEntry) -> InvalidSetting | None:
     )
 
 
-def options_error(entry: StorageEntry, own: Collection[str]) -> InvalidSetting | None:
+def options_error(entry: StorageEntry, forbidden: Collection[str]) -> InvalidSetting | None:
     """Checks the mount options in the setting ``options``. Returns the error, or ``None`` if they are valid.
 
-    ``own`` lists the mount options that are refused because the storage has separate settings for them.
+    ``forbidden`` lists the mount options that are refused because the storage has separate settings for them.
     """
     text = entry.options.get("options", "")
     allowed = "mount options, separated by commas and without spaces, such as vers=4.2,noatime"
     if re.search(r"\s", text) or text.startswith("-"):
         return InvalidSetting("options", f"'{text}' is not a list of mount options", allowed)
     for option in text.split(","):
-        if option.partition("=")[0] in own:
+        if option.partition("=")[0] in forbidden:
             return InvalidSetting("options", f"'{option.partition('=')[0]}' can't be set here", allowed)
     return None
 

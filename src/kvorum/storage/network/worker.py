@@ -132,7 +132,7 @@ class MountedDirectory(DirectoryStorage):
         progress: images.Progress,
         reserving: kind.OnReserve,
     ) -> VolumeId:
-        """Copy a disk image to a new volume."""
+        """Call ``import_disk``, with the callbacks last so that they can be passed by name."""
         return await self.import_disk(vmid, source, format, progress, reserving, rate_bytes_s)
 
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
@@ -156,25 +156,25 @@ def decode(data: bytes) -> Any:
     return pickle.loads(data)  # noqa: S301  # safe: see the module's docstring
 
 
-class _Parent:
+class _DaemonConnection:
     """A worker's connection to the daemon."""
 
     def __init__(self, connection: socket.socket) -> None:
-        self._source = connection.makefile("rb")
-        self._target = connection.makefile("wb")
-        self._sending = threading.Lock()
+        self._reader = connection.makefile("rb")
+        self._writer = connection.makefile("wb")
+        self._send_lock = threading.Lock()
         self._answers: queue.Queue[Reserved] = queue.Queue()
 
     def receive(self) -> Any:
         """Returns the daemon's next message, or ``None`` if the connection is closed."""
-        head = self._source.read(LENGTH.size)
-        return decode(self._source.read(LENGTH.unpack(head)[0])) if len(head) == LENGTH.size else None
+        header = self._reader.read(LENGTH.size)
+        return decode(self._reader.read(LENGTH.unpack(header)[0])) if len(header) == LENGTH.size else None
 
     def send(self, message: object) -> None:
         """Send a message."""
-        with self._sending:
-            self._target.write(encode(message))
-            self._target.flush()
+        with self._send_lock:
+            self._writer.write(encode(message))
+            self._writer.flush()
 
     def reserving(self, volume: VolumeId | None) -> None:
         """Send a volume's id to the daemon, and wait until the daemon has recorded it. This call blocks."""
@@ -201,15 +201,15 @@ async def execute_call(call: Call, **callbacks: Callable[[Any], None]) -> Any:
     """Runs a call in this process, after checking that the storage is still mounted. Returns the result."""
     storage = MountedDirectory(StorageEntry(call.type, call.storage, call.options), call.device)
     storage.check()
-    chosen = {name: callbacks[name] for name in call.callbacks}
-    result = getattr(storage, call.method)(*call.arguments, **chosen)
+    requested = {name: callbacks[name] for name in call.callbacks}
+    result = getattr(storage, call.method)(*call.arguments, **requested)
     return await result if inspect.isawaitable(result) else result
 
 
-async def _run(call: Call, parent: _Parent) -> Done | Failed:
-    work = asyncio.create_task(execute_call(call, progress=parent.progress, reserving=parent.reserving))
+async def _run(call: Call, daemon: _DaemonConnection) -> Done | Failed:
+    work = asyncio.create_task(execute_call(call, progress=daemon.progress, reserving=daemon.reserving))
     loop = asyncio.get_running_loop()
-    threading.Thread(target=parent.listen, args=(loop, work), daemon=True).start()
+    threading.Thread(target=daemon.listen, args=(loop, work), daemon=True).start()
     try:
         return Done(await work)
     except asyncio.CancelledError:
@@ -217,8 +217,8 @@ async def _run(call: Call, parent: _Parent) -> Done | Failed:
     except KvorumError as error:
         return Failed(error)
     except OSError as error:
-        where = f": '{error.filename}'" if error.filename else ""
-        return Failed(StorageError(f"storage '{call.storage}': {error.strerror}{where}"))
+        location = f": '{error.filename}'" if error.filename else ""
+        return Failed(StorageError(f"storage '{call.storage}': {error.strerror}{location}"))
     except Exception as error:
         return Failed(error)
 
@@ -241,9 +241,9 @@ def _worker_main(connection: socket.socket) -> NoReturn:
     try:
         os.setsid()
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        parent = _Parent(connection)
-        if (call := parent.receive()) is not None:
-            parent.send(asyncio.run(_run(call, parent)))
+        daemon = _DaemonConnection(connection)
+        if (call := daemon.receive()) is not None:
+            daemon.send(asyncio.run(_run(call, daemon)))
     except BaseException:
         traceback.print_exc()
     finally:

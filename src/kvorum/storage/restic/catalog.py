@@ -23,7 +23,7 @@ import msgspec
 from kvorum.storage import prune
 from kvorum.storage.kind import Verification
 
-_DATA, _RECORD = "kvorum-data=", "kvorum-record="
+_DATA_PREFIX, _RECORD_PREFIX = "kvorum-data=", "kvorum-record="
 
 
 class SnapshotRow(msgspec.Struct, frozen=True):
@@ -60,7 +60,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def tag(self) -> str:
         """The record as a restic tag. It is percent-encoded, because tags can't contain commas."""
-        return _RECORD + quote(msgspec.json.encode(self), safe="")
+        return _RECORD_PREFIX + quote(msgspec.json.encode(self), safe="")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Catalog:
     This is the data of removed backups. The data of an interrupted backup is included too, once its guest has
     a newer complete backup.
     """
-    spent: tuple[str, ...] = ()
+    obsolete_records: tuple[str, ...] = ()
     """The ids of the record snapshots that belong to removed backups.
 
     Run ``restic forget`` on the snapshots in ``garbage`` first, and on these afterwards. In the opposite
@@ -96,38 +96,38 @@ class Catalog:
 
     def named(self, name: str) -> Backup | None:
         """Returns the backup with this name."""
-        return next((each for each in reversed(self.backups) if each.name == name), None)
+        return next((backup for backup in reversed(self.backups) if backup.name == name), None)
 
     def newest(self, vmid: int) -> Backup | None:
         """Returns the newest backup of a guest."""
-        return next((each for each in reversed(self.backups) if each.vmid == vmid), None)
+        return next((backup for backup in reversed(self.backups) if backup.vmid == vmid), None)
 
 
 def data_tags(key: str, name: str) -> list[str]:
     """Returns the tags of a data snapshot."""
-    return [name, _DATA + key]
+    return [name, _DATA_PREFIX + key]
 
 
 def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
     """Returns the backups among a repository's snapshots."""
-    records, all_read = _records(snapshots)
-    states = {key: _merged(key, found) for key, found in records.items()}
+    records, all_decoded = _records(snapshots)
+    states = {key: _merged(key, backup_records) for key, backup_records in records.items()}
     # If one node removes a backup while another protects it, the protection wins.
     removed = {key for key, state in states.items() if state.removed and not state.protected}
     backups: list[Backup] = []
     garbage: list[str] = []
-    followed: set[int] = set()
-    for snapshot in sorted(snapshots, key=lambda each: (each.time, each.id), reverse=True):
-        if (data := _data(snapshot)) is None:
+    vmids_with_newer_backup: set[int] = set()
+    for snapshot in sorted(snapshots, key=lambda row: (row.time, row.id), reverse=True):
+        if (data := _parse_data_tags(snapshot)) is None:
             continue
         key, name, vmid = data
-        if key in removed or (key not in states and vmid in followed and all_read):
+        if key in removed or (key not in states and vmid in vmids_with_newer_backup and all_decoded):
             garbage.append(snapshot.id)
         elif key in states:
             backups.append(Backup(name, vmid, snapshot, states[key]))
-            followed.add(vmid)
-    spent = sorted(id for key in removed for id, _ in records[key])
-    return Catalog(tuple(reversed(backups)), tuple(garbage), tuple(spent))
+            vmids_with_newer_backup.add(vmid)
+    obsolete_records = sorted(id for key in removed for id, _ in records[key])
+    return Catalog(tuple(reversed(backups)), tuple(garbage), tuple(obsolete_records))
 
 
 def _records(snapshots: Iterable[SnapshotRow]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
@@ -135,20 +135,20 @@ def _records(snapshots: Iterable[SnapshotRow]) -> tuple[dict[str, list[tuple[str
 
     The records are grouped by their backup's key, as pairs of (snapshot id, record).
     """
-    found, all_read = defaultdict[str, list[tuple[str, Record]]](list), True
+    records, all_decoded = defaultdict[str, list[tuple[str, Record]]](list), True
     for snapshot in snapshots:
-        for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD)):
+        for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD_PREFIX)):
             try:
-                record = msgspec.json.decode(unquote(tag.removeprefix(_RECORD)), type=Record)
-                found[record.key].append((snapshot.id, record))
+                record = msgspec.json.decode(unquote(tag.removeprefix(_RECORD_PREFIX)), type=Record)
+                records[record.key].append((snapshot.id, record))
             except msgspec.MsgspecError:
-                all_read = False
-    return found, all_read
+                all_decoded = False
+    return records, all_decoded
 
 
 def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     state = Record(key=key)
-    for _, record in sorted(records, key=lambda each: (each[1].number, each[0])):
+    for _, record in sorted(records, key=lambda pair: (pair[1].number, pair[0])):
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
         # A record with a higher number cancels an earlier removal. Its writer could still see the backup,
         # so the removal had not taken effect.
@@ -157,10 +157,10 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     return state
 
 
-def _data(snapshot: SnapshotRow) -> tuple[str, str, int] | None:
+def _parse_data_tags(snapshot: SnapshotRow) -> tuple[str, str, int] | None:
     """Returns (backup key, backup name, guest id) for a data snapshot, or ``None`` for other snapshots."""
-    key = next((tag.removeprefix(_DATA) for tag in snapshot.tags if tag.startswith(_DATA)), "")
+    key = next((tag.removeprefix(_DATA_PREFIX) for tag in snapshot.tags if tag.startswith(_DATA_PREFIX)), "")
     for tag in snapshot.tags if key else ():
-        if (named := prune.parse_backup_name(f":{tag}")) is not None:
-            return key, tag, named[1]
+        if (parsed := prune.parse_backup_name(f":{tag}")) is not None:
+            return key, tag, parsed[1]
     return None

@@ -29,20 +29,20 @@ class CatalogReader:
     def __init__(self, repository: Repository) -> None:
         self.repository = repository
         self._lock = threading.Lock()
-        self._began = -math.inf
+        self._read_started_at = -math.inf
         self._result: Catalog | StorageError | None = None
 
     def read(self) -> Catalog:
         """Returns a catalog that includes all changes made before this call. Raises ``StorageError``."""
-        called = time.monotonic()
+        called_at = time.monotonic()
         with self._lock:
-            if self._began <= called:
-                self._began = time.monotonic()
+            if self._read_started_at <= called_at:
+                self._read_started_at = time.monotonic()
                 try:
                     self._result = self._read()
                 except StorageError as error:
                     self._result = error
-            return self._last()
+            return self._last_result()
 
     def check(self) -> None:
         """Raise ``StorageError`` if the last read of the catalog failed.
@@ -53,15 +53,15 @@ class CatalogReader:
         if self._result is None:
             self.read()
         interval_s = CHECK_EVERY_S if isinstance(self._result, Catalog) else RETRY_EVERY_S
-        if time.monotonic() - self._began > interval_s and not self._lock.locked():
+        if time.monotonic() - self._read_started_at > interval_s and not self._lock.locked():
             threading.Thread(target=self._refresh, name="restic", daemon=True).start()
-        self._last()
+        self._last_result()
 
     def _refresh(self) -> None:
         with contextlib.suppress(StorageError):  # the next check reports it
             self.read()
 
-    def _last(self) -> Catalog:
+    def _last_result(self) -> Catalog:
         result = self._result
         assert result is not None
         if isinstance(result, StorageError):

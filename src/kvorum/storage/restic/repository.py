@@ -24,7 +24,7 @@ import msgspec
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.network import programs
-from kvorum.storage.network.programs import ProgramFailed, ProgramSilent
+from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
 DEADLINE_S = 120.0
 EXIT_TIMEOUT_S = 10.0
@@ -33,7 +33,7 @@ LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
 _LOCK_EXPIRES = datetime.timedelta(minutes=30)
-_MISSING = ("does not exist", "no such file or directory")
+_MISSING_PHRASES = ("does not exist", "no such file or directory")
 
 
 class ResticError(StorageError):
@@ -102,45 +102,45 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             "RESTIC_CACHE_DIR": f"{self.folder}/cache",
         }
 
-    def run(self, *words: str, given: str = "", deadline_s: float = DEADLINE_S) -> str:
+    def run(self, *arguments: str, stdin: str = "", deadline_s: float = DEADLINE_S) -> str:
         """Run a short restic command and return its output. This call blocks. Raises ``StorageError``.
 
-        ``given`` is sent to restic's standard input.
+        ``stdin`` is sent to restic's standard input.
         """
         try:
-            return programs.run(("restic", *words), deadline_s, given, self.environment())
-        except ProgramSilent as silent:
-            if causes := re.findall(r"returned error, retrying after \S+ (.*)", silent.errors):
+            return programs.run(("restic", *arguments), deadline_s, stdin, self.environment())
+        except ProgramTimedOut as timeout:
+            if causes := re.findall(r"returned error, retrying after \S+ (.*)", timeout.errors):
                 raise self.error(causes[-1]) from None
             raise ResticError(self.timeout_message) from None
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
 
-    async def follow(self, *words: str, say: Callable[[str], None]) -> None:
-        """Run a long restic command, and pass each output line to ``say``. Raises ``ResticError``.
+    async def follow(self, *arguments: str, log: Callable[[str], None]) -> None:
+        """Run a long restic command, and pass each output line to ``log``. Raises ``ResticError``.
 
         Cancelling the call stops restic.
         """
         process = await asyncio.create_subprocess_exec(
-            "restic", *words, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
+            "restic", *arguments, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT, start_new_session=True,
         )  # fmt: skip
         assert process.stdout is not None
-        last = deque[str](maxlen=20)
+        last_lines = deque[str](maxlen=20)
         try:
             async for line in process.stdout:
                 if text := self._without_secrets(line.decode(errors="replace").strip()):
-                    last.append(text)
-                    say(text)
+                    last_lines.append(text)
+                    log(text)
                 if is_failed_upload(text):
                     raise self.error(text)
             if await process.wait():
-                raise self.error("\n".join(last))
+                raise self.error("\n".join(last_lines))
         finally:
-            for number in (signal.SIGINT, signal.SIGKILL):
+            for signal_number in (signal.SIGINT, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError, TimeoutError):
-                    process.send_signal(number)
+                    process.send_signal(signal_number)
                     async with asyncio.timeout(EXIT_TIMEOUT_S):
                         await process.wait()
 
@@ -163,7 +163,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
     def error(self, output: str) -> ResticError:
         """Converts the output of a failed restic command to an error."""
-        text = self._without_secrets("\n".join(map(_plain, output.splitlines())))
+        text = self._without_secrets("\n".join(map(_plain_text, output.splitlines())))
         lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
         cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
             "Fatal: "
@@ -178,16 +178,16 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             )
         if "wrong password" in cause:
             return ResticError(f"{name}: the password does not open '{self.address}'; enter the right one")
-        if "unable to open config file" in cause and any(each in cause for each in _MISSING):
+        if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
             return self.missing()
         return ResticError(f"{name}: {cause}")
 
     def missing(self) -> RepositoryMissing:
         """Returns the error for an address without a repository."""
-        step = (
+        hint = (
             "mount its disk, or create this directory for a new one" if self.directory else "check its server"
         )
-        return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {step}")
+        return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
 
     def _without_secrets(self, text: str) -> str:
         return text.replace(f":{quote(self.server_password, safe='')}@", ":***@")
@@ -212,7 +212,7 @@ def is_failed_upload(line: str) -> bool:
     return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
 
 
-def _plain(line: str) -> str:
+def _plain_text(line: str) -> str:
     """Returns the plain text of an output line. Newer versions of restic print messages as JSON."""
     try:
         return msgspec.json.decode(line, type=_Message).message

@@ -74,8 +74,8 @@ class ResticStorage(StorageKind):
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         address = entry.options.get("repository", "")
-        if wrong := address_error(address):
-            return wrong
+        if invalid := address_error(address):
+            return invalid
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
         if address.startswith("s3:") and not entry.options.get("username"):
@@ -148,8 +148,10 @@ class ResticStorage(StorageKind):
         if (content and "backup" not in content) or self._is_empty():
             return []
         self._reader.check()  # fail at once if the server is known not to answer
-        found = {each.name: each for each in self._reader.read().backups if vmid in (None, each.vmid)}
-        return [self._volume(found[name]) for name in sorted(found)]
+        backups = {
+            backup.name: backup for backup in self._reader.read().backups if vmid in (None, backup.vmid)
+        }
+        return [self._volume(backups[name]) for name in sorted(backups)]
 
     def status_blocking(self) -> StorageStatus:
         if not self._is_empty():
@@ -189,7 +191,7 @@ class ResticStorage(StorageKind):
 
         Call this after the backup's data has been read back from the repository as a check.
         """
-        await self._add(record, LOCK_WAIT_S)
+        await self._add_record(record, LOCK_WAIT_S)
         # Check that the backup still exists. The repository was not locked after the data was read back, so
         # another node may have removed the data in the meantime.
         await self._backup(volume)
@@ -199,46 +201,50 @@ class ResticStorage(StorageKind):
             raise StorageError(
                 f"the notes have {size} bytes; shorten them to {MAX_NOTES_BYTES} for storage '{self.id}'"
             )
-        await self._add(_change(await self._backup(volume), notes=notes, protected=protected), wait_s=0)
+        await self._add_record(
+            _change_record(await self._backup(volume), notes=notes, protected=protected), wait_s=0
+        )
 
     async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
-        await self._add(_change(await self._backup(volume), verification=verification), LOCK_WAIT_S)
+        await self._add_record(
+            _change_record(await self._backup(volume), verification=verification), LOCK_WAIT_S
+        )
 
     async def free(self, volume: VolumeId) -> bool:
         if (backup := (await self.catalog()).named(volume.name)) is None:
             return False
         if backup.state.protected:
             raise StorageError(f"'{volume}' is protected; remove its protection first")
-        await self._add(_change(backup, removed=True), LOCK_WAIT_S)
+        await self._add_record(_change_record(backup, removed=True), LOCK_WAIT_S)
         return True
 
-    async def reclaim(self, say: Callable[[str], None], *, full: bool = False) -> None:
+    async def reclaim(self, log: Callable[[str], None], *, full: bool = False) -> None:
         catalog = await self.catalog()
-        if not (catalog.garbage or catalog.spent or full):
+        if not (catalog.garbage or catalog.obsolete_records or full):
             return
         try:
             if catalog.garbage:
                 await self._run("forget", *catalog.garbage)
             else:
                 await asyncio.to_thread(self.repository.remove_stale_locks)
-            say(f"freeing unused space on storage '{self.id}'")
+            log(f"freeing unused space on storage '{self.id}'")
             # Repacking partly used files needs free space, so skip it if the storage is full.
             limit = ("--max-repack-size", "0") if full else ()
-            await self.run_with_watchdog(self.repository.follow("prune", *limit, say=say))
+            await self.run_with_watchdog(self.repository.follow("prune", *limit, log=log))
             # Forget the records of removed backups last. If the prune fails, they remain, and the next call
             # prunes again.
-            if catalog.spent:
-                await self._run("forget", *catalog.spent)
+            if catalog.obsolete_records:
+                await self._run("forget", *catalog.obsolete_records)
         except RepositoryLocked:
-            say(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
+            log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
 
     # A repository has no files that other programs could open, and no disks.
 
     def path(self, volume: VolumeId) -> Path:
-        raise self._only_backups()
+        raise self._only_backups_error()
 
     def check_new(self, format: str | None = None) -> str:
-        raise self._only_backups()
+        raise self._only_backups_error()
 
     async def allocate(
         self,
@@ -248,10 +254,10 @@ class ResticStorage(StorageKind):
         name: str | None = None,
         reserving: OnReserve = ignore_reservation,
     ) -> VolumeId:
-        raise self._only_backups()
+        raise self._only_backups_error()
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        raise self._only_backups()
+        raise self._only_backups_error()
 
     async def import_disk(
         self,
@@ -262,9 +268,9 @@ class ResticStorage(StorageKind):
         reserving: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
-        raise self._only_backups()
+        raise self._only_backups_error()
 
-    def _only_backups(self) -> StorageError:
+    def _only_backups_error(self) -> StorageError:
         return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
 
     def _is_empty(self) -> bool:
@@ -294,36 +300,36 @@ class ResticStorage(StorageKind):
             raise StorageError(f"volume '{volume}' does not exist; 'pvesm list {self.id}' shows the backups")
         return backup
 
-    async def _add(self, record: Record, wait_s: float) -> None:
+    async def _add_record(self, record: Record, wait_s: float) -> None:
         """Add a record to the repository. If a prune has locked the repository, wait at most ``wait_s``."""
-        words = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
+        arguments = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
         deadline = time.monotonic() + wait_s
         while True:
             try:
-                return await self._run(*words, "--tag", record.tag, given="The tag is the record.\n")
+                return await self._run(*arguments, "--tag", record.tag, stdin="The tag is the record.\n")
             except RepositoryLocked:
                 if time.monotonic() >= deadline:
                     raise
             await asyncio.sleep(LOCK_RETRY_S)
 
-    async def _run(self, *words: str, given: str = "") -> None:
+    async def _run(self, *arguments: str, stdin: str = "") -> None:
         """Run a command that needs a lock. If the repository is locked, remove stale locks and retry."""
         try:
-            await asyncio.to_thread(self.repository.run, *words, given=given)
+            await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
         except RepositoryLocked:
             await asyncio.to_thread(self.repository.remove_stale_locks)
-            await asyncio.to_thread(self.repository.run, *words, given=given)
+            await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
 
     async def _wait_until_unresponsive(self) -> str:
         """Waits until the server stops answering, then returns the error message."""
-        failed = 0
-        while failed < FAILED_CHECKS:
+        failures = 0
+        while failures < FAILED_CHECKS:
             await asyncio.sleep(CHECK_EVERY_S)
             try:
                 await self.connect(create=False)
-                failed = 0
+                failures = 0
             except StorageError:
-                failed += 1
+                failures += 1
         return self.timeout_message
 
 
@@ -344,5 +350,5 @@ def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapp
     )
 
 
-def _change(backup: Backup, **fields: object) -> Record:
+def _change_record(backup: Backup, **fields: object) -> Record:
     return msgspec.structs.replace(Record(key=backup.state.key, number=backup.state.number + 1), **fields)
