@@ -61,7 +61,7 @@ async def clone(
                 kind, disk = storages.of(source), original.disks[key]
                 format = "raw" if key == "tpmstate0" else kind.format(source)
                 size = await kind.size(source)
-                volume = await kind.allocate(newid, size, format, reserving=operation.reserving)
+                volume = await kind.allocate(newid, size, format, on_reserve=operation.reserving)
                 log.line(f"{key}: copying '{source}' to '{volume}'")
                 async with kind.reading(source, point.snapshot) as reading:
                     target = ("-n", "--target-is-zero", "-O", format, str(kind.path(volume)))

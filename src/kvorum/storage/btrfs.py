@@ -124,10 +124,10 @@ class BtrfsStorage(DirectoryStorage):
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         if not _is_subvolume(volume):
-            return await super().clone(volume, snapshot, vmid, reserving)
+            return await super().clone(volume, snapshot, vmid, on_reserve)
         if snapshot is None and not self._disk(volume).is_base:
             raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
@@ -141,7 +141,7 @@ class BtrfsStorage(DirectoryStorage):
             make_folder(self._subvolume_path(new_volume).parent)
             subvolumes.snapshot(source, self._subvolume_path(new_volume))
 
-        new_volume = await self._reserve(vmid, "raw", 0, None, reserving, claim=claim)
+        new_volume = await self._reserve(vmid, "raw", 0, None, on_reserve, claim=claim)
         await asyncio.to_thread(self.path(new_volume).chmod, 0o600)
         return new_volume
 

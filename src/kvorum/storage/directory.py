@@ -249,14 +249,14 @@ class DirectoryStorage(DiskStorage):
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         base = self._disk(volume)
         if snapshot is not None or not base.is_base:
             raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
         self._check_content_allowed("images")
-        new_volume = await self._reserve(vmid, "qcow2", 0, None, reserving, base=str(base))
+        new_volume = await self._reserve(vmid, "qcow2", 0, None, on_reserve, base=str(base))
         try:
             await images.overlay(self.path(new_volume), self._disk(new_volume).backing_file, base.format)
             await asyncio.to_thread(images.make_durable, self.path(new_volume))

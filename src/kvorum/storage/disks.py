@@ -71,13 +71,13 @@ class DiskStorage(StorageKind):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
         new_format = self.check_new(format)
         if size_bytes <= 0:
             raise StorageError(f"storage '{self.id}': can't create a disk of {size_bytes} bytes")
         await self.activate()
-        volume = await self._reserve(vmid, new_format, size_bytes, name, reserving)
+        volume = await self._reserve(vmid, new_format, size_bytes, name, on_reserve)
         try:
             await self._init_image(volume, size_bytes)
             await asyncio.to_thread(images.make_durable, self.path(volume))
@@ -92,7 +92,7 @@ class DiskStorage(StorageKind):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         new_format = self.check_new(format)
@@ -103,7 +103,7 @@ class DiskStorage(StorageKind):
             raise NoSpace(
                 f"storage '{self.id}' has {space.avail} bytes free; '{source}' needs {info.actual_size}"
             )
-        volume = await self._reserve(vmid, new_format, info.virtual_size, None, reserving)
+        volume = await self._reserve(vmid, new_format, info.virtual_size, None, on_reserve)
         try:
             target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
             await images.convert(source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress)
@@ -153,7 +153,7 @@ class DiskStorage(StorageKind):
         format: str,
         size_bytes: int,
         name: str | None,
-        reserving: OnReserve,
+        on_reserve: OnReserve,
         *,
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
@@ -175,7 +175,7 @@ class DiskStorage(StorageKind):
 
         claim_task = asyncio.create_task(
             asyncio.to_thread(
-                self._claim_first, vmid, volume_for, name is None, claim or claim_empty, reserving
+                self._claim_first, vmid, volume_for, name is None, claim or claim_empty, on_reserve
             )
         )
         try:
@@ -192,7 +192,7 @@ class DiskStorage(StorageKind):
         volume_for: Callable[[int], VolumeId],
         any_number: bool,
         claim: Callable[[VolumeId], None],
-        reserving: OnReserve,
+        on_reserve: OnReserve,
     ) -> VolumeId:
         try:
             used_numbers = self._used_numbers(vmid) if any_number else frozenset()
@@ -202,11 +202,11 @@ class DiskStorage(StorageKind):
                 volume = volume_for(number)
                 if not any_number and self.path(volume).exists():
                     raise StorageError(f"volume '{volume}' already exists")
-                reserving(volume)
+                on_reserve(volume)
                 try:
                     claim(volume)
                 except FileExistsError:
-                    reserving(None)
+                    on_reserve(None)
                     if any_number:
                         continue
                     raise StorageError(f"volume '{volume}' already exists") from None

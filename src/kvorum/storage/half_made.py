@@ -54,7 +54,7 @@ class IncompleteVolumes:
         """Yield a callback that records new volumes. If the block raises, those volumes are removed."""
         intents: list[Intent[Note]] = []
 
-        def reserving(volume: VolumeId | None) -> None:
+        def on_reserve(volume: VolumeId | None) -> None:
             if volume is None:
                 self.delete_record(intents.pop())
             else:
@@ -62,7 +62,7 @@ class IncompleteVolumes:
                 intents.append(self.begin_record(volume=str(volume)))
 
         try:
-            yield reserving
+            yield on_reserve
         except BaseException:
             for intent in intents:
                 await asyncio.shield(self._undo(intent))

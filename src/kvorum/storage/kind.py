@@ -320,7 +320,7 @@ class StorageKind(ABC):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
         """Create an empty volume for a guest, with the first free disk number or with ``name``.
 
@@ -413,7 +413,7 @@ class StorageKind(ABC):
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         """Create a linked clone of a base, or of a snapshot if the storage supports that.
 
@@ -485,7 +485,7 @@ class StorageKind(ABC):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         """Copy a disk image to a new volume of a guest, and return the volume's id.

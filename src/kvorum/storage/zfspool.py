@@ -218,7 +218,7 @@ class ZfsPoolStorage(DiskStorage):
         return base
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         match = self._parse_name(volume)
         if snapshot is not None or match["kind"] != "base":
@@ -235,7 +235,7 @@ class ZfsPoolStorage(DiskStorage):
             if self.zvols:
                 zvols.await_device(self.path(new_volume))
 
-        return await self._reserve(vmid, "raw", 0, None, reserving, base=match["base"], claim=claim)
+        return await self._reserve(vmid, "raw", 0, None, on_reserve, base=match["base"], claim=claim)
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
         return tuple(await asyncio.to_thread(self._clones, volume))

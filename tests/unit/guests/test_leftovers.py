@@ -107,7 +107,7 @@ async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
         world.node.unfinished.operation(100, "clone") as under_way,
     ):
         made = await world.node.storages.get("local").allocate(
-            100, 1 << 20, "raw", reserving=under_way.reserving
+            100, 1 << 20, "raw", on_reserve=under_way.reserving
         )
         await world.store.write(CONF, "lock: clone\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
         assert await world.leftovers.found() == []

@@ -88,7 +88,7 @@ async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
     await kind.activate()
     assert kind.list_blocking() == []
     noted: list[VolumeId | None] = []
-    volume = await kind.allocate(100, 2 * MIB, reserving=noted.append)
+    volume = await kind.allocate(100, 2 * MIB, on_reserve=noted.append)
     assert noted == [volume]
     path = kind.path(volume)
     assert path.exists() and path.is_absolute()
@@ -135,7 +135,7 @@ async def test_a_name_that_is_taken_is_refused_and_stays_another_s(kind: Storage
     first = await kind.allocate(100, MIB)
     noted: list[VolumeId | None] = []
     with pytest.raises(StorageError, match="already exists"):
-        await kind.allocate(100, MIB, name=first.name.rpartition("/")[2], reserving=noted.append)
+        await kind.allocate(100, MIB, name=first.name.rpartition("/")[2], on_reserve=noted.append)
     assert noted in ([], [first, None])
     assert names(kind) == [first.name]
 
@@ -200,7 +200,7 @@ async def test_stopped_while_its_place_is_claimed_it_leaves_nothing(kind: Storag
         loop.call_soon_threadsafe(task.cancel)
         loop.call_soon_threadsafe(reached.set)
 
-    task = asyncio.create_task(kind.allocate(100, MIB, reserving=reserving))
+    task = asyncio.create_task(kind.allocate(100, MIB, on_reserve=reserving))
     with pytest.raises(asyncio.CancelledError):
         await task
     assert reached.is_set() and kind.list_blocking() == []

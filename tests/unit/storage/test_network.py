@@ -256,7 +256,7 @@ def test_a_missing_program_is_named_with_its_package(monkeypatch: pytest.MonkeyP
 async def test_files_are_accessed_in_a_process_of_their_own(server: FileServer, opened: Open) -> None:
     kind = opened()
     noted: list[VolumeId | None] = []
-    volume = await kind.allocate(100, 2 * MIB, "qcow2", reserving=noted.append)
+    volume = await kind.allocate(100, 2 * MIB, "qcow2", on_reserve=noted.append)
     assert noted == [volume] and kind.path(volume).is_file()
     assert (Path(kind.entry.path) / "template/iso").is_dir()
     (listed,) = await asyncio.to_thread(kind.list_blocking, 100)
@@ -304,7 +304,7 @@ async def test_a_volume_that_can_not_be_recorded_is_not_made(server: FileServer,
 
     kind = opened()
     with pytest.raises(StorageError, match="no room for the record"):
-        await kind.allocate(100, MIB, reserving=refuse)
+        await kind.allocate(100, MIB, on_reserve=refuse)
     assert not list(Path(kind.entry.path).glob("images/*/*"))
 
 

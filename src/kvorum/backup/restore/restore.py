@@ -210,7 +210,7 @@ class Restores:
         for archived in prepared.plan.disks:
             kind, format = prepared.targets[archived.key]
             volume = await kind.allocate(
-                prepared.options.vmid, archived.size_bytes, format, reserving=operation.reserving
+                prepared.options.vmid, archived.size_bytes, format, on_reserve=operation.reserving
             )
             log.line(f"new volume ID is '{volume}'")
             new_disks[archived.key] = _disk(archived, volume)

@@ -221,7 +221,7 @@ class Clones:
             async with asyncio.timeout(SIZE_DEADLINE_S):
                 size = await copy.source.size(copy.disk.volume)
         size = guest_visible_bytes(copy.key, size)
-        volume = await copy.target.allocate(options.newid, size, copy.format, reserving=operation.reserving)
+        volume = await copy.target.allocate(options.newid, size, copy.format, on_reserve=operation.reserving)
         return copy.disk.with_volume(volume, size), size
 
     async def _copy_offline(

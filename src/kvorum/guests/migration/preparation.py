@@ -114,7 +114,7 @@ class Preparation:
             same_name = name if format == disk.format and not name.startswith("base-") else None
             return await kind.allocate(vmid, disk.size, format, same_name, reserving)
         except StorageError:
-            return await kind.allocate(vmid, disk.size, format, reserving=reserving)
+            return await kind.allocate(vmid, disk.size, format, on_reserve=reserving)
 
     async def listen(self, session: Session) -> Answer:
         """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""

@@ -140,13 +140,13 @@ class VolumeCreator:
             source = await asyncio.to_thread(source_of, self._storages, disk.options["import-from"])
             rate_bytes_s = self._rates_kib_s.get(key, 0) * 1024
             new_volume = await kind.import_disk(
-                self._vmid, source, format, reserving=reserving, rate_bytes_s=rate_bytes_s
+                self._vmid, source, format, on_reserve=reserving, rate_bytes_s=rate_bytes_s
             )
         elif size_gib is not None and key in STATE_DISKS:
             return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
             size_bytes = _whole_kib(size_gib * (1 << 30))
-            new_volume = await kind.allocate(self._vmid, size_bytes, format, reserving=reserving)
+            new_volume = await kind.allocate(self._vmid, size_bytes, format, on_reserve=reserving)
         else:
             async with asyncio.timeout(_SIZE_DEADLINE_S):
                 size = await kind.size(volume)
@@ -175,7 +175,7 @@ class VolumeCreator:
                 raise GuestError(
                     f"tpmstate0: format={format}: swtpm can only use raw volumes; leave the format out"
                 )
-            new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", reserving=reserving)
+            new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", on_reserve=reserving)
             size, extra_options = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
             if extra_options["version"] == "v2.0" and (
                 warning := await endorse(kind.path(new_volume), self._storages.node_folder / "tpm-authority")
@@ -189,7 +189,7 @@ class VolumeCreator:
                     f"efidisk0: '{variant.variables}' does not exist; install Debian's package ovmf"
                 )
             size = VARIABLES_BYTES
-            new_volume = await kind.allocate(self._vmid, size, format, reserving=reserving)
+            new_volume = await kind.allocate(self._vmid, size, format, on_reserve=reserving)
             await convert(
                 variant.variables, "raw", ("-n", "-O", kind.format(new_volume), str(kind.path(new_volume)))
             )

@@ -135,8 +135,8 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
             {"filename": f"'{p.filename}' does not match the format {p.format}; end it with '.{p.format}'"}
         )
     format = p.format or (suffix if suffix in kind.capabilities.formats else None)
-    async with ctx.service(IncompleteVolumes).tracking() as reserving:
-        return str(await kind.allocate(p.vmid, size, format, p.filename or None, reserving))
+    async with ctx.service(IncompleteVolumes).tracking() as on_reserve:
+        return str(await kind.allocate(p.vmid, size, format, p.filename or None, on_reserve))
 
 
 @method(
@@ -199,9 +199,9 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
     incomplete = ctx.service(IncompleteVolumes)
 
     async def run(log: TaskLog) -> None:
-        async with source_storage.reading(source) as image, incomplete.tracking() as reserving:
+        async with source_storage.reading(source) as image, incomplete.tracking() as on_reserve:
             new_volume = await target_storage.allocate(
-                vmid, size, target_storage.format(target), name, reserving
+                vmid, size, target_storage.format(target), name, on_reserve
             )
             await images.convert(
                 image.path,

@@ -66,7 +66,7 @@ class CifsStorage(NetworkStorage):
         return dataclasses.replace(super().capabilities, clones=frozenset(), owners=False)
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         raise StorageError(f"storage '{self.id}' can't make linked clones; make a full clone of '{volume}'")
 

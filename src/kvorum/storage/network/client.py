@@ -24,7 +24,7 @@ UNDO_S = 10.0
 async def call(
     request: Call,
     progress: Progress = lambda fraction: None,
-    reserving: OnReserve = ignore_reservation,
+    on_reserve: OnReserve = ignore_reservation,
 ) -> Any:
     """Run a storage method in a new worker process, and return its result or raise its exception.
 
@@ -46,7 +46,7 @@ async def call(
             if isinstance(message, worker.Progress):
                 progress(message.fraction)
             if isinstance(message, worker.Reserving):
-                _send(writer, await durable.in_thread(_record_reservation, reserving, message.volume))
+                _send(writer, await durable.in_thread(_record_reservation, on_reserve, message.volume))
     except asyncio.CancelledError:
         await asyncio.shield(_cancel_call(reader, writer))
         raise
@@ -68,9 +68,9 @@ async def _receive(stream: asyncio.StreamReader) -> Any:
         raise StorageError("the process that accesses the storage ended unexpectedly") from None
 
 
-def _record_reservation(reserving: Callable[[VolumeId | None], None], volume: VolumeId | None) -> Reserved:
+def _record_reservation(on_reserve: Callable[[VolumeId | None], None], volume: VolumeId | None) -> Reserved:
     try:
-        reserving(volume)
+        on_reserve(volume)
     except (KvorumError, OSError) as error:
         return Reserved(str(error))
     return Reserved()

@@ -101,10 +101,10 @@ class NetworkStorage(DirectoryStorage):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
         self.check_new(format)
-        volume = await self._call("allocate", vmid, size_bytes, format, name, reserving=reserving)
+        volume = await self._call("allocate", vmid, size_bytes, format, name, on_reserve=on_reserve)
         return cast(VolumeId, volume)
 
     async def import_disk(
@@ -113,12 +113,12 @@ class NetworkStorage(DirectoryStorage):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         self.check_new(format)
         volume = await self._call(
-            "import_limited", vmid, source, format, rate_bytes_s, progress=progress, reserving=reserving
+            "import_limited", vmid, source, format, rate_bytes_s, progress=progress, on_reserve=on_reserve
         )
         return cast(VolumeId, volume)
 
@@ -150,9 +150,9 @@ class NetworkStorage(DirectoryStorage):
         return cast(VolumeId, await self._call("make_base", volume))
 
     async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, reserving: OnReserve = ignore_reservation
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
-        return cast(VolumeId, await self._call("clone", volume, snapshot, vmid, reserving=reserving))
+        return cast(VolumeId, await self._call("clone", volume, snapshot, vmid, on_reserve=on_reserve))
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
         return cast(tuple[VolumeId, ...], await self._call("clones", volume)) if self._is_base(volume) else ()

@@ -51,7 +51,7 @@ class Call:
     method: str
     arguments: tuple[Any, ...]
     callbacks: frozenset[str] = frozenset()
-    """The names of the callbacks to pass to the method: ``progress``, ``reserving`` or both.
+    """The names of the callbacks to pass to the method: ``progress``, ``on_reserve`` or both.
 
     Each callback sends a message to the daemon.
     """
@@ -130,10 +130,10 @@ class MountedDirectory(DirectoryStorage):
         format: str | None,
         rate_bytes_s: int,
         progress: images.Progress,
-        reserving: kind.OnReserve,
+        on_reserve: kind.OnReserve,
     ) -> VolumeId:
         """Call ``import_disk``, with the callbacks last so that they can be passed by name."""
-        return await self.import_disk(vmid, source, format, progress, reserving, rate_bytes_s)
+        return await self.import_disk(vmid, source, format, progress, on_reserve, rate_bytes_s)
 
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
         """Returns the ``Source`` from which to copy a volume or its snapshot.
@@ -176,7 +176,7 @@ class _DaemonConnection:
             self._writer.write(encode(message))
             self._writer.flush()
 
-    def reserving(self, volume: VolumeId | None) -> None:
+    def on_reserve(self, volume: VolumeId | None) -> None:
         """Send a volume's id to the daemon, and wait until the daemon has recorded it. This call blocks."""
         self.send(Reserving(volume))
         if error := self._answers.get().error:
@@ -207,7 +207,7 @@ async def execute_call(call: Call, **callbacks: Callable[[Any], None]) -> Any:
 
 
 async def _run(call: Call, daemon: _DaemonConnection) -> Done | Failed:
-    work = asyncio.create_task(execute_call(call, progress=daemon.progress, reserving=daemon.reserving))
+    work = asyncio.create_task(execute_call(call, progress=daemon.progress, on_reserve=daemon.on_reserve))
     loop = asyncio.get_running_loop()
     threading.Thread(target=daemon.listen, args=(loop, work), daemon=True).start()
     try:

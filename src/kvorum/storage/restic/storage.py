@@ -252,7 +252,7 @@ class ResticStorage(StorageKind):
         size_bytes: int,
         format: str | None = None,
         name: str | None = None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
         raise self._only_backups_error()
 
@@ -265,7 +265,7 @@ class ResticStorage(StorageKind):
         source: Path | Part,
         format: str | None = None,
         progress: Progress = lambda fraction: None,
-        reserving: OnReserve = ignore_reservation,
+        on_reserve: OnReserve = ignore_reservation,
         rate_bytes_s: int = 0,
     ) -> VolumeId:
         raise self._only_backups_error()
