@@ -42,7 +42,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 class Served(OpenVolumes):
     """The volumes that a qemu-storage-daemon serves to a job's source. Takes their snapshots by QMP."""
 
-    def __init__(self, job: str, endpoint: Endpoint, control: Path) -> None:
+    def __init__(self, job: str, endpoint: Endpoint, control: socket.socket) -> None:
+        """Use ``control``, a socket that is connected to the storage daemon's monitor."""
         self.keys = frozenset(endpoint.synced)
         self.endpoint = endpoint
         self._job = job
@@ -52,10 +53,9 @@ class Served(OpenVolumes):
     async def is_alive(self) -> bool:
         """Returns whether the volumes are still served."""
         try:
-            await self._connected()
+            return not (await self._connected()).closed.is_set()
         except QmpError:
             return False
-        return True
 
     async def snapshot(self, keys: Collection[str], name: str) -> None:
         data = [{"device": key, "name": name} for key in keys]
@@ -72,12 +72,9 @@ class Served(OpenVolumes):
             await self._monitor.close()
 
     async def _connected(self) -> Monitor:
+        """Returns the QMP session. Raises ``QmpError`` if the storage daemon has ended or doesn't answer."""
         if self._monitor is None:
-            self._monitor = await Monitor.connect(f"replication job {self._job}", str(self._control))
-        if self._monitor.closed.is_set():
-            await self._monitor.close()
-            self._monitor = None
-            return await self._connected()
+            self._monitor = await Monitor.connect(f"replication job {self._job}", self._control)
         return self._monitor
 
     async def _execute(self, commands: Sequence[tuple[str, Mapping[str, object]]]) -> None:
@@ -92,18 +89,38 @@ async def serve_locally(stack: contextlib.AsyncExitStack, path: Path, nodes: Nod
     await stack.enter_async_context(storage_daemon.serving(server, nodes))
 
 
+async def serve_for_writing(
+    stack: contextlib.AsyncExitStack,
+    job: str,
+    address: str,
+    nodes: Nodes,
+    *,
+    tls: Path | None,
+    synced: Collection[str],
+) -> Served:
+    """Serve disks like ``serve``, with a QMP connection for taking their snapshots."""
+    control, daemon_end = socket.socketpair()
+    stack.enter_context(control)
+    with daemon_end:
+        endpoint = await serve(stack, address, nodes, tls=tls, control=daemon_end, synced=synced)
+    served = Served(job, endpoint, control)
+    stack.push_async_callback(served.close)
+    return served
+
+
 async def serve(
     stack: contextlib.AsyncExitStack,
     address: str,
     nodes: Nodes,
     *,
     tls: Path | None,
-    control: Path | None = None,
+    control: socket.socket | None = None,
     synced: Collection[str] = (),
 ) -> Endpoint:
     """Serve disks by NBD to another node, until ``stack`` is closed.
 
     ``tls`` is the directory in which the TLS key is stored, or ``None`` for a connection without TLS.
+    ``control`` is the storage daemon's end of a QMP connection. ``synced`` becomes ``Endpoint.synced``.
     """
     server = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     stack.enter_context(server)

@@ -25,7 +25,7 @@ from kvorum.guests.point_in_time import NbdClient, storage_daemon
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import Disk, Replicas, ReplicationError
-from kvorum.replication.serving import Endpoint, Served, serve, serve_locally
+from kvorum.replication.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
 from kvorum.storage import Source, Storages
 from kvorum.store import Store
 
@@ -158,9 +158,8 @@ class Receiver:
         stack = self._server_stacks[job] = contextlib.AsyncExitStack()
         nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
         qcow2_keys = [key for key, source in sources.items() if source.format == "qcow2"]
-        control = self._folder / f"{job}.qmp"
-        endpoint = await serve(stack, address, nodes, tls=tls, control=control, synced=qcow2_keys)
-        self._served[job] = served = Served(job, endpoint, control)
+        served = await serve_for_writing(stack, job, address, nodes, tls=tls, synced=qcow2_keys)
+        self._served[job] = served
         return served
 
     async def serve_point(self, job: str, point: str) -> Endpoint:
@@ -300,8 +299,7 @@ class Receiver:
         return None if insecure else self._folder / f"{job}.tls"
 
     async def _stop_serving(self, job: str) -> None:
-        if served := self._served.pop(job, None):
-            await served.close()
+        self._served.pop(job, None)
         if stack := self._server_stacks.pop(job, None):
             await stack.aclose()
 

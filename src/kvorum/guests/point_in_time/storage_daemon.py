@@ -71,13 +71,13 @@ async def serving(
     *,
     objects: Sequence[str] = (),
     credentials: str = "",
-    control: Path | None = None,
+    control: socket.socket | None = None,
 ) -> AsyncIterator[None]:
     """Run a qemu-storage-daemon that exports ``nodes`` over NBD until the ``with`` block ends.
 
     ``server`` is the listening socket. Each block node is exported under its key in ``nodes``. ``objects``
     are additional QEMU objects, such as TLS keys. ``credentials`` is the id of the TLS credentials that
-    clients need. ``control`` is the path of a socket for QMP commands.
+    clients need. ``control`` is one end of a socket pair for QMP commands.
 
     The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
     raises ``GuestError``, the program's output is added to that error.
@@ -91,11 +91,13 @@ async def serving(
     for name, options in nodes.items():
         writable = "off" if options.get("read-only") else "on"
         arguments += ["--export", f"type=nbd,id={name},node-name={name},name={name},writable={writable}"]
-    with tempfile.TemporaryFile() as output, contextlib.ExitStack() as sockets:
+    with tempfile.TemporaryFile() as output:
         inherited = [server]
         if control is not None:
-            inherited.append(sockets.enter_context(listening(control)))
-            arguments += ["--chardev", f"socket,id=control,fd={inherited[1].fileno()},server=on,wait=off"]
+            # A listening socket is unreliable: QEMU 7.2 may break the handshake of a client that connects
+            # while the daemon is starting.
+            inherited.append(control)
+            arguments += ["--chardev", f"socket,id=control,fd={control.fileno()}"]
             arguments += ["--monitor", "chardev=control"]
         try:
             process = await asyncio.create_subprocess_exec(
@@ -105,8 +107,8 @@ async def serving(
             )  # fmt: skip
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error
-        for listener in inherited:
-            listener.close()  # now only the server has the socket open, so clients get an error if it dies
+        for passed_socket in inherited:
+            passed_socket.close()  # now only the daemon has the socket open, so clients notice if it dies
         try:
             yield
         except GuestError as error:

@@ -135,18 +135,21 @@ class Monitor:
         self._undo_tasks: set[asyncio.Task[None]] = set()
 
     @classmethod
-    async def connect(cls, name: str, address: str, deadline_s: float = DEADLINE_S) -> Monitor:
+    async def connect(
+        cls, name: str, address: str | socket.socket, deadline_s: float = DEADLINE_S
+    ) -> Monitor:
         """Connect to QEMU's socket and complete the QMP handshake. Raises ``QmpLost`` or ``QmpLate``.
 
-        The socket may exist before QEMU is ready to answer on it. In that case, the call waits for QEMU's
-        greeting.
+        ``address`` is the socket's path, or a socket that is already connected. QEMU may not be ready to
+        answer yet. In that case, the call waits for QEMU's greeting.
         """
         monitor = cls(name)
-        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        connection.setblocking(False)
+        connection = socket.socket(socket.AF_UNIX) if isinstance(address, str) else address
         try:
+            connection.setblocking(False)
             async with asyncio.timeout(deadline_s):
-                await asyncio.get_running_loop().sock_connect(connection, address)
+                if isinstance(address, str):
+                    await asyncio.get_running_loop().sock_connect(connection, address)
                 await monitor._client.connect(connection)
         except TimeoutError:
             connection.close()
