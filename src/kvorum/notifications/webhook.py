@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -116,8 +117,12 @@ def check_url(url: str) -> None:
 def _parse_lenient(text: str) -> tuple[str, str]:
     """Parse a header or secret into its name and value.
 
-    Accepts ``name=NAME,value=VALUE``, and also ``NAME: VALUE``, which people write by hand.
+    Accepts every form that the API accepts (see ``parse_name_value``). Also accepts two forms that people
+    write by hand: ``name=NAME,value=PLAIN_TEXT`` and ``NAME: VALUE``.
     """
+    with contextlib.suppress(ValueError):
+        name, value = parse_name_value(text)
+        return name, value or ""
     if not text.startswith("name="):
         name, _, value = text.partition(":")
         return name.strip(), value.strip()

@@ -11,7 +11,9 @@ from stand_ins import Everything
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.decode import Decoder
+from kvorum.notifications import Notification, webhook
 from kvorum.notifications.methods import endpoints
+from kvorum.notifications.notifier import configuration
 from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
@@ -156,3 +158,17 @@ async def test_a_webhook_with_a_secret_written_by_hand_can_be_changed(written: s
     await api.store.write(file, api.text(file).replace(first, written))
     await api("PUT", "endpoints/webhook/{name}", "ntfy", secret=["name=channel", more])
     assert api.text(file) == f"webhook: ntfy\n\tsecret {written}\n\tsecret {more}\n"
+
+
+@pytest.mark.parametrize(
+    "form", ["value={},name=X", "name=X, value={}", "name = X,value = {}", ",name=X,value={},"]
+)
+async def test_every_accepted_spelling_of_a_secret_or_header_works_and_hides_the_secret(form: str) -> None:
+    api = Api()
+    await api("POST", "endpoints/webhook", "ntfy", method="post", url="https://example.com/{{ secrets.X }}",
+              header=form.format(b64("text")), secret=form.format(b64("invented")))  # fmt: skip
+    [row] = await api("GET", "endpoints/webhook")
+    assert row["secret"] == ["name=X"]
+    target = configuration(api.store).targets["ntfy"]
+    request = webhook.request(target, Notification("title", "message", "info", 0, {}))
+    assert (request.url, request.headers) == ("https://example.com/invented", {"X": "text"})
