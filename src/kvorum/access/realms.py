@@ -81,9 +81,15 @@ class PamRealm(Realm):
         if "\0" in user or "\0" in password:
             raise AuthenticationError(FAILURE)
         try:
-            # A thread can't be killed. The semaphore limits how many threads a hanging PAM module can block.
-            async with asyncio.timeout(PAM_TIMEOUT_S), self._at_once:
-                fine = await asyncio.to_thread(_pam_authenticate, user, password, self._service)
+            # A thread can't be killed, so it holds the semaphore until it ends, even after the timeout. This
+            # limits how many threads a hanging PAM module can block.
+            async with asyncio.timeout(PAM_TIMEOUT_S):
+                await self._at_once.acquire()
+                call = asyncio.get_running_loop().run_in_executor(
+                    None, _pam_authenticate, user, password, self._service
+                )
+                call.add_done_callback(lambda _: self._at_once.release())
+                fine = await asyncio.shield(call)
         except TimeoutError:
             raise DeadlineExceeded(f"PAM did not answer within {PAM_TIMEOUT_S:.0f} s") from None
         if not fine:

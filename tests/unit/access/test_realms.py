@@ -1,11 +1,13 @@
+import asyncio
 import stat
+import threading
 from pathlib import Path
 
 import pytest
 
 from kvorum.access import GeneratedPassword, PamRealm, PveRealm, Realms, stored_password
 from kvorum.access.realms import pam_service
-from kvorum.core.errors import AuthenticationError, KvorumError
+from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
 from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.slow
@@ -40,6 +42,28 @@ async def test_pam_refuses_a_user_that_does_not_exist() -> None:
         await PamRealm("other").check("nobody-by-this-name", "x")
     with pytest.raises(AuthenticationError):
         await PamRealm("other").check("root", "x\0y")
+
+
+async def test_a_hanging_pam_module_blocks_only_a_few_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    module_answers, started = threading.Event(), list[str]()
+
+    def hang(user: str, password: str, service: str) -> bool:
+        started.append(user)
+        return module_answers.wait(30)
+
+    monkeypatch.setattr("kvorum.access.realms._pam_authenticate", hang)
+    monkeypatch.setattr("kvorum.access.realms._PAM_AT_ONCE", 2)
+    realm = PamRealm("other")
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr("kvorum.access.realms.PAM_TIMEOUT_S", 0.05)
+            for _ in range(4):
+                with pytest.raises(DeadlineExceeded):
+                    await realm.check("joe", "x")
+        assert len(started) <= 2
+    finally:
+        module_answers.set()
+    await asyncio.gather(*(realm.check("joe", "x") for _ in range(4)))
 
 
 def test_our_service_of_pam_is_asked_where_there_is_one(tmp_path: Path) -> None:
