@@ -36,7 +36,10 @@ async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_
         file, now = store.read(FILE), int(clock())
         oldest = now - TICKET_LIFETIME_S - 2 * CLOCK_TOLERANCE_S
         entries = {name: ended for name, ended in read(file).items() if ended > oldest}
-        entries |= dict.fromkeys(users, now)
+        for user in users:
+            # Keep the later time from a node whose clock is slightly ahead. Lowering it would revive tickets.
+            if not now < entries.get(user, 0) <= now + CLOCK_TOLERANCE_S:
+                entries[user] = now
         text = json.dumps(entries, indent=1, sort_keys=True) + "\n"
         return [Write.of(FILE, text)], [Expect.as_read(FILE, file)], None
 

@@ -58,6 +58,26 @@ def test_a_login_succeeds_at_a_node_whose_clock_is_behind(
     assert authentication.ticket_user(ticket) == "joe@pve"
 
 
+def test_a_logout_at_a_node_whose_clock_is_behind_revives_no_ticket(
+    authentication: Authentication, store: MemoryStore, clock: Clock
+) -> None:
+    old, _ = authentication.issue("joe@pve")
+    clock.now += 1
+    end(store, clock)
+    clock.now -= 60
+    end(store, clock)
+    assert authentication.ticket_user(old) is None
+
+
+def test_a_logout_replaces_one_that_a_very_wrong_clock_has_recorded(
+    authentication: Authentication, store: MemoryStore, clock: Clock
+) -> None:
+    end(store, clock)
+    clock.now -= 86_400
+    end(store, clock)
+    assert authentication.ticket_user(authentication.issue("joe@pve")[0]) == "joe@pve"
+
+
 def test_a_console_outlives_its_ticket_and_ends_with_its_user(
     authentication: Authentication, store: MemoryStore, clock: Clock
 ) -> None:
