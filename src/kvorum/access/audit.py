@@ -34,9 +34,9 @@ log = logging.getLogger(__name__)
 ROTATE_AT_BYTES = 16 << 20
 ROTATED_FILES = 4
 """The number of rotated files to keep: ``audit.log.1`` and so on."""
-LONGEST_VALUE = 256
+MAX_VALUE_CHARS = 256
 MAX_OUTCOME_CHARS = 1000
-LONGEST_LINE = 4096
+MAX_LINE_BYTES = 4096
 MAX_PARAMETERS = 64
 ANONYMOUS_LOG_INTERVAL_S = 60.0
 MAX_ANONYMOUS_NETWORKS = 1000
@@ -87,28 +87,28 @@ class AuditLog(Auditor):
 
         If the line can't be written, for example on a full disk, the error is logged and not raised.
         """
-        more = self._rate_limit(identity, status)
-        if more is None:
+        skipped = self._rate_limit(identity, status)
+        if skipped is None:
             return
-        when = datetime.fromtimestamp(self._clock(), UTC).isoformat(timespec="milliseconds")
+        timestamp = datetime.fromtimestamp(self._clock(), UTC).isoformat(timespec="milliseconds")
         entry: dict[str, object] = {
-            "time": when.replace("+00:00", "Z"),
+            "time": timestamp.replace("+00:00", "Z"),
             "user": identity.name,
             "address": identity.address,
             "method": verb,
             "path": path,
             "parameters": {
-                name: value[:LONGEST_VALUE] if name in LOGGED_PARAMETERS else None
+                name: value[:MAX_VALUE_CHARS] if name in LOGGED_PARAMETERS else None
                 for name, value in list(parameters.items())[:MAX_PARAMETERS]
             },
             "status": status,
         }
         if outcome:
             entry["task" if outcome.startswith("UPID:") else "error"] = outcome[:MAX_OUTCOME_CHARS]
-        if more:
-            entry["more"] = more
+        if skipped:
+            entry["more"] = skipped
         line = msgspec.json.encode(entry)
-        if len(line) >= LONGEST_LINE:
+        if len(line) >= MAX_LINE_BYTES:
             line = msgspec.json.encode(
                 {**entry, "parameters": dict.fromkeys(list(parameters)[:MAX_PARAMETERS])}
             )
@@ -132,25 +132,25 @@ class AuditLog(Auditor):
             and len(self._anonymous_failures) >= MAX_ANONYMOUS_NETWORKS
         ):
             self._anonymous_failures = {
-                each: it
-                for each, it in self._anonymous_failures.items()
-                if now - it[0] < ANONYMOUS_LOG_INTERVAL_S
+                key: failures
+                for key, failures in self._anonymous_failures.items()
+                if now - failures[0] < ANONYMOUS_LOG_INTERVAL_S
             }
             network = network if len(self._anonymous_failures) < MAX_ANONYMOUS_NETWORKS else ""
-        since, unsaid = self._anonymous_failures.get(network, (-ANONYMOUS_LOG_INTERVAL_S, 0))
-        if 0 <= now - since < ANONYMOUS_LOG_INTERVAL_S:
-            self._anonymous_failures[network] = since, unsaid + 1
+        last_logged, skipped = self._anonymous_failures.get(network, (-ANONYMOUS_LOG_INTERVAL_S, 0))
+        if 0 <= now - last_logged < ANONYMOUS_LOG_INTERVAL_S:
+            self._anonymous_failures[network] = last_logged, skipped + 1
             return None
         self._anonymous_failures[network] = now, 0
-        return unsaid
+        return skipped
 
     def _append(self, line: bytes) -> None:
         descriptor = open_log(self._path)
         try:
-            full = append(descriptor, line) >= ROTATE_AT_BYTES
+            is_full = append(descriptor, line) >= ROTATE_AT_BYTES
         finally:
             os.close(descriptor)
-        if full:
+        if is_full:
             self._rotate()
 
     def _rotate(self) -> None:

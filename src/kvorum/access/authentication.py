@@ -46,7 +46,7 @@ INVALID_CSRF = "Permission denied - invalid csrf token"
 
 _MAX_CACHED_LOGINS = 1024
 _ROOT = "root@pam"
-FORMER_KEYS_S = 900.0
+FORMER_KEYS_LIFETIME_S = 900.0
 """Root's old ticket can be renewed for this many seconds after the node joins or leaves a cluster."""
 
 
@@ -91,23 +91,23 @@ class Authentication:
         self,
         credentials: Credentials,
         *,
-        changes: bool,
+        modifies: bool,
         address: str = "",
         call: NodeCall | None = None,
     ) -> Identity | None:
         """Returns the caller, or ``None`` if the request has no credentials.
 
-        ``changes`` is true if the request can modify something. In that case, a user's ticket is accepted
+        ``modifies`` is true if the request can modify something. In that case, a user's ticket is accepted
         only together with a CSRF token. ``call`` contains the request's target node, verb and path. A node's
         ticket is accepted only if it was issued for exactly this call.
 
         Raises ``AuthenticationError`` for wrong or expired credentials.
         """
         if credentials.node_ticket:
-            public, now = self._keys.public, self._clock()
-            node = ticket_node(public, credentials.node_ticket, call, now) if call else None
+            public_keys, now = self._keys.public, self._clock()
+            node = ticket_node(public_keys, credentials.node_ticket, call, now) if call else None
             if node is None:
-                raise AuthenticationError(node_ticket_error(public, credentials.node_ticket, now))
+                raise AuthenticationError(node_ticket_error(public_keys, credentials.node_ticket, now))
             if call is not None and not self._keys.may_call(node, call):
                 raise AuthenticationError(f"the cluster has no node '{node}', so its request is refused")
             return Identity(user=f"{node}@node", node=node, address=address)
@@ -118,11 +118,11 @@ class Authentication:
         user = self.ticket_user(credentials.ticket)
         if user is None:
             raise AuthenticationError(INVALID_TICKET)
-        if changes and not csrf_valid(self._keys.csrf_secret, user, credentials.csrf, self._clock()):
+        if modifies and not csrf_valid(self._keys.csrf_secret, user, credentials.csrf, self._clock()):
             raise AuthenticationError(INVALID_CSRF)
         return Identity(user=user, address=address)
 
-    def still_valid(self, sent: Credentials, identity: Identity) -> bool:
+    def still_valid(self, credentials: Credentials, identity: Identity) -> bool:
         """Returns whether a connection that was authenticated earlier may stay open.
 
         The connection must close if its user or token has been removed or disabled, or has expired. A
@@ -131,8 +131,8 @@ class Authentication:
         """
         if not self._authority.active(identity.name):
             return False
-        login = self._login(sent.ticket) if sent.ticket else None
-        return not sent.ticket or (login is not None and not self._is_logged_out(login))
+        login = self._login(credentials.ticket) if credentials.ticket else None
+        return not credentials.ticket or (login is not None and not self._is_logged_out(login))
 
     def ticket_user(self, ticket: str) -> str | None:
         """Returns the user of a valid ticket, or ``None``.
@@ -148,20 +148,21 @@ class Authentication:
         """Remember the current public keys, so that root stays logged in after the keys are replaced.
 
         Call this before the node joins or leaves a cluster, because the node then gets new keys. For the next
-        ``FORMER_KEYS_S`` seconds, this process lets root exchange an old ticket for a new one. The exchange
-        is safe because root on a joining node becomes root of the whole cluster anyway.
+        ``FORMER_KEYS_LIFETIME_S`` seconds, this process lets root exchange an old ticket for a new one. The
+        exchange is safe because root on a joining node becomes root of the whole cluster anyway.
 
         Other users have to log in again, because their names may belong to different people in the new
         cluster's ``pve`` realm.
         """
-        self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_S)
+        self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_LIFETIME_S)
         self._former_logout = self._keys.logout_times.get(_ROOT, 0)
 
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
         """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.
 
         The former keys are those that ``keep_root_tickets`` has saved. They are accepted for
-        ``FORMER_KEYS_S`` seconds. The result is false for a ticket that is older than root's last logout.
+        ``FORMER_KEYS_LIFETIME_S`` seconds. The result is false for a ticket that is older than root's last
+        logout.
         """
         keys, until = self._former_keys
         now = self._clock()
@@ -181,10 +182,10 @@ class Authentication:
         if "!" not in name or not self._authority.active(name):
             raise AuthenticationError(NO_TOKEN.format(name[:100]))
 
-    def _token_identity(self, sent: str, address: str) -> Identity:
-        name, _, secret = sent.partition("=")
-        user, mark, token = name.partition("!")
-        if not (mark and self._keys.tokens.verify_secret(name, secret) and self._authority.active(name)):
+    def _token_identity(self, credential: str, address: str) -> Identity:
+        name, _, secret = credential.partition("=")
+        user, separator, token = name.partition("!")
+        if not (separator and self._keys.tokens.verify_secret(name, secret) and self._authority.active(name)):
             raise AuthenticationError(NO_TOKEN.format(name[:100]))
         return Identity(user=user, token=token, address=address)
 
@@ -194,7 +195,8 @@ class Authentication:
         Raises ``AuthenticationError`` if one of the cluster's keys is missing.
         """
         now = self._clock()
-        # The last logout may have been recorded by a node whose clock is ahead. An older ticket is invalid.
+        # A node whose clock is ahead may have recorded the user's last logout. The new ticket must not be
+        # older than that logout, or it would be invalid.
         issued = max(now, self._keys.logout_times.get(user, 0))
         return user_ticket(self._keys.private, user, issued), csrf_token(self._keys.csrf_secret, user, now)
 
@@ -211,13 +213,13 @@ class Authentication:
 
     def key_challenge(self, user: str) -> str:
         """Returns a WebAuthn challenge with which only ``user`` can register a security key."""
-        random = secrets.token_urlsafe(16)
-        return f"{random}:{csrf_token(self._keys.csrf_secret, f'webauthn:{random}:{user}', self._clock())}"
+        nonce = secrets.token_urlsafe(16)
+        return f"{nonce}:{csrf_token(self._keys.csrf_secret, f'webauthn:{nonce}:{user}', self._clock())}"
 
     def key_challenge_valid(self, challenge: str, user: str) -> bool:
         """Returns whether ``challenge`` was issued for ``user`` by ``key_challenge`` and is still valid."""
-        random, _, token = challenge.partition(":")
-        return csrf_valid(self._keys.csrf_secret, f"webauthn:{random}:{user}", token, self._clock())
+        nonce, _, token = challenge.partition(":")
+        return csrf_valid(self._keys.csrf_secret, f"webauthn:{nonce}:{user}", token, self._clock())
 
     def console_ticket(self, user: str, path: str) -> str:
         """Returns a ticket for the console of the guest or node with the ACL path ``path``."""
@@ -255,31 +257,33 @@ class Authentication:
         return parameters_signature(self._keys.private, ticket, parameters, secrets.token_hex(16))
 
     def check_parameters(
-        self, sent: Credentials, parameters: Sequence[tuple[str, str]], *, needed: bool, once: bool
+        self, credentials: Credentials, parameters: Sequence[tuple[str, str]], *, required: bool, once: bool
     ) -> None:
         """Verify the signature of the parameters in another node's call.
 
-        If ``needed`` is false, a call without a signature is accepted too. If ``once`` is true, each
+        If ``required`` is false, a call without a signature is accepted too. If ``once`` is true, each
         signature is accepted only once, which prevents replays. Raises ``AuthenticationError`` if the call is
         refused.
         """
-        if not sent.parameters_signature and not needed:
+        if not credentials.parameters_signature and not required:
             return
-        number = verified_nonce(self._keys.public, sent.parameters_signature, sent.node_ticket, parameters)
-        if number is None:
+        nonce = verified_nonce(
+            self._keys.public, credentials.parameters_signature, credentials.node_ticket, parameters
+        )
+        if nonce is None:
             raise AuthenticationError(
                 "a request of a node was modified in transit: its parameters are not signed"
             )
         if not once:
             return
         now = self._clock()
-        for old in [
-            each for each, taken in self._seen_nonces.items() if now - taken > NODE_TICKET_MAX_VALIDITY_S
+        for expired in [
+            seen for seen, seen_at in self._seen_nonces.items() if now - seen_at > NODE_TICKET_MAX_VALIDITY_S
         ]:
-            del self._seen_nonces[old]
-        if number in self._seen_nonces:
+            del self._seen_nonces[expired]
+        if nonce in self._seen_nonces:
             raise AuthenticationError("a request of a node was sent twice; only the first one is accepted")
-        self._seen_nonces[number] = now
+        self._seen_nonces[nonce] = now
 
     def _is_logged_out(self, login: Login) -> bool:
         return login.issued < self._keys.logout_times.get(login.user, 0)
@@ -289,9 +293,9 @@ class Authentication:
         if generation != self._generation:
             self._logins.clear()
             self._generation = generation
-        known = self._logins.get(ticket)
-        if known is not None:
-            return known
+        cached = self._logins.get(ticket)
+        if cached is not None:
+            return cached
         statement = verified(self._keys.public, ticket)
         login = ticket_login(statement) if statement is not None else None
         if login is not None:

@@ -74,8 +74,8 @@ def forget_user(draft: Draft, user: str) -> None:
     if tokens:
         draft.tokens = draft.tokens.without(*(f"{user}!{token}" for token in tokens))
     if user in draft.factors.users:
-        left = {n: factors for n, factors in draft.factors.users.items() if n != user}
-        draft.factors = replace(draft.factors, users=left)
+        remaining = {n: factors for n, factors in draft.factors.users.items() if n != user}
+        draft.factors = replace(draft.factors, users=remaining)
 
 
 async def change(
@@ -85,14 +85,14 @@ async def change(
     who: str,
     digest: str | None = None,
     path: str = "",
-    also: Callable[[], Sequence[Operation]] = tuple,
+    extra_operations: Callable[[], Sequence[Operation]] = tuple,
 ) -> T:
     """Apply ``edit`` to the access control files, and write the changed ones in one transaction.
 
     Returns the result of ``edit``. If someone else changes the files in the meantime, ``edit`` is called
-    again with their new content. ``also`` is a function that returns further store operations for the same
-    transaction. If ``digest`` is given, the change is made only if the file at ``path`` still has this SHA-1
-    digest.
+    again with their new content. ``extra_operations`` is a function that returns further store operations for
+    the same transaction. If ``digest`` is given, the change is made only if the file at ``path`` still has
+    this SHA-1 digest.
 
     Raises ``Conflict`` if others keep changing the files. Errors from ``edit`` and ``Store.transact`` are
     passed on.
@@ -115,20 +115,20 @@ async def change(
             for name, old, new in zip(_PATHS, before, _parts(draft), strict=True)
             if new is not old
         ]
-        others = [Expect.as_read(name, file) for name, file in files.items() if name != path or not digest]
-        return [*writes, *also()], [*expected, *others], result
+        unchanged = [Expect.as_read(name, file) for name, file in files.items() if name != path or not digest]
+        return [*writes, *extra_operations()], [*expected, *unchanged], result
 
     return await transact_with_retry(store, plan, who=who, attempts=ATTEMPTS)
 
 
-class _Rendered(Protocol):
+class _Renderable(Protocol):
     def render(self) -> str: ...
 
 
 _PATHS = (user_cfg.FILE, domains_cfg.FILE, secrets_cfg.SHADOW, secrets_cfg.TOKENS, tfa_cfg.FILE)
 
 
-def _parts(draft: Draft) -> tuple[_Rendered, ...]:
+def _parts(draft: Draft) -> tuple[_Renderable, ...]:
     return draft.users, draft.realms, draft.passwords, draft.tokens, draft.factors
 
 

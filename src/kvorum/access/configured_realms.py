@@ -36,5 +36,5 @@ def canonical_user_id(store: Store, user: str, users: frozenset[str]) -> str:
     entry = read_realms(store).realms.get(user.rpartition("@")[2])
     if user in users or entry is None or entry.flag("case-sensitive", True):
         return user
-    alike = [name for name in users if name.casefold() == user.casefold()]
-    return alike[0] if len(alike) == 1 else user
+    matches = [name for name in users if name.casefold() == user.casefold()]
+    return matches[0] if len(matches) == 1 else user

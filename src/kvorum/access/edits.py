@@ -46,19 +46,21 @@ def remove_user(config: UserConfig, name: str) -> UserConfig:
         config,
         users=_without(config.users, name),
         groups={n: replace(g, users=g.users - {name}) for n, g in config.groups.items()},
-        grants=frozenset(g for g in config.grants if g.who != name and not g.who.startswith(f"{name}!")),
+        grants=frozenset(
+            g for g in config.grants if g.grantee != name and not g.grantee.startswith(f"{name}!")
+        ),
     )
 
 
 def set_groups(config: UserConfig, name: str, groups: Iterable[str], *, append: bool = False) -> UserConfig:
     """Replace the groups of a user. With ``append``, the user also stays in its current groups."""
-    wanted = frozenset(groups)
-    for group in sorted(wanted - config.groups.keys()):
+    new_groups = frozenset(groups)
+    for group in sorted(new_groups - config.groups.keys()):
         raise ParameterError({"groups": f"no such group '{group}'"})
-    if wanted and not fits_in_list(name):
+    if new_groups and not fits_in_list(name):
         raise ParameterError({"groups": f"user '{name}' can't be in a group; use a name without ',' and ';'"})
     changed = {
-        n: replace(g, users=g.users | {name} if n in wanted else g.users if append else g.users - {name})
+        n: replace(g, users=g.users | {name} if n in new_groups else g.users if append else g.users - {name})
         for n, g in config.groups.items()
     }
     return replace(config, groups=changed)
@@ -77,7 +79,7 @@ def remove_token(config: UserConfig, user: str, name: str) -> UserConfig:
     return replace(
         config,
         users={**config.users, user: replace(owner, tokens=_without(owner.tokens, name))},
-        grants=frozenset(g for g in config.grants if g.who != f"{user}!{name}"),
+        grants=frozenset(g for g in config.grants if g.grantee != f"{user}!{name}"),
     )
 
 
@@ -97,7 +99,7 @@ def remove_group(config: UserConfig, name: str) -> UserConfig:
     return replace(
         config,
         groups=_without(config.groups, name),
-        grants=frozenset(g for g in config.grants if g.who != f"@{name}"),
+        grants=frozenset(g for g in config.grants if g.grantee != f"@{name}"),
     )
 
 
@@ -111,12 +113,12 @@ def put_role(
     config: UserConfig, name: str, privileges: Iterable[str], *, new: bool, append: bool = False
 ) -> UserConfig:
     """Create a role or replace its privileges. With ``append``, the role also keeps its current ones."""
-    wanted = frozenset(privileges)
-    for privilege in sorted(wanted - PRIVILEGES):
-        near = ", ".join(difflib.get_close_matches(privilege, PRIVILEGES, 3, 0.75))
-        meant = f"did you mean {near}?" if near else "'pveum role list' shows all"
-        meant = f"; {_OBSOLETE_PRIVILEGES.get(privilege, meant)}"
-        raise ParameterError({"privs": f"invalid privilege '{privilege}'{meant}"})
+    requested = frozenset(privileges)
+    for privilege in sorted(requested - PRIVILEGES):
+        similar = ", ".join(difflib.get_close_matches(privilege, PRIVILEGES, 3, 0.75))
+        hint = f"did you mean {similar}?" if similar else "'pveum role list' shows all"
+        hint = f"; {_OBSOLETE_PRIVILEGES.get(privilege, hint)}"
+        raise ParameterError({"privs": f"invalid privilege '{privilege}'{hint}"})
     if name in BUILT_IN:
         raise Conflict(f"role '{name}' is built in and can't be changed; create your own role")
     if new and name in config.roles:
@@ -124,8 +126,8 @@ def put_role(
     role = Role() if new else config.roles.get(name)
     if role is None:
         raise KvorumError(f"role '{name}' does not exist")
-    held = role.privileges | wanted if append else wanted
-    return replace(config, roles={**config.roles, name: replace(role, privileges=held)})
+    new_privileges = role.privileges | requested if append else requested
+    return replace(config, roles={**config.roles, name: replace(role, privileges=new_privileges)})
 
 
 def remove_role(config: UserConfig, name: str) -> UserConfig:
@@ -139,23 +141,23 @@ def remove_role(config: UserConfig, name: str) -> UserConfig:
 
 
 def grant_roles(
-    config: UserConfig, path: str, whos: Iterable[str], roles: Iterable[str], *, propagate: bool
+    config: UserConfig, path: str, grantees: Iterable[str], roles: Iterable[str], *, propagate: bool
 ) -> UserConfig:
     """Grant roles on a path to users, tokens and ``@groups``."""
-    given = frozenset(Grant(path, who, role, propagate) for who in whos for role in roles)
-    known = all_roles(config)
-    for grant in sorted(given):
-        if grant.role not in known:
+    new_grants = frozenset(Grant(path, grantee, role, propagate) for grantee in grantees for role in roles)
+    existing_roles = all_roles(config)
+    for grant in sorted(new_grants):
+        if grant.role not in existing_roles:
             raise ParameterError({"roles": f"role '{grant.role}' does not exist"})
-        _require_grantee(config, grant.who)
-    other = frozenset(replace(grant, propagate=not propagate) for grant in given)
-    return replace(config, grants=(config.grants - other) | given)
+        _require_grantee(config, grant.grantee)
+    opposite = frozenset(replace(grant, propagate=not propagate) for grant in new_grants)
+    return replace(config, grants=(config.grants - opposite) | new_grants)
 
 
-def revoke_roles(config: UserConfig, path: str, whos: Iterable[str], roles: Iterable[str]) -> UserConfig:
+def revoke_roles(config: UserConfig, path: str, grantees: Iterable[str], roles: Iterable[str]) -> UserConfig:
     """Revoke roles on a path."""
-    pairs = frozenset((who, role) for who in whos for role in roles)
-    grants = frozenset(g for g in config.grants if g.path != path or (g.who, g.role) not in pairs)
+    pairs = frozenset((grantee, role) for grantee in grantees for role in roles)
+    grants = frozenset(g for g in config.grants if g.path != path or (g.grantee, g.role) not in pairs)
     return replace(config, grants=grants)
 
 
@@ -182,15 +184,17 @@ def add_members(
     """
     pool, added = require_pool(config, name), frozenset(vms)
     pools = dict(config.pools)
-    for other, held in config.pools.items():
-        both = held.vms & added
-        if other == name and both:
-            raise Conflict(f"VM {min(both)} is already a pool member")
-        if both and not move:
-            raise Conflict(f"VM {min(both)} already belongs to pool '{other}'; use allow-move to move it")
-        pools[other] = replace(held, vms=held.vms - added)
-    if twice := sorted(pool.storages & frozenset(storages)):
-        raise Conflict(f"storage '{twice[0]}' is already a pool member")
+    for other_name, other_pool in config.pools.items():
+        overlap = other_pool.vms & added
+        if other_name == name and overlap:
+            raise Conflict(f"VM {min(overlap)} is already a pool member")
+        if overlap and not move:
+            raise Conflict(
+                f"VM {min(overlap)} already belongs to pool '{other_name}'; use allow-move to move it"
+            )
+        pools[other_name] = replace(other_pool, vms=other_pool.vms - added)
+    if duplicates := sorted(pool.storages & frozenset(storages)):
+        raise Conflict(f"storage '{duplicates[0]}' is already a pool member")
     pools[name] = replace(pool, vms=pool.vms | added, storages=pool.storages | frozenset(storages))
     return replace(config, pools=pools)
 
@@ -221,7 +225,9 @@ def rights_on_guest(config: UserConfig, vmid: int) -> list[str]:
 
     Examples are "joe@pve has PVEVMUser" and "it is in pool 'web'".
     """
-    grants = [f"{grant.who} has {grant.role}" for grant in sorted(config.grants) if _is_on_guest(grant, vmid)]
+    grants = [
+        f"{grant.grantee} has {grant.role}" for grant in sorted(config.grants) if _is_on_guest(grant, vmid)
+    ]
     return grants + [
         f"it is in pool '{name}'" for name, pool in sorted(config.pools.items()) if vmid in pool.vms
     ]
@@ -262,18 +268,18 @@ def require_pool(config: UserConfig, name: str) -> Pool:
     return _require_entry(config.pools, name, f"pool '{name}' does not exist")
 
 
-def _require_entry(table: Mapping[str, T], name: str, sentence: str) -> T:
-    found = table.get(name)
-    if found is None:
-        raise KvorumError(sentence)
-    return found
+def _require_entry(table: Mapping[str, T], name: str, message: str) -> T:
+    entry = table.get(name)
+    if entry is None:
+        raise KvorumError(message)
+    return entry
 
 
-def _require_grantee(config: UserConfig, who: str) -> None:
-    user, _, token = who.partition("!")
-    if who.startswith("@"):
-        if who[1:] not in config.groups:
-            raise ParameterError({"groups": f"group '{who[1:]}' does not exist"})
+def _require_grantee(config: UserConfig, grantee: str) -> None:
+    user, _, token = grantee.partition("!")
+    if grantee.startswith("@"):
+        if grantee[1:] not in config.groups:
+            raise ParameterError({"groups": f"group '{grantee[1:]}' does not exist"})
     elif token:
         require_token(config, user, token)
     elif user not in config.users:

@@ -32,7 +32,7 @@ class Keys:
         self._private = Memo(signing.private_key)
         self._public = Memo(_public_keys)
         self._tokens = Memo(_token_secrets)
-        self._ended = Memo(sessions.read)
+        self._logout_times = Memo(sessions.read)
 
     @property
     def private(self) -> rsa.RSAPrivateKey:
@@ -65,8 +65,8 @@ class Keys:
 
         Callers use this to detect a key change.
         """
-        present, previous = self._store.read(PUBLIC), self._store.read(PREVIOUS)
-        return (present.data if present else b"", previous.data if previous else b"")
+        current, previous = self._store.read(PUBLIC), self._store.read(PREVIOUS)
+        return (current.data if current else b"", previous.data if previous else b"")
 
     @property
     def public(self) -> tuple[rsa.RSAPublicKey, ...]:
@@ -83,12 +83,12 @@ class Keys:
     @property
     def logout_times(self) -> Mapping[str, int]:
         """The Unix time at which each user was last logged out everywhere. Older tickets are invalid."""
-        return self._ended.of(self._store.read(sessions.FILE))
+        return self._logout_times.of(self._store.read(sessions.FILE))
 
     def may_call(self, node: str, call: NodeCall) -> bool:
         """Returns whether ``node`` may make this call.
 
-        In general, only cluster members may (see ``listed``).
+        Only cluster members may call. The module ``listed`` describes the one exception.
         """
         return may_call(self._store, node, call)
 

@@ -10,7 +10,7 @@ from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
 
 _CONFIGURATION = "corosync.conf"
-_ASKED_BY_OLD_NAME = ("GET", "/kvorum/cluster/configuration")
+_CALL_OF_RENAMED_NODE = ("GET", "/kvorum/cluster/configuration")
 """The call with which a renamed node learns its new name.
 
 The renamed node signs this call with its old name, which the cluster no longer lists. So this one call is
@@ -20,7 +20,7 @@ accepted from unlisted nodes too.
 
 def may_call(store: Store, node: str, call: NodeCall) -> bool:
     """Returns whether the cluster accepts this call from ``node``."""
-    return (call.verb, call.path) == _ASKED_BY_OLD_NAME or is_listed(store, node)
+    return (call.verb, call.path) == _CALL_OF_RENAMED_NODE or is_listed(store, node)
 
 
 def is_listed(store: Store, node: str) -> bool:

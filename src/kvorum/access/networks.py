@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 
-SITE_BITS = 64
+IPV6_PREFIX_LENGTH = 64
 
 
 def network_of(address: str) -> str:
@@ -20,4 +20,4 @@ def network_of(address: str) -> str:
         return str(parsed)
     if parsed.ipv4_mapped is not None:
         return str(parsed.ipv4_mapped)
-    return str(ipaddress.ip_network((parsed, SITE_BITS), strict=False))
+    return str(ipaddress.ip_network((parsed, IPV6_PREFIX_LENGTH), strict=False))

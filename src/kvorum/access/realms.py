@@ -20,8 +20,8 @@ FAILURE = "authentication failure"
 """The error message for both a wrong user name and a wrong password."""
 
 PAM_TIMEOUT_S = 20.0
-_PAM_AT_ONCE = 4
-_HASHES_AT_ONCE = 2
+_MAX_PARALLEL_PAM_CHECKS = 4
+_MAX_PARALLEL_HASHES = 2
 HASH_MEMORY_KIB = 64 << 10
 """The memory cost of an argon2id hash.
 
@@ -32,9 +32,9 @@ PAM_SERVICE = "kvorum"
 """Our PAM service. The package installs it as /etc/pam.d/kvorum."""
 
 
-def pam_service(configured: Path = Path("/etc/pam.d")) -> str:
+def pam_service(pam_directory: Path = Path("/etc/pam.d")) -> str:
     """Returns the PAM service to use: our own if the package installed it, else ``login``."""
-    return PAM_SERVICE if (configured / PAM_SERVICE).is_file() else "login"
+    return PAM_SERVICE if (pam_directory / PAM_SERVICE).is_file() else "login"
 
 
 class Realm(ABC):
@@ -71,7 +71,7 @@ class PamRealm(Realm):
     def __init__(self, service: str | None = None) -> None:
         super().__init__("pam", "Linux PAM standard authentication")
         self._service = service or pam_service()
-        self._at_once = asyncio.Semaphore(_PAM_AT_ONCE)
+        self._semaphore = asyncio.Semaphore(_MAX_PARALLEL_PAM_CHECKS)
 
     @property
     def type(self) -> str:
@@ -84,15 +84,15 @@ class PamRealm(Realm):
             # A thread can't be killed, so it holds the semaphore until it ends, even after the timeout. This
             # limits how many threads a hanging PAM module can block.
             async with asyncio.timeout(PAM_TIMEOUT_S):
-                await self._at_once.acquire()
+                await self._semaphore.acquire()
                 call = asyncio.get_running_loop().run_in_executor(
                     None, _pam_authenticate, user, password, self._service
                 )
-                call.add_done_callback(lambda _: self._at_once.release())
-                fine = await asyncio.shield(call)
+                call.add_done_callback(lambda _: self._semaphore.release())
+                is_valid = await asyncio.shield(call)
         except TimeoutError:
             raise DeadlineExceeded(f"PAM did not answer within {PAM_TIMEOUT_S:.0f} s") from None
-        if not fine:
+        if not is_valid:
             raise AuthenticationError(FAILURE)
 
     async def change_password(self, user: str, password: str, who: str) -> None:
@@ -112,7 +112,7 @@ class PamRealm(Realm):
                     env={"PATH": "/usr/sbin:/sbin:/usr/bin"},
                 )
                 try:
-                    _, said = await process.communicate(f"{user}:{password}\n".encode())
+                    _, stderr = await process.communicate(f"{user}:{password}\n".encode())
                 finally:
                     if process.returncode is None:
                         process.kill()
@@ -122,7 +122,7 @@ class PamRealm(Realm):
         except OSError as error:
             raise KvorumError(f"can't set the system password: chpasswd: {error.strerror}") from None
         if process.returncode:
-            cause = said.decode("utf-8", "replace").replace(password, "…").strip().splitlines()
+            cause = stderr.decode("utf-8", "replace").replace(password, "…").strip().splitlines()
             raise KvorumError(
                 f"the password of '{user}' was not set: {cause[-1] if cause else 'chpasswd failed'}"
             )
@@ -140,7 +140,7 @@ class PveRealm(Realm):
     def __init__(self, store: Store) -> None:
         super().__init__("pve", "Kvorum authentication server")
         self._store = store
-        self._at_once = asyncio.Semaphore(_HASHES_AT_ONCE)
+        self._semaphore = asyncio.Semaphore(_MAX_PARALLEL_HASHES)
 
     @property
     def type(self) -> str:
@@ -148,20 +148,20 @@ class PveRealm(Realm):
 
     async def check(self, user: str, password: str) -> None:
         file = self._store.read(SHADOW)
-        kept = Shadow.parse(file.text if file is not None else "").secrets.get(user)
-        async with self._at_once:  # each hash needs 64 MiB
-            fine = await asyncio.to_thread(verify_password, kept or _dummy_hash(), password)
-        if not fine or kept is None:
+        password_hash = Shadow.parse(file.text if file is not None else "").secrets.get(user)
+        async with self._semaphore:  # each hash needs 64 MiB
+            is_valid = await asyncio.to_thread(verify_password, password_hash or _dummy_hash(), password)
+        if not is_valid or password_hash is None:
             raise AuthenticationError(FAILURE)
 
     async def change_password(self, user: str, password: str, who: str) -> None:
-        async with self._at_once:
-            kept = await asyncio.to_thread(hash_password, password)
+        async with self._semaphore:
+            password_hash = await asyncio.to_thread(hash_password, password)
 
         def edit(draft: Draft) -> None:
             if f"{user}@{self.name}" not in draft.users.users:
                 raise KvorumError(f"no such user ('{user}@{self.name}')")
-            draft.passwords = draft.passwords.put(user, kept)
+            draft.passwords = draft.passwords.put(user, password_hash)
 
         await change(self._store, edit, who=who)
 
@@ -173,13 +173,13 @@ def hash_password(password: str) -> str:
     return PasswordHasher(memory_cost=HASH_MEMORY_KIB).hash(password.encode("utf-8", "surrogatepass"))
 
 
-def verify_password(kept: str, password: str) -> bool:
-    """Returns whether ``password`` matches the hash ``kept``. A hash that is not argon2 never matches."""
+def verify_password(password_hash: str, password: str) -> bool:
+    """Returns whether ``password`` matches ``password_hash``. A hash that is not argon2 never matches."""
     from argon2 import PasswordHasher
     from argon2.exceptions import Argon2Error, InvalidHashError
 
     try:
-        return PasswordHasher().verify(kept, password.encode("utf-8", "surrogatepass"))
+        return PasswordHasher().verify(password_hash, password.encode("utf-8", "surrogatepass"))
     except (Argon2Error, InvalidHashError):
         return False
 
@@ -206,8 +206,8 @@ class GeneratedPassword(Realm):
         return "pam"
 
     async def check(self, user: str, password: str) -> None:
-        same = hmac.compare_digest(password.encode("utf-8", "replace"), self._password.encode())
-        if not (same and user == self._user):
+        matches = hmac.compare_digest(password.encode("utf-8", "replace"), self._password.encode())
+        if not (matches and user == self._user):
             raise AuthenticationError(FAILURE)
 
 
@@ -248,15 +248,15 @@ class Realms:
 
         Raises the same errors as ``Realm.check``, and ``AuthenticationError`` for an unknown realm.
         """
-        user, _, realm = user_at_realm.rpartition("@")
-        found = self._realms.get(realm) or self._find(realm)
-        if found is None or not user:
+        user, _, realm_name = user_at_realm.rpartition("@")
+        realm = self._realms.get(realm_name) or self._find(realm_name)
+        if realm is None or not user:
             raise AuthenticationError(FAILURE)
-        await found.check(user, password)
+        await realm.check(user, password)
 
     def get(self, name: str) -> Realm:
         """Returns a realm. Raises ``KvorumError`` if it is unknown or can't check passwords."""
-        found = self._realms.get(name) or self._find(name)
-        if found is None:
+        realm = self._realms.get(name) or self._find(name)
+        if realm is None:
             raise KvorumError(f"realm '{name}' does not exist, or can't check passwords")
-        return found
+        return realm

@@ -21,7 +21,7 @@ from kvorum.store import Store
 log = logging.getLogger(__name__)
 
 FAILURE = "authentication failure"
-WINDOW = 1
+TOLERATED_STEPS = 1
 """The tolerated clock difference between a TOTP generator and this node, in time steps (usually 30 s)."""
 FAILURES_UNTIL_LOCKED = 8
 RECOVERY_KEYS = 10
@@ -36,7 +36,7 @@ class SecondFactor:
         self._store = store
         self._clock = clock
         self._failures: dict[str, int] = {}
-        self._used: dict[tuple[str, str], int] = {}
+        self._last_steps: dict[tuple[str, str], int] = {}
         self._answered: set[str] = set()
         """The challenges that security keys have answered on this node."""
 
@@ -49,19 +49,19 @@ class SecondFactor:
         factors = read_factors(self._store).of(user)
         if not factors.is_required:
             return None
-        asked: dict[str, object] = {"totp": any(f.enable for f in factors.totp) and not factors.locked}
-        if left := factors.recovery_left:
-            asked["recovery"] = "low" if left <= _LOW_RECOVERY_KEYS else "available"
+        challenge: dict[str, object] = {"totp": any(f.enable for f in factors.totp) and not factors.locked}
+        if unused := factors.recovery_left:
+            challenge["recovery"] = "low" if unused <= _LOW_RECOVERY_KEYS else "available"
         party = RelyingParty.of(self._store) if factors.webauthn else None
         if party is not None and (options := request_options(party, factors.webauthn)) is not None:
-            asked["webauthn"] = options
-        return json.dumps(asked, separators=(",", ":"))
+            challenge["webauthn"] = options
+        return json.dumps(challenge, separators=(",", ":"))
 
-    async def check(self, user: str, kind: str, answer: str, asked: str = "") -> None:
+    async def check(self, user: str, kind: str, answer: str, login_challenge: str = "") -> None:
         """Verify the answer for a second factor, and record that the answer was used.
 
-        ``kind`` is ``totp``, ``webauthn`` or ``recovery``. ``asked`` is the challenge that was issued for
-        this login. A wrong answer raises ``AuthenticationError``.
+        ``kind`` is ``totp``, ``webauthn`` or ``recovery``. ``login_challenge`` is the challenge that was
+        issued for this login. A wrong answer raises ``AuthenticationError``.
 
         Used answers are recorded in tfa.cfg, so that no node accepts them again. Without quorum, tfa.cfg
         can't be written, and the result depends on ``kind``:
@@ -70,62 +70,62 @@ class SecondFactor:
         - A TOTP code or a security key's answer is accepted. Only this node remembers that it was used.
         """
         factors = read_factors(self._store).of(user)
-        after = self._with_answer_used(user, factors, kind, answer, asked)
-        if after is None:
+        updated = self._with_answer_used(user, factors, kind, answer, login_challenge)
+        if updated is None:
             await self._count_failure(user, kind)
             raise AuthenticationError(FAILURE)
         self._failures.pop(user, None)
 
-        def note(draft: Draft) -> None:
-            again = self._with_answer_used(user, draft.factors.of(user), kind, answer, asked)
-            if again is None:
+        def record_use(draft: Draft) -> None:
+            rechecked = self._with_answer_used(user, draft.factors.of(user), kind, answer, login_challenge)
+            if rechecked is None:
                 raise AuthenticationError(FAILURE)
-            draft.factors = draft.factors.put(user, again)
+            draft.factors = draft.factors.put(user, rechecked)
 
         try:
-            await change(self._store, note, who=user)
+            await change(self._store, record_use, who=user)
         except NoQuorum:
             if kind == "recovery":
                 raise
-        self._remember(user, after)
+        self._remember(user, updated)
 
     def _with_answer_used(
-        self, user: str, factors: UserFactors, kind: str, answer: str, asked: str
+        self, user: str, factors: UserFactors, kind: str, answer: str, login_challenge: str
     ) -> UserFactors | None:
         """Returns the user's factors with this answer marked as used, or ``None`` if the answer is wrong."""
         if kind == "recovery":
             return _with_recovery_used(factors, answer)
         if kind == "webauthn":
-            return self._with_key_used(factors, answer, asked)
+            return self._with_key_used(factors, answer, login_challenge)
         if kind != "totp" or factors.locked:
             return None
         for index, factor in enumerate(factors.totp):
-            last = max(factor.last_count, self._used.get((user, factor.id), 0))
-            count = matching_time_step(factor, answer, self._clock(), last) if factor.enable else None
-            if count is not None:
-                changed = replace(factor, last_count=count)
+            last_step = max(factor.last_count, self._last_steps.get((user, factor.id), 0))
+            step = matching_time_step(factor, answer, self._clock(), last_step) if factor.enable else None
+            if step is not None:
+                changed = replace(factor, last_count=step)
                 return replace(factors, totp=(*factors.totp[:index], changed, *factors.totp[index + 1 :]))
         return None
 
-    def _with_key_used(self, factors: UserFactors, answer: str, asked: str) -> UserFactors | None:
+    def _with_key_used(self, factors: UserFactors, answer: str, login_challenge: str) -> UserFactors | None:
         party = RelyingParty.of(self._store)
-        challenge = _challenge_for_keys(asked)
+        challenge = _challenge_for_keys(login_challenge)
         if party is None or challenge is None or challenge in self._answered:
             return None
-        used = verify_assertion(party, factors.webauthn, challenge, answer)
-        if used is None:
+        used_key = verify_assertion(party, factors.webauthn, challenge, answer)
+        if used_key is None:
             return None
-        keys = tuple(used if key.id == used.id else key for key in factors.webauthn)
+        keys = tuple(used_key if key.id == used_key.id else key for key in factors.webauthn)
         return replace(factors, webauthn=keys)
 
     def _remember(self, user: str, factors: UserFactors) -> None:
-        if len(self._used) > _MAX_REMEMBERED:
-            self._used.clear()
+        if len(self._last_steps) > _MAX_REMEMBERED:
+            self._last_steps.clear()
         if len(self._answered) > _MAX_REMEMBERED:
             self._answered.clear()
         self._answered.update(challenge for key in factors.webauthn for challenge in key.answered)
         for factor in factors.totp:
-            self._used[user, factor.id] = factor.last_count
+            self._last_steps[user, factor.id] = factor.last_count
 
     async def _count_failure(self, user: str, kind: str) -> None:
         """Count a wrong TOTP code, and lock the user's one-time passwords after too many in a row."""
@@ -150,28 +150,28 @@ class SecondFactor:
             self._failures[user] = failures
 
 
-def _challenge_for_keys(asked: str) -> str | None:
-    """Returns the WebAuthn part of the second-factor challenge ``asked``, or ``None`` if there is none."""
+def _challenge_for_keys(login_challenge: str) -> str | None:
+    """Returns the WebAuthn part of ``login_challenge``, or ``None`` if there is none."""
     try:
-        challenge = json.loads(asked)["webauthn"]["publicKey"]["challenge"]
+        challenge = json.loads(login_challenge)["webauthn"]["publicKey"]["challenge"]
     except (ValueError, LookupError, TypeError):
         return None
     return str(challenge)
 
 
-def matching_time_step(factor: TotpFactor, answer: str, now: float, last: int) -> int | None:
+def matching_time_step(factor: TotpFactor, answer: str, now: float, last_step: int) -> int | None:
     """Returns the TOTP time step for which ``answer`` is the right code.
 
-    ``last`` is the step of the last accepted code, and only later steps can match. Returns ``None`` if no
-    step matches.
+    ``last_step`` is the step of the last accepted code, and only later steps can match. Returns ``None`` if
+    no step matches.
     """
     generator = read_uri(factor.uri)
     if generator is None or not answer.isascii() or not answer.isdigit():
         return None
-    present = int(now) // generator.interval
-    for count in range(present - WINDOW, present + WINDOW + 1):
-        if count > last and hmac.compare_digest(generator.generate_otp(count), answer):
-            return count
+    current = int(now) // generator.interval
+    for step in range(current - TOLERATED_STEPS, current + TOLERATED_STEPS + 1):
+        if step > last_step and hmac.compare_digest(generator.generate_otp(step), answer):
+            return step
     return None
 
 
@@ -192,8 +192,8 @@ def read_uri(uri: str) -> pyotp.TOTP | None:
 
 def make_recovery(now: float) -> tuple[Recovery, tuple[str, ...]]:
     """Generate recovery keys. Returns their hashes for tfa.cfg, and the plain keys to show the user once."""
-    shown = tuple("-".join(secrets.token_hex(2) for _ in range(4)) for _ in range(RECOVERY_KEYS))
-    return Recovery(int(now), tuple(_hash(key) for key in shown)), shown
+    keys = tuple("-".join(secrets.token_hex(2) for _ in range(4)) for _ in range(RECOVERY_KEYS))
+    return Recovery(int(now), tuple(_hash(key) for key in keys)), keys
 
 
 def _with_recovery_used(factors: UserFactors, answer: str) -> UserFactors | None:
@@ -203,9 +203,9 @@ def _with_recovery_used(factors: UserFactors, answer: str) -> UserFactors | None
     """
     if factors.recovery is None:
         return None
-    given = _hash(answer.strip().lower())
-    for index, kept in enumerate(factors.recovery.entries):
-        if kept is not None and hmac.compare_digest(kept, given):
+    answer_hash = _hash(answer.strip().lower())
+    for index, key_hash in enumerate(factors.recovery.entries):
+        if key_hash is not None and hmac.compare_digest(key_hash, answer_hash):
             entries = (*factors.recovery.entries[:index], None, *factors.recovery.entries[index + 1 :])
             return replace(factors, recovery=replace(factors.recovery, entries=entries), locked=False)
     return None

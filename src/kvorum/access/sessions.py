@@ -35,9 +35,10 @@ async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file, now = store.read(FILE), int(clock())
         oldest = now - TICKET_LIFETIME_S - 2 * CLOCK_TOLERANCE_S
-        entries = {name: ended for name, ended in read(file).items() if ended > oldest}
+        entries = {name: ended_at for name, ended_at in read(file).items() if ended_at > oldest}
         for user in users:
-            # Keep the later time from a node whose clock is slightly ahead. Lowering it would revive tickets.
+            # A node whose clock is slightly ahead may have recorded a later time. Lowering that time would
+            # make ended tickets valid again.
             if not now < entries.get(user, 0) <= now + CLOCK_TOLERANCE_S:
                 entries[user] = now
         text = json.dumps(entries, indent=1, sort_keys=True) + "\n"

@@ -48,42 +48,42 @@ def public_key(pem: bytes) -> rsa.RSAPublicKey:
     return key
 
 
-def sign(key: rsa.RSAPrivateKey, text: str, about: str = "") -> str:
+def sign(key: rsa.RSAPrivateKey, text: str, context: str = "") -> str:
     """Returns ``text`` with its signature, as ``TEXT::BASE64``.
 
-    ``about`` is additional context, such as a user id. It is signed together with the text, but does not
+    ``context`` is an extra value, such as a user id. It is signed together with the text, but does not
     appear in the result. So the verifier must pass the same value to ``verified``.
     """
-    return f"{text}::{base64.b64encode(signature(key, text, about)).decode()}"
+    return f"{text}::{base64.b64encode(signature(key, text, context)).decode()}"
 
 
-def signature(key: rsa.RSAPrivateKey, text: str, about: str = "") -> bytes:
+def signature(key: rsa.RSAPrivateKey, text: str, context: str = "") -> bytes:
     """Returns the raw signature of ``text``, for tickets that don't use the ``TEXT::BASE64`` form."""
-    return key.sign(_signed(text, about), padding.PKCS1v15(), hashes.SHA256())
+    return key.sign(_message(text, context), padding.PKCS1v15(), hashes.SHA256())
 
 
-def _signed(text: str, about: str) -> bytes:
-    whole = f"{text}\0{about}" if about else text
-    return whole.encode("utf-8", "surrogatepass")
+def _message(text: str, context: str) -> bytes:
+    message = f"{text}\0{context}" if context else text
+    return message.encode("utf-8", "surrogatepass")
 
 
-def verified(keys: Sequence[rsa.RSAPublicKey], signed: str, about: str = "") -> str | None:
+def verified(keys: Sequence[rsa.RSAPublicKey], signed: str, context: str = "") -> str | None:
     """Returns the text of a signed statement if one of the keys has signed it, else ``None``."""
     text, separator, encoded = signed.rpartition("::")
     if not separator:
         return None
     try:
-        made = base64.b64decode(encoded, validate=True)
+        raw_signature = base64.b64decode(encoded, validate=True)
     except (binascii.Error, ValueError):
         return None
-    return text if signed_by(keys, made, text, about) else None
+    return text if signed_by(keys, raw_signature, text, context) else None
 
 
-def signed_by(keys: Sequence[rsa.RSAPublicKey], signature: bytes, text: str, about: str = "") -> bool:
+def signed_by(keys: Sequence[rsa.RSAPublicKey], signature: bytes, text: str, context: str = "") -> bool:
     """Returns whether one of the keys has made this signature."""
     for key in keys:
         try:
-            key.verify(signature, _signed(text, about), padding.PKCS1v15(), hashes.SHA256())
+            key.verify(signature, _message(text, context), padding.PKCS1v15(), hashes.SHA256())
         except InvalidSignature:
             continue
         return True

@@ -27,15 +27,15 @@ LONGEST_DELAY_S = 10.0
 FORGET_AFTER_S = 900.0
 MAX_ENTRIES = 10_000
 MAX_WAITING = 8
-MAX_WAITING_IN_ALL = 256
-FAILURES_AS_ONE = 16
+MAX_WAITING_TOTAL = 256
+USER_FAILURES_DIVISOR = 16
 """A user's failed logins from all addresses are divided by this number when the delay is computed.
 
 For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
 """
 
 
-_EVERYWHERE = "everywhere"
+_ALL_ADDRESSES = "everywhere"
 
 
 def delay_s(failures: int) -> float:
@@ -46,9 +46,9 @@ def delay_s(failures: int) -> float:
 @dataclass(slots=True)
 class _Entry:
     failures: int = 0
-    last: float = 0.0
+    last_failure: float = 0.0
     waiting: int = 0
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Throttle:
@@ -70,30 +70,30 @@ class Throttle:
 
         Raises ``AuthenticationError`` at once if too many attempts are waiting.
         """
-        entry, everywhere = self._entry(network_of(address), user), self._entry(_EVERYWHERE, user)
-        if entry.waiting >= MAX_WAITING or self._waiting >= MAX_WAITING_IN_ALL:
+        entry, user_total = self._entry(network_of(address), user), self._entry(_ALL_ADDRESSES, user)
+        if entry.waiting >= MAX_WAITING or self._waiting >= MAX_WAITING_TOTAL:
             raise AuthenticationError("too many login attempts at the same time; wait, then try again")
         entry.waiting += 1
-        everywhere.waiting += 1
+        user_total.waiting += 1
         self._waiting += 1
         try:
-            async with entry.turn:
-                for each in (entry, everywhere):
-                    if self._monotonic() - each.last > FORGET_AFTER_S:
-                        each.failures = 0
-                longer = max(entry.failures, everywhere.failures // FAILURES_AS_ONE)
-                await asyncio.sleep(delay_s(longer) * self._scale)
+            async with entry.lock:
+                for counter in (entry, user_total):
+                    if self._monotonic() - counter.last_failure > FORGET_AFTER_S:
+                        counter.failures = 0
+                failures = max(entry.failures, user_total.failures // USER_FAILURES_DIVISOR)
+                await asyncio.sleep(delay_s(failures) * self._scale)
                 try:
                     yield
                 except AuthenticationError:
-                    for each in (entry, everywhere):
-                        each.failures += 1
-                        each.last = self._monotonic()
+                    for counter in (entry, user_total):
+                        counter.failures += 1
+                        counter.last_failure = self._monotonic()
                     raise
                 entry.failures = 0
         finally:
             entry.waiting -= 1
-            everywhere.waiting -= 1
+            user_total.waiting -= 1
             self._waiting -= 1
 
     def _entry(self, address: str, user: str) -> _Entry:
@@ -102,12 +102,12 @@ class Throttle:
         if entry is None:
             entry = self._entries[key] = _Entry()
             if len(self._entries) > MAX_ENTRIES:
-                self._forget_one()
+                self._evict_oldest()
         else:
             self._entries.move_to_end(key)
         return entry
 
-    def _forget_one(self) -> None:
+    def _evict_oldest(self) -> None:
         """Drop the least recently used failure counter. Counters with waiting login attempts are skipped."""
         for key, entry in self._entries.items():
             if not entry.waiting:

@@ -5,7 +5,7 @@
     PVEVNC:HEXTIME::SIGNATURE             a console of one object for one user, for 40 seconds
     pvespiceproxy:HEXTIME:VMID:NODE:SESSION:SIGNATURE   a guest's SPICE session, for 40 seconds
     node:FROM:TO:CALL:HEXTIME::SIGNATURE  one call from a node's root daemon, for a minute
-    parameters:NUMBER::SIGNATURE          the parameters of that call, once
+    parameters:NONCE::SIGNATURE           the parameters of that call, once
 
 ``CHALLENGE`` is percent-encoded JSON. Some signatures also cover values that don't appear in the ticket's
 text. A challenge ticket's signature covers the user. A console ticket's signature covers the user and the ACL
@@ -13,7 +13,7 @@ path of the node or guest.
 
 A node's ticket is valid for only one HTTP verb and path on one target node. So a compromised pveproxy can't
 use the tickets that pass through it for other calls. The call's parameters have a separate signature, which
-also covers the ticket and a nonce (``NUMBER``). So the parameters can't be replaced or replayed.
+also covers the ticket and a nonce. So the parameters can't be replaced or replayed.
 
 A SPICE client sends its ticket in place of a host name. Clients convert host names to lower case, and GLib
 limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive. The
@@ -46,7 +46,7 @@ NODE_TICKET_LIFETIME_S = 60
 NODE_TICKET_MAX_VALIDITY_S = NODE_TICKET_LIFETIME_S + 2 * CLOCK_TOLERANCE_S
 """The longest time for which a node's ticket can be valid, including the tolerated clock skew."""
 CHALLENGE_LIFETIME_S = 300
-_CHALLENGE = "PVE:!tfa!"
+_CHALLENGE_PREFIX = "PVE:!tfa!"
 CONSOLE_TICKET_LIFETIME_S = 40
 _SPICE = re.compile(
     rf"({PREFIX}:([0-9a-f]{{8,12}}):(\d{{1,9}}):([a-z0-9-]{{1,63}}):([0-9a-f]{{16}})):([a-z2-7]{{1,900}})"
@@ -89,16 +89,16 @@ def challenge_ticket(key: rsa.RSAPrivateKey, user: str, challenge: str, now: flo
 
     This ticket gives no access to the API.
     """
-    return sign(key, f"{_CHALLENGE}{quote(challenge, safe='')}:{stamp(now)}", user)
+    return sign(key, f"{_CHALLENGE_PREFIX}{quote(challenge, safe='')}:{stamp(now)}", user)
 
 
 def challenge_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, now: float) -> str | None:
     """Returns the challenge in a user's challenge ticket, or ``None`` if the ticket is invalid or expired."""
     statement = verified(keys, ticket, user) or ""
     prefix, _, issued = statement.rpartition(":")
-    if not prefix.startswith(_CHALLENGE) or not _is_fresh(issued, now, CHALLENGE_LIFETIME_S):
+    if not prefix.startswith(_CHALLENGE_PREFIX) or not _is_fresh(issued, now, CHALLENGE_LIFETIME_S):
         return None
-    return unquote(prefix.removeprefix(_CHALLENGE))
+    return unquote(prefix.removeprefix(_CHALLENGE_PREFIX))
 
 
 def console_ticket(key: rsa.RSAPrivateKey, user: str, path: str, now: float) -> str:
@@ -133,16 +133,18 @@ def spice_ticket(key: rsa.RSAPrivateKey, ticket: SpiceTicket, now: float) -> str
 
 def spice_ticket_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -> SpiceTicket | None:
     """Returns the content of a SPICE ticket, or ``None`` if it is invalid or expired."""
-    found = _SPICE.fullmatch(ticket.lower())
-    if found is None:
+    match = _SPICE.fullmatch(ticket.lower())
+    if match is None:
         return None
-    text, issued, vmid, node, session, encoded = found.groups()
+    text, issued, vmid, node, session, encoded = match.groups()
     try:
-        signed = base64.b32decode(encoded.upper() + "=" * (-len(encoded) % 8))
+        raw_signature = base64.b32decode(encoded.upper() + "=" * (-len(encoded) % 8))
     except binascii.Error:
         return None
-    fresh = _is_fresh(issued, now, CONSOLE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S)
-    return SpiceTicket(int(vmid), node, session) if fresh and signed_by(keys, signed, text) else None
+    is_fresh = _is_fresh(issued, now, CONSOLE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S)
+    return (
+        SpiceTicket(int(vmid), node, session) if is_fresh and signed_by(keys, raw_signature, text) else None
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,27 +168,26 @@ def node_ticket(key: rsa.RSAPrivateKey, node: str, call: NodeCall, now: float) -
 
 
 def parameters_signature(
-    key: rsa.RSAPrivateKey, ticket: str, parameters: Sequence[tuple[str, str]], number: str
+    key: rsa.RSAPrivateKey, ticket: str, parameters: Sequence[tuple[str, str]], nonce: str
 ) -> str:
     """Returns a signature for the parameters of a call to another node.
 
-    ``ticket`` is the node's ticket for that call. ``number`` is a nonce, which lets the receiver detect a
-    replay.
+    ``ticket`` is the node's ticket for that call. ``nonce`` lets the receiver detect a replay.
     """
-    return sign(key, f"parameters:{number}", f"{ticket}\0{_digest(parameters)}")
+    return sign(key, f"parameters:{nonce}", f"{ticket}\0{_digest(parameters)}")
 
 
 def verified_nonce(
-    keys: Sequence[rsa.RSAPublicKey], word: str, ticket: str, parameters: Sequence[tuple[str, str]]
+    keys: Sequence[rsa.RSAPublicKey], signed: str, ticket: str, parameters: Sequence[tuple[str, str]]
 ) -> str | None:
     """Verify the signature of a call's parameters, and return the signature's nonce.
 
-    ``word`` is the signature, as made by ``parameters_signature``. Returns ``None`` if the signature was not
-    made for this ``ticket`` and these ``parameters``.
+    ``signed`` is the signature, as made by ``parameters_signature``. Returns ``None`` if the signature was
+    not made for this ``ticket`` and these ``parameters``.
     """
-    statement = verified(keys, word, f"{ticket}\0{_digest(parameters)}") or ""
-    prefix, _, number = statement.partition(":")
-    return number if prefix == "parameters" and number else None
+    statement = verified(keys, signed, f"{ticket}\0{_digest(parameters)}") or ""
+    prefix, _, nonce = statement.partition(":")
+    return nonce if prefix == "parameters" and nonce else None
 
 
 def _digest(parameters: Sequence[tuple[str, str]]) -> str:
@@ -209,17 +210,17 @@ def node_ticket_error(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float)
     age = age_s(parts[4], now) if len(parts) == 5 and parts[0] == "node" else None
     if age is None or -CLOCK_TOLERANCE_S <= age <= NODE_TICKET_LIFETIME_S + CLOCK_TOLERANCE_S:
         return "invalid node ticket"
-    apart = f"{abs(age):.0f} s {'behind' if age > 0 else 'ahead of'}"
+    skew = f"{abs(age):.0f} s {'behind' if age > 0 else 'ahead of'}"
     return (
-        f"invalid node ticket: the clock of {parts[1]} is {apart} the clock of {parts[2]}; run 'pvecm "
+        f"invalid node ticket: the clock of {parts[1]} is {skew} the clock of {parts[2]}; run 'pvecm "
         "status' to see which clock is wrong, and correct it there"
     )
 
 
-def _is_fresh(issued: str, now: float, until_s: float) -> bool:
-    """Returns whether the timestamp ``issued`` is at most ``until_s`` seconds old.
+def _is_fresh(issued: str, now: float, max_age_s: float) -> bool:
+    """Returns whether the timestamp ``issued`` is at most ``max_age_s`` seconds old.
 
     The result is also false if the timestamp is more than ``CLOCK_TOLERANCE_S`` in the future.
     """
     age = age_s(issued, now)
-    return age is not None and -CLOCK_TOLERANCE_S <= age <= until_s
+    return age is not None and -CLOCK_TOLERANCE_S <= age <= max_age_s

@@ -57,13 +57,13 @@ class RelyingParty:
         file = store.read(_DATACENTER)
         text = OptionsFile.parse(file.text).values.get("webauthn", "") if file is not None else ""
         try:
-            given = property_string.parse(text)
-            subdomains = property_string.boolean(given.get("allow-subdomains", "1"))
-            origin = given.get("origin", "").rstrip("/")
-            id = given.get("id") or urlsplit(origin).hostname or ""
+            options = property_string.parse(text)
+            subdomains = property_string.boolean(options.get("allow-subdomains", "1"))
+            origin = options.get("origin", "").rstrip("/")
+            id = options.get("id") or urlsplit(origin).hostname or ""
         except ValueError:
             return None
-        return cls(id.lower(), given.get("rp", "Kvorum"), origin, subdomains) if id else None
+        return cls(id.lower(), options.get("rp", "Kvorum"), origin, subdomains) if id else None
 
     @classmethod
     def required(cls, store: Store) -> RelyingParty:
@@ -116,7 +116,7 @@ def creation_options(
     handle = hashlib.sha256(f"{party.id}\0{user}".encode()).digest()
     options, _ = party.server().register_begin(
         PublicKeyCredentialUserEntity(id=handle, name=user, display_name=user),
-        credentials=[to_descriptor(known) for known in _credentials(keys)],
+        credentials=[to_descriptor(credential) for credential in _credentials(keys)],
         resident_key_requirement=ResidentKeyRequirement.DISCOURAGED,
         user_verification=UserVerificationRequirement.DISCOURAGED,
         challenge=challenge.encode(),
@@ -174,13 +174,13 @@ def verify_assertion(
     state = {"challenge": challenge, "user_verification": None}
     try:
         response = AuthenticationResponse.from_dict(json.loads(answer))
-        found = party.server().authenticate_complete(state, [data for data, _ in usable], response)
+        credential = party.server().authenticate_complete(state, [data for data, _ in usable], response)
         counter = response.response.authenticator_data.counter
     except Exception:  # the library raises many kinds of errors for malformed data
         return None
-    key = next(key for data, key in usable if data is found)
-    went_back = (counter or key.counter) and counter <= key.counter
-    if went_back or challenge in key.answered:
+    key = next(key for data, key in usable if data is credential)
+    is_counter_stale = (counter or key.counter) and counter <= key.counter
+    if is_counter_stale or challenge in key.answered:
         return None
     return replace(key, counter=counter, answered=(*key.answered, challenge)[-_MAX_ANSWERED_CHALLENGES:])
 

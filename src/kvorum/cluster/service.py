@@ -71,7 +71,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             cluster.ended.set()
 
     recovery = Recovery(store.watch_membership)
-    recovery.register("changes of the cluster", finish_changes, cluster.ended, alone_every_s=AGAIN_S)
+    recovery.register(
+        "changes of the cluster", finish_changes, cluster.ended, interval_without_quorum_s=AGAIN_S
+    )
     work = [
         keep_running("apply corosync.conf", follower.follow),
         keep_running("watch for this node's removal", lambda: watch_for_removal(cluster)),

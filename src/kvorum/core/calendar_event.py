@@ -39,8 +39,8 @@ _NUMBERS = re.compile(r"(?P<first>\*|\d+)(?:\.\.(?P<last>\d+))?(?:/(?P<step>\d+)
 def _build_pattern() -> str:
     """Returns a regular expression for schedules. It also matches reversed ranges, such as ``17..8``."""
 
-    def numbers(one: str) -> str:
-        part = rf"(?:\*|{one}(?:\.\.{one})?)(?:/[0-9]+)?"
+    def numbers(number: str) -> str:
+        part = rf"(?:\*|{number}(?:\.\.{number})?)(?:/[0-9]+)?"
         return f"{part}(?:,{part})*"
 
     day = "(?:[Mm]on|[Tt]ue|[Ww]ed|[Tt]hu|[Ff]ri|[Ss]at|[Ss]un)[a-z]*"
@@ -104,9 +104,9 @@ class CalendarEvent:
         earliest = moment.replace(microsecond=0) + datetime.timedelta(seconds=1)
         for day in self._days(earliest.date()):
             start = earliest.time() if day == earliest.date() else datetime.time()
-            found = self._first_time(start)
-            if found is not None:
-                return datetime.datetime.combine(day, found)
+            time = self._first_time(start)
+            if time is not None:
+                return datetime.datetime.combine(day, time)
         return None
 
     def _days(self, first: datetime.date) -> Iterator[datetime.date]:
@@ -140,13 +140,13 @@ def _all(first: int, last: int) -> Values:
 
 
 def _weekdays(text: str) -> Values:
-    found: set[int] = set()
+    days: set[int] = set()
     for part in text.split(","):
         first, dots, last = part.partition("..")
         begin, end = _weekday(first), _weekday(last if dots else first)
         span = (end - begin) % 7  # sat..mon spans the weekend
-        found |= {(begin + offset) % 7 for offset in range(span + 1)}
-    return frozenset(found)
+        days |= {(begin + offset) % 7 for offset in range(span + 1)}
+    return frozenset(days)
 
 
 def _weekday(text: str) -> int:
@@ -177,17 +177,17 @@ def _time(text: str) -> tuple[Values, Values, Values]:
     return _numbers(parts[0], 0, 23, "hour"), _numbers(parts[1], 0, 59, "minute"), seconds
 
 
-def _numbers(text: str, low: int, high: int, what: str) -> Values:
+def _numbers(text: str, low: int, high: int, unit: str) -> Values:
     """Parse ``*``, ``N``, ``N..M``, ``*/STEP``, ``N/STEP``, ``N..M/STEP``, and lists of these.
 
     A step of 0 selects only the first value: ``*/00`` in the minutes means minute 0.
     """
-    found: set[int] = set()
+    values: set[int] = set()
     for part in text.split(","):
         match = _NUMBERS.fullmatch(part)
         if match is None or (match["first"] == "*" and match["last"]):
             raise ValueError(
-                f"'{part}' is not a valid {what}; write a number, a range such as 8..17, "
+                f"'{part}' is not a valid {unit}; write a number, a range such as 8..17, "
                 "or a step such as */5"
             )
         first = low if match["first"] == "*" else int(match["first"])
@@ -195,6 +195,6 @@ def _numbers(text: str, low: int, high: int, what: str) -> Values:
         open_end = match["first"] == "*" or match["step"] is not None
         last = int(match["last"]) if match["last"] else (high if open_end else first)
         if not low <= first <= last <= high:
-            raise ValueError(f"'{part}' is not a valid {what}; use {low} to {high}")
-        found |= set(range(first, last + 1, step or high + 1))
-    return frozenset(found)
+            raise ValueError(f"'{part}' is not a valid {unit}; use {low} to {high}")
+        values |= set(range(first, last + 1, step or high + 1))
+    return frozenset(values)

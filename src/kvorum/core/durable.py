@@ -17,22 +17,24 @@ from typing import ParamSpec, TypeVar
 P = ParamSpec("P")
 T = TypeVar("T")
 TEMP_SUFFIX = ".new"
-"""The suffix of the temporary file that ``write`` renames into place. If a power failure leaves such a file
-behind, it is safe to remove."""
+"""The suffix of the temporary file that ``write`` renames into place.
+
+If a power failure leaves such a file behind, the file is safe to remove.
+"""
 
 
-async def in_thread(change: Callable[P, T], /, *arguments: P.args, **named: P.kwargs) -> T:
-    """Run ``change`` in a thread. Unlike ``asyncio.to_thread``, this waits for the thread when cancelled.
+async def in_thread(function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
+    """Run ``function`` in a thread. Unlike ``asyncio.to_thread``, this waits for the thread when cancelled.
 
     A thread can't be cancelled. If the caller did not wait, its clean-up could remove a file, and the thread
     could then create that file again. Use this function only for local disks, because a network share can
     hang.
     """
-    changing = asyncio.ensure_future(asyncio.to_thread(change, *arguments, **named))
+    future = asyncio.ensure_future(asyncio.to_thread(function, *arguments, **keywords))
     try:
-        return await asyncio.shield(changing)
+        return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.gather(changing, return_exceptions=True)
+        await asyncio.gather(future, return_exceptions=True)
         raise
 
 
@@ -41,17 +43,17 @@ def write(path: Path, data: bytes, mode: int = 0o600) -> None:
     if not path.parent.is_dir():
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         sync_folder(path.parent.parent)
-    draft = path.with_name(path.name + TEMP_SUFFIX)
-    draft.unlink(missing_ok=True)
+    temp_path = path.with_name(path.name + TEMP_SUFFIX)
+    temp_path.unlink(missing_ok=True)
     try:
-        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        descriptor = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        draft.replace(path)
+        temp_path.replace(path)
     except OSError:
-        draft.unlink(missing_ok=True)
+        temp_path.unlink(missing_ok=True)
         raise
     sync_folder(path.parent)
 

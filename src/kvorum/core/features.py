@@ -70,7 +70,7 @@ class NodeVersion:
 
     node: str
     online: bool
-    told: Advertised
+    advertised: Advertised
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,35 +85,37 @@ class NodeVersions:
 
     def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
-        without = self._nodes_lacking(feature)
-        if not without:
+        unsupported = self._nodes_lacking(feature)
+        if not unsupported:
             return ""
-        here = [one for one in without if one.online]
-        away = [one for one in without if not one.online]
-        parts = [_describe_versions(here)] if here else []
-        parts += [f"{one.node} is off and {_describe_last_version(one.told)}" for one in away]
-        said = f"{feature.title} needs Kvorum {feature.since} on all nodes; {', '.join(parts)}."
-        if away:
-            names = " and ".join(one.node for one in away)
-            said += f" Upgrade {names} after the next start, or remove it from the cluster (pvecm delnode)."
-        return said
+        online = [entry for entry in unsupported if entry.online]
+        offline = [entry for entry in unsupported if not entry.online]
+        parts = [_describe_versions(online)] if online else []
+        parts += [f"{entry.node} is off and {_describe_last_version(entry.advertised)}" for entry in offline]
+        message = f"{feature.title} needs Kvorum {feature.since} on all nodes; {', '.join(parts)}."
+        if offline:
+            names = " and ".join(entry.node for entry in offline)
+            message += (
+                f" Upgrade {names} after the next start, or remove it from the cluster (pvecm delnode)."
+            )
+        return message
 
     def version_mismatch_message(self) -> str:
         """Returns a message that names the nodes with an older version, or "" if all versions are equal."""
-        known = [one for one in self.nodes if one.told.version]
-        newest = max((one.told.version for one in known), key=_version_key, default="")
-        older = [one for one in known if one.told.version != newest]
+        versioned = [entry for entry in self.nodes if entry.advertised.version]
+        newest = max((entry.advertised.version for entry in versioned), key=_version_key, default="")
+        older = [entry for entry in versioned if entry.advertised.version != newest]
         if not older:
             return ""
-        latest = [one for one in known if one.told.version == newest]
+        latest = [entry for entry in versioned if entry.advertised.version == newest]
         return (
             f"The nodes have different versions of Kvorum: {_describe_versions(latest)}, "
             f"{_describe_versions(older)}. "
-            f"Upgrade {_names(one.node for one in older)} to {newest}."
+            f"Upgrade {_names(entry.node for entry in older)} to {newest}."
         )
 
     def _nodes_lacking(self, feature: Feature) -> list[NodeVersion]:
-        return [one for one in self.nodes if feature.name not in (one.told.features or ())]
+        return [entry for entry in self.nodes if feature.name not in (entry.advertised.features or ())]
 
 
 def own_advertised(version: str) -> Advertised:
@@ -129,9 +131,9 @@ def version_file_path(node: str) -> str:
     return f"nodes/{node}/version.json"
 
 
-def render_version_file(told: Advertised) -> str:
-    """Returns the text of a node's version.json, which holds the version and features in ``told``."""
-    return json.dumps(asdict(told)) + "\n"
+def render_version_file(advertised: Advertised) -> str:
+    """Returns the text of a node's version.json, with the node's version and features."""
+    return json.dumps(asdict(advertised)) + "\n"
 
 
 def parse_version_file(text: str) -> Advertised:
@@ -144,28 +146,28 @@ def parse_version_file(text: str) -> Advertised:
         return Advertised()
 
 
-def version_file_writer(told: Mapping[str, Advertised]) -> str | None:
+def version_file_writer(advertised: Mapping[str, Advertised]) -> str | None:
     """Returns the node that writes the version.json files for the whole cluster.
 
-    ``told`` maps each online node to its published version and features. The writer is the first node in
-    alphabetical order that publishes features. Returns ``None`` if no node publishes features.
+    ``advertised`` maps each online node to its published version and features. The writer is the first node
+    in alphabetical order that publishes features. Returns ``None`` if no node publishes features.
     """
-    return min((node for node, one in told.items() if one.features is not None), default=None)
+    return min((node for node, entry in advertised.items() if entry.features is not None), default=None)
 
 
 def _describe_versions(nodes: Sequence[NodeVersion]) -> str:
     """Returns the nodes grouped by version, such as ``n1 has 0.2.0, n2 and n3 have 0.1.0``."""
     by_version: dict[str, list[str]] = {}
-    for one in nodes:
-        by_version.setdefault(one.told.version, []).append(one.node)
+    for entry in nodes:
+        by_version.setdefault(entry.advertised.version, []).append(entry.node)
     return ", ".join(
         f"{_names(names)} {'has' if len(names) == 1 else 'have'} {version or 'not reported its version yet'}"
         for version, names in by_version.items()
     )
 
 
-def _describe_last_version(told: Advertised) -> str:
-    return f"last had {told.version}" if told.version else "has not reported its version"
+def _describe_last_version(advertised: Advertised) -> str:
+    return f"last had {advertised.version}" if advertised.version else "has not reported its version"
 
 
 def _names(names: Iterable[str]) -> str:

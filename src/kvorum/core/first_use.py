@@ -16,16 +16,16 @@ def lazy_getattr(package: str, names: Mapping[str, str]) -> Callable[[str], obje
     ``names`` maps each module to its public names, separated by spaces. An entry of the form ``alias=name``
     exports the module's ``name`` as ``alias``.
     """
-    homes = {
-        public: (module, own or public)
+    sources = {
+        public: (module, original or public)
         for module, words in names.items()
-        for public, _, own in (word.partition("=") for word in words.split())
+        for public, _, original in (word.partition("=") for word in words.split())
     }
 
     def load(name: str) -> object:
-        if name not in homes:
+        if name not in sources:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        module, own = homes[name]
-        return getattr(import_module(f"{package}.{module}"), own)
+        module, original = sources[name]
+        return getattr(import_module(f"{package}.{module}"), original)
 
     return load

@@ -4,7 +4,7 @@ After a crash or a power cut, the restarted daemon finds the records, and finish
 Typical use, with ``Recovery`` for interrupted operations::
 
     copies = IntentLog(paths.state / "copies", Copy)  # Copy is a msgspec.Struct
-    recovery.register("copies", lambda: copies.finish(remove_copy), copies.left)
+    recovery.register("copies", lambda: copies.finish(remove_copy), copies.needs_recovery)
 
     with copies.operation() as intent:
         await durable.in_thread(intent.write, Copy(volume=name))
@@ -46,17 +46,17 @@ class Unreadable(KvorumError):
 class Intent(Generic[T]):
     """The record of one operation, in a file of its own. All methods block on disk I/O."""
 
-    def __init__(self, path: Path, kind: type[T]) -> None:
+    def __init__(self, path: Path, record_type: type[T]) -> None:
         self.path = path
         self.record: T | None = None
         """The record last passed to ``write``, even if it is not on disk yet. ``None`` after ``remove``."""
-        self._kind = kind
+        self._record_type = record_type
 
     def read(self) -> T | None:
         """Returns the record, or ``None`` if there is none. Raises ``Unreadable``."""
         try:
             # json accepts lone surrogates, which stand for invalid UTF-8 bytes; msgspec.json does not.
-            return msgspec.convert(json.loads(self.path.read_bytes()), self._kind, str_keys=True)
+            return msgspec.convert(json.loads(self.path.read_bytes()), self._record_type, str_keys=True)
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as error:
@@ -78,25 +78,25 @@ class Intent(Generic[T]):
 
 
 def read_all(
-    directory: Path, kind: type[T], passing: Container[Path] = ()
+    directory: Path, record_type: type[T], skip: Container[Path] = ()
 ) -> list[tuple[Intent[T], T | str]]:
-    """Returns an (intent, record) pair for each record in a directory, skipping the files in ``passing``.
+    """Returns an (intent, record) pair for each record in a directory, skipping the files in ``skip``.
 
     For an unreadable record, the error message takes the record's place. Blocks on the disk.
     """
-    found: list[tuple[Intent[T], T | str]] = []
+    records: list[tuple[Intent[T], T | str]] = []
     for path in sorted(directory.glob(f"*{SUFFIX}")):
-        if path in passing:
+        if path in skip:
             continue
-        intent = Intent(path, kind)
+        intent = Intent(path, record_type)
         try:
             record = intent.read()
         except Unreadable as error:
-            found.append((intent, str(error)))
+            records.append((intent, str(error)))
         else:
             if record is not None:
-                found.append((intent, record))
-    return found
+                records.append((intent, record))
+    return records
 
 
 class IntentLog(Generic[T]):
@@ -106,16 +106,16 @@ class IntentLog(Generic[T]):
     is safe: an operation only begins after its record is complete.
     """
 
-    def __init__(self, directory: Path, kind: type[T]) -> None:
+    def __init__(self, directory: Path, record_type: type[T]) -> None:
         self.directory = directory
-        self.left = asyncio.Event()
+        self.needs_recovery = asyncio.Event()
         """Set while there are unfinished operations that ``finish`` has to try again."""
-        self._kind = kind
+        self._record_type = record_type
         self._under_way: dict[Path, Intent[T]] = {}
-        self._finishing = asyncio.Lock()
+        self._finish_lock = asyncio.Lock()
         self._reported: set[Path] = set()
-        for draft in directory.glob(f"*{durable.TEMP_SUFFIX}"):
-            draft.unlink(missing_ok=True)
+        for temp_file in directory.glob(f"*{durable.TEMP_SUFFIX}"):
+            temp_file.unlink(missing_ok=True)
 
     def begin(self, name: str = "") -> Intent[T]:
         """Register a running operation, and return its intent, which has no record yet.
@@ -124,7 +124,7 @@ class IntentLog(Generic[T]):
 
         ``name`` is the name of the record's file, without the suffix. By default, the name is random.
         """
-        intent = Intent(self.directory / f"{name or secrets.token_hex(8)}{SUFFIX}", self._kind)
+        intent = Intent(self.directory / f"{name or secrets.token_hex(8)}{SUFFIX}", self._record_type)
         self._under_way[intent.path] = intent
         return intent
 
@@ -135,7 +135,7 @@ class IntentLog(Generic[T]):
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:
-            self.left.set()
+            self.needs_recovery.set()
 
     @contextlib.contextmanager
     def operation(self, name: str = "") -> Iterator[Intent[T]]:
@@ -149,32 +149,32 @@ class IntentLog(Generic[T]):
     @property
     def under_way(self) -> list[T]:
         """Returns the records of the operations that this daemon is running."""
-        held = list(self._under_way.values())  # a copy, because other threads may begin operations
-        return [each.record for each in held if each.record is not None]
+        intents = list(self._under_way.values())  # a copy, because other threads may begin operations
+        return [intent.record for intent in intents if intent.record is not None]
 
     def unfinished(self) -> list[tuple[Intent[T], T | str]]:
         """Returns an (intent, record) pair for each operation that has a record but is no longer running.
 
         For an unreadable record, the error message takes the record's place. Blocks on the disk.
         """
-        return read_all(self.directory, self._kind, self._under_way)
+        return read_all(self.directory, self._record_type, self._under_way)
 
-    async def finish(self, finish: Finish[T], tell: ReportError | None = None) -> None:
+    async def finish(self, finish: Finish[T], report_error: ReportError | None = None) -> None:
         """Complete or undo each unfinished operation: pass its record to ``finish``, then remove the record.
 
         If the callback ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays,
-        and the event ``left`` is set. ``tell`` is then called with the error message. Without ``tell``, the
-        message is logged once per record.
+        and the event ``needs_recovery`` is set. ``report_error`` is then called with the error message.
+        Without ``report_error``, the message is logged once per record.
         """
-        async with self._finishing:
+        async with self._finish_lock:
             for intent, record in await asyncio.to_thread(self.unfinished):
                 if isinstance(record, str):
-                    self._report_error(intent, record, tell)
+                    self._report_error(intent, record, report_error)
                 else:
-                    await self.finish_one(intent, record, finish, tell)
+                    await self.finish_one(intent, record, finish, report_error)
 
     async def finish_one(
-        self, intent: Intent[T], record: T, finish: Finish[T], tell: ReportError | None = None
+        self, intent: Intent[T], record: T, finish: Finish[T], report_error: ReportError | None = None
     ) -> None:
         """Complete or undo one operation: pass its record to the callback ``finish``, then remove the record.
 
@@ -185,15 +185,15 @@ class IntentLog(Generic[T]):
             await finish(record)
             await durable.in_thread(intent.remove)
         except (KvorumError, OSError, ValueError) as error:
-            again = f"the node tries again every minute (recorded in '{intent.path}')"
-            self._report_error(intent, f"{str(error) or 'it takes too long'}; {again}", tell)
-            self.left.set()
+            hint = f"the node tries again every minute (recorded in '{intent.path}')"
+            self._report_error(intent, f"{str(error) or 'it takes too long'}; {hint}", report_error)
+            self.needs_recovery.set()
         else:
             self._reported.discard(intent.path)
 
-    def _report_error(self, intent: Intent[T], why: str, tell: ReportError | None) -> None:
-        if tell is not None:
-            tell(why)
+    def _report_error(self, intent: Intent[T], reason: str, report_error: ReportError | None) -> None:
+        if report_error is not None:
+            report_error(reason)
         elif intent.path not in self._reported:
-            log.error("%s", why)
+            log.error("%s", reason)
         self._reported.add(intent.path)

@@ -17,16 +17,16 @@ class Memo(Generic[I, V]):
     must not be modified later: pass immutable values or copies.
     """
 
-    def __init__(self, make: Callable[[I], V]) -> None:
-        self._make = make
-        self._kept: tuple[I, V] | None = None
+    def __init__(self, compute: Callable[[I], V]) -> None:
+        self._compute = compute
+        self._cached: tuple[I, V] | None = None
 
     def of(self, inputs: I) -> V:
         """Returns the value for these inputs. If the function raises, the previous value is kept."""
-        kept = self._kept
-        if kept is None or (kept[0] is not inputs and kept[0] != inputs):
-            kept = self._kept = (inputs, self._make(inputs))
-        return kept[1]
+        cached = self._cached
+        if cached is None or (cached[0] is not inputs and cached[0] != inputs):
+            cached = self._cached = (inputs, self._compute(inputs))
+        return cached[1]
 
 
 class MemoEach(Generic[K, I, V]):
@@ -35,18 +35,18 @@ class MemoEach(Generic[K, I, V]):
     Call ``keep_only`` to drop the results of unused keys.
     """
 
-    def __init__(self, make: Callable[[K, I], V]) -> None:
-        self._make = make
-        self._kept: dict[K, tuple[I, V]] = {}
+    def __init__(self, compute: Callable[[K, I], V]) -> None:
+        self._compute = compute
+        self._cached: dict[K, tuple[I, V]] = {}
 
     def of(self, key: K, inputs: I) -> V:
         """Returns the value for this key and these inputs. Exceptions from the cached function propagate."""
-        kept = self._kept.get(key)
-        if kept is None or (kept[0] is not inputs and kept[0] != inputs):
-            kept = self._kept[key] = (inputs, self._make(key, inputs))
-        return kept[1]
+        cached = self._cached.get(key)
+        if cached is None or (cached[0] is not inputs and cached[0] != inputs):
+            cached = self._cached[key] = (inputs, self._compute(key, inputs))
+        return cached[1]
 
     def keep_only(self, keys: Container[K]) -> None:
         """Drop the cached values of all keys that are not in ``keys``."""
-        for key in [key for key in self._kept if key not in keys]:
-            del self._kept[key]
+        for key in [key for key in self._cached if key not in keys]:
+            del self._cached[key]

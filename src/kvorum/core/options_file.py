@@ -30,15 +30,15 @@ class OptionsFile:
     @classmethod
     def parse(cls, text: str) -> OptionsFile:
         """Parse a file's text. A line that is not an option is kept and ignored; ``problems`` reports it."""
-        found = lines(plain_text.with_newlines(text))
-        count = next((n for n, line in enumerate(found) if not _is_comment(line)), len(found))
-        return cls(tuple(found[:count]), tuple(found[count:]))
+        all_lines = lines(plain_text.with_newlines(text))
+        count = next((n for n, line in enumerate(all_lines) if not _is_comment(line)), len(all_lines))
+        return cls(tuple(all_lines[:count]), tuple(all_lines[count:]))
 
     @property
     def description(self) -> str:
         """The text of the description, with a newline after each line."""
-        shown = (plain_text.split_bom(line)[1].rstrip("\r\n").removeprefix("#") for line in self.head)
-        return "".join(f"{unquote(plain_text.readable(line))}\n" for line in shown)
+        texts = (plain_text.split_bom(line)[1].rstrip("\r\n").removeprefix("#") for line in self.head)
+        return "".join(f"{unquote(plain_text.readable(line))}\n" for line in texts)
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -53,19 +53,18 @@ class OptionsFile:
     @property
     def problems(self) -> tuple[Problem, ...]:
         """The problems in the file: lines that are not options, and repeated keys."""
-        found, known = [], dict[str, int]()
+        problems, line_numbers = [], dict[str, int]()
         for number, line in enumerate(self.body, len(self.head) + 1):
             key, _ = _option(line)
             if not key and stripped(line) and not _is_comment(line):
                 cause = f"'{visible(stripped(line))}' is not an option; write 'KEY: VALUE'"
-                found.append(Problem(number, cause))
-            elif key and key in known:
-                cause = (
-                    f"'{visible(key)}' is already set in line {known[key]}; only the last one takes effect"
-                )
-                found.append(Problem(number, cause))
-            known[key] = number
-        return tuple(found)
+                problems.append(Problem(number, cause))
+            elif key and key in line_numbers:
+                earlier = line_numbers[key]
+                cause = f"'{visible(key)}' is already set in line {earlier}; only the last one takes effect"
+                problems.append(Problem(number, cause))
+            line_numbers[key] = number
+        return tuple(problems)
 
     def line_of(self, key: str) -> int:
         """Returns the number of the last line that sets an option, or 0 if the option is not set."""
@@ -78,8 +77,8 @@ class OptionsFile:
         new = f"{text.rstrip()}\n" if text.strip() else ""
         if new == self.description:
             return self
-        end = line_ending((*self.head, *self.body, "\n")[0])
-        head = tuple(f"#{_encoded(line)}{end}" for line in new.split("\n")[:-1])
+        newline = line_ending((*self.head, *self.body, "\n")[0])
+        head = tuple(f"#{_encoded(line)}{newline}" for line in new.split("\n")[:-1])
         return OptionsFile(head, (*(plain_text.split_bom(line)[1] for line in self.body[:1]), *self.body[1:]))
 
     def changed(self, settings: Mapping[str, str], delete: Iterable[str] = ()) -> OptionsFile:
@@ -87,25 +86,27 @@ class OptionsFile:
 
         Raises ``ParameterError`` for a value that is not a single line.
         """
-        now = self.values
-        left = {key: single_line(key, value) for key, value in settings.items() if now.get(key) != value}
-        gone, done = set(delete), set[str]()
+        current = self.values
+        updates = {
+            key: single_line(key, value) for key, value in settings.items() if current.get(key) != value
+        }
+        deleted, written = set(delete), set[str]()
         body: list[str] = []
         for line in self.body:
             key, _ = _option(line)
-            if key in left:
-                if key not in done:
-                    body.append(f"{key}: {left[key]}{line_ending(line)}")
-                done.add(key)
-            elif not key or key not in gone:
+            if key in updates:
+                if key not in written:
+                    body.append(f"{key}: {updates[key]}{line_ending(line)}")
+                written.add(key)
+            elif not key or key not in deleted:
                 body.append(line)
-        head, end = list(self.head), line_ending((*self.head, *self.body, "\n")[0])
+        head, newline = list(self.head), line_ending((*self.head, *self.body, "\n")[0])
         if body and _is_comment(body[0]):
-            body.insert(0, end)  # without a blank line, the comment would become part of the description
-        new = [f"{key}: {value}{end}" for key, value in left.items() if key not in done]
+            body.insert(0, newline)  # without a blank line, the comment would become part of the description
+        new = [f"{key}: {value}{newline}" for key, value in updates.items() if key not in written]
         last = body or head
         if new and last and not last[-1].endswith("\n"):
-            last[-1] += end
+            last[-1] += newline
         return OptionsFile(tuple(head), (*body, *new))
 
     def render(self) -> str:

@@ -44,9 +44,9 @@ def decode(data: bytes) -> str:
     Bytes that are not valid UTF-8 become surrogates. UTF-16 with a byte-order mark ("Unicode" in Windows
     editors) is also supported.
     """
-    for start, (mark, encoding) in _UTF16.items():
-        if data.startswith(mark) and len(data) % 2 == 0:
-            return start + data[2:].decode(encoding, "surrogatepass")
+    for marker, (bom, encoding) in _UTF16.items():
+        if data.startswith(bom) and len(data) % 2 == 0:
+            return marker + data[2:].decode(encoding, "surrogatepass")
     return data.decode("utf-8", "surrogateescape")
 
 
@@ -56,8 +56,8 @@ def encode(text: str) -> bytes:
     Any other surrogate becomes ``?``. Such surrogates can arrive in an API request.
     """
     if text[:3] in _UTF16:
-        mark, encoding = _UTF16[text[:3]]
-        return mark + text[3:].encode(encoding, "surrogatepass")
+        bom, encoding = _UTF16[text[:3]]
+        return bom + text[3:].encode(encoding, "surrogatepass")
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:
@@ -89,8 +89,8 @@ def visible(text: str) -> str:
 
 def lines(text: str) -> list[str]:
     """Splits a text into lines that keep their newlines, so that joining them restores the text."""
-    found = text.split("\n")
-    return [f"{line}\n" for line in found[:-1]] + ([found[-1]] if found[-1] else [])
+    parts = text.split("\n")
+    return [f"{line}\n" for line in parts[:-1]] + ([parts[-1]] if parts[-1] else [])
 
 
 def with_newlines(text: str) -> str:

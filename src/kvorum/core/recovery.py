@@ -20,8 +20,10 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 60.0
 MIN_PAUSE_S = 1.0
-"""The minimum pause between two attempts, in seconds. It prevents a busy loop: an attempt may itself change
-the membership, which triggers the next attempt."""
+"""The minimum pause between two attempts, in seconds.
+
+The pause prevents a busy loop: an attempt may itself change the membership, which triggers the next attempt.
+"""
 Finish = Callable[[], Awaitable[None]]
 
 
@@ -42,19 +44,24 @@ class Recovery:
         self._finishers: list[_Finisher] = []
 
     def register(
-        self, kind: str, finish: Finish, left: asyncio.Event, *, alone_every_s: float | None = None
+        self,
+        kind: str,
+        finish: Finish,
+        needs_recovery: asyncio.Event,
+        *,
+        interval_without_quorum_s: float | None = None,
     ) -> None:
         """Register ``finish``, a function that completes or undoes interrupted operations.
 
-        ``left`` is an event that signals unfinished work. ``run`` calls ``finish`` at startup, and again
-        whenever this event is set. So ``finish`` must set the event if it needs another attempt. It should
-        log the reason only once, not at every attempt.
+        ``needs_recovery`` is an event that signals unfinished work. ``run`` calls ``finish`` at startup, and
+        again whenever this event is set. So ``finish`` must set the event if it needs another attempt. It
+        should log the reason only once, not at every attempt.
 
-        By default, ``finish`` is only called while the node has quorum. If ``alone_every_s`` is given,
-        ``finish`` is also called without quorum, with a pause of that many seconds between calls.
+        By default, ``finish`` is only called while the node has quorum. If ``interval_without_quorum_s`` is
+        given, ``finish`` is also called without quorum, with a pause of that many seconds between calls.
         """
-        left.set()
-        self._finishers.append(_Finisher(kind, finish, left, alone_every_s))
+        needs_recovery.set()
+        self._finishers.append(_Finisher(kind, finish, needs_recovery, interval_without_quorum_s))
 
     async def run(self) -> None:
         """Call the finishers until this is cancelled."""
@@ -64,18 +71,18 @@ class Recovery:
 
     async def _keep_finishing(self, finisher: _Finisher) -> None:
         while True:
-            await finisher.left.wait()
-            if finisher.alone_every_s is not None:
+            await finisher.needs_recovery.wait()
+            if finisher.interval_without_quorum_s is not None:
                 await finisher.attempt()
-                if finisher.left.is_set():
-                    await asyncio.sleep(finisher.alone_every_s)
+                if finisher.needs_recovery.is_set():
+                    await asyncio.sleep(finisher.interval_without_quorum_s)
                 continue
             memberships = self._watch_membership()
             async for membership in memberships:
                 if membership.quorate:
                     break
             await finisher.attempt()
-            if finisher.left.is_set():
+            if finisher.needs_recovery.is_set():
                 await asyncio.sleep(MIN_PAUSE_S)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(RETRY_S):
@@ -86,20 +93,20 @@ class Recovery:
 class _Finisher:
     kind: str
     finish: Finish
-    left: asyncio.Event
-    alone_every_s: float | None
-    told: str = ""
+    needs_recovery: asyncio.Event
+    interval_without_quorum_s: float | None
+    last_error: str = ""
     """The last failure that was logged."""
 
     async def attempt(self) -> None:
         """Call ``finish`` once. If it fails, as on a read-only disk, log the error and request a retry."""
-        self.left.clear()
+        self.needs_recovery.clear()
         try:
             await self.finish()
         except Exception as error:
-            why = str(error) or type(error).__name__
-            if self.told != why:
-                bug = not isinstance(error, KvorumError | OSError)
-                log.error("%s: %s; the node tries again later", self.kind, why, exc_info=bug)
-            self.told = why
-            self.left.set()
+            reason = str(error) or type(error).__name__
+            if self.last_error != reason:
+                is_bug = not isinstance(error, KvorumError | OSError)
+                log.error("%s: %s; the node tries again later", self.kind, reason, exc_info=is_bug)
+            self.last_error = reason
+            self.needs_recovery.set()

@@ -9,9 +9,11 @@ import signal
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-LAST_OUTPUT_S = 1.0
-"""How long output is still read after the script has exited, in seconds. A child process such as ``tee`` may
-still be writing."""
+OUTPUT_GRACE_S = 1.0
+"""How long output is still read after the script has exited, in seconds.
+
+A child process such as ``tee`` may still be writing.
+"""
 
 
 class ScriptFailed(Exception):
@@ -44,7 +46,7 @@ class _Script(asyncio.SubprocessProtocol):
 
     def process_exited(self) -> None:
         self.exited.set()
-        asyncio.get_running_loop().call_later(LAST_OUTPUT_S, self._end_output)
+        asyncio.get_running_loop().call_later(OUTPUT_GRACE_S, self._end_output)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport.close()
@@ -56,12 +58,12 @@ class _Script(asyncio.SubprocessProtocol):
 
 async def run(
     path: str,
-    *words: str,
-    say: Callable[[str], None],
+    *arguments: str,
+    on_output: Callable[[str], None],
     deadline_s: float,
     environment: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Run a script, and call ``say`` with each line of its output.
+    """Run a script, and call ``on_output`` with each line of its output.
 
     ``environment`` contains additional environment variables. At the deadline or on cancellation, the script
     and its child processes are killed. If the script exits by itself, its children keep running. Raises
@@ -69,7 +71,7 @@ async def run(
     """
     try:
         process, script = await asyncio.get_running_loop().subprocess_exec(
-            _Script, path, *words,
+            _Script, path, *arguments,
             stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT, start_new_session=True,
             env={**os.environ, **environment},
@@ -81,7 +83,7 @@ async def run(
     try:
         async with asyncio.timeout(deadline_s):
             async for raw in script.output:
-                say(raw.decode(errors="replace").rstrip())
+                on_output(raw.decode(errors="replace").rstrip())
             await script.exited.wait()
     except TimeoutError:
         raise ScriptFailed(f"the script did not end within {deadline_s:g} s and was killed") from None

@@ -76,27 +76,27 @@ class Section:
 
     def line_of(self, key: str) -> int:
         """Returns an option's line number, or the section's first line number if the option is not set."""
-        return next((self.line + n for n, found, _ in _options(self.body) if found == key), self.line)
+        return next((self.line + n for n, name, _ in _options(self.body) if name == key), self.line)
 
     def values(self, key: str) -> tuple[str, ...]:
         """Returns all values of a key that may be repeated, in order."""
-        found = (_value(key, value) for _, each, value in _options(self.body) if each == key)
-        return tuple(value for value in found if value)
+        values = (_value(key, value) for _, name, value in _options(self.body) if name == key)
+        return tuple(value for value in values if value)
 
     def changed(self, settings: Settings, delete: Collection[str] = ()) -> Section:
         """Returns a copy with some options set and others removed. New options are added at the end.
 
         Raises ``ParameterError`` for a value that is not a single line.
         """
-        left = {key: _value_list(key, value) for key, value in settings.items()}
-        body, last = list(self.body[:1]), 1
+        pending = {key: _value_list(key, value) for key, value in settings.items()}
+        body, insert_at = list(self.body[:1]), 1
         indent = _INDENT
         for line in self.body[1:]:
             key, value = ("", "") if _is_blank_or_comment(line) else key_and_value(line)
-            if key in delete or (key in left and not left[key]):
+            if key in delete or (key in pending and not pending[key]):
                 continue
-            if key in left:
-                new = left[key].pop(0)
+            if key in pending:
+                new = pending[key].pop(0)
                 line = (
                     line
                     if _value(key, value) == new and indented(line)
@@ -104,14 +104,16 @@ class Section:
                 )
             body.append(line)
             if key:
-                last = len(body)
+                insert_at = len(body)
             if key and indented(line):
                 indent = line[: len(line) - len(line.lstrip())]
-        end = line_ending(self.body[0])
+        newline = line_ending(self.body[0])
         new_lines = [
-            f"{indent}{key} {value}".rstrip() + end for key, values in left.items() for value in values
+            f"{indent}{key} {value}".rstrip() + newline for key, values in pending.items() for value in values
         ]
-        return _section(self.line, self.above, _joined([*body[:last], *new_lines, *body[last:]]), self.below)
+        return _section(
+            self.line, self.above, _joined([*body[:insert_at], *new_lines, *body[insert_at:]]), self.below
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,27 +138,27 @@ class SectionFile:
         """
         top: list[str] = []
         problems: list[Problem] = []
-        found: list[tuple[int, list[str], list[str], list[str]]] = []
+        blocks: list[tuple[int, list[str], list[str], list[str]]] = []
         for number, line in enumerate(lines(with_newlines(text)), 1):
-            said = stripped(line)
-            below = found[-1][3] if found else top
-            if not said or said.startswith("#"):
+            content = stripped(line)
+            below = blocks[-1][3] if blocks else top
+            if not content or content.startswith("#"):
                 below.append(line)
                 continue
-            word = _WORD.match(said)
+            word = _WORD.match(content)
             first = word[0] if word else ""
             if first.lower() in types or not (indented(line) or first in keys):
                 above = _pop_trailing_comments(below)
-                found.append((number - len(above), above, [line], []))
-            elif found:
-                found[-1][2].extend([*below, line])
+                blocks.append((number - len(above), above, [line], []))
+            elif blocks:
+                blocks[-1][2].extend([*below, line])
                 below.clear()
             else:
                 top.append(line)
-                cause = f"'{visible(said)}' does not belong to a section; write 'TYPE: NAME' above it"
+                cause = f"'{visible(content)}' does not belong to a section; write 'TYPE: NAME' above it"
                 problems.append(Problem(number, cause))
-        made = (_section(n + len(above), above, body, below) for n, above, body, below in found)
-        return cls(tuple(made), tuple(top), tuple(problems))
+        sections = (_section(n + len(above), above, body, below) for n, above, body, below in blocks)
+        return cls(tuple(sections), tuple(top), tuple(problems))
 
     def render(self) -> str:
         """Returns the text of the file. Parts that were not edited are unchanged."""
@@ -167,25 +169,27 @@ class SectionFile:
 
     def replaced(self, old: Section, new: Section) -> SectionFile:
         """Returns a copy in which ``new`` replaces the section ``old``, which is found by its line number."""
-        return replace(self, sections=tuple(new if each.line == old.line else each for each in self.sections))
+        return replace(
+            self, sections=tuple(new if section.line == old.line else section for section in self.sections)
+        )
 
     def without(self, old: Section) -> SectionFile:
         """Returns a copy without this section and the comment directly above it. Other comments stay."""
-        kept = list(self.sections)
-        at = next(n for n, each in enumerate(kept) if each.line == old.line)
-        del kept[at]
-        free = list(old.below)
-        while free and (not stripped(free[0]) or indented(free[0])):
-            del free[0]
-        before = list(kept[at - 1].below if at else self.top)
-        if not free and at == len(kept):
+        sections = list(self.sections)
+        index = next(n for n, section in enumerate(sections) if section.line == old.line)
+        del sections[index]
+        loose_lines = list(old.below)
+        while loose_lines and (not stripped(loose_lines[0]) or indented(loose_lines[0])):
+            del loose_lines[0]
+        before = list(sections[index - 1].below if index else self.top)
+        if not loose_lines and index == len(sections):
             while before and not stripped(before[-1]):
                 del before[-1]
-        below = tuple(before + free)
-        if not at:
-            return replace(self, sections=tuple(kept), top=below)
-        kept[at - 1] = replace(kept[at - 1], below=below)
-        return replace(self, sections=tuple(kept))
+        below = tuple(before + loose_lines)
+        if not index:
+            return replace(self, sections=tuple(sections), top=below)
+        sections[index - 1] = replace(sections[index - 1], below=below)
+        return replace(self, sections=tuple(sections))
 
     def with_section(self, type: str, id: str, options: Settings) -> SectionFile:
         """Returns a copy with one more section at the end, after a blank line.
@@ -193,13 +197,16 @@ class SectionFile:
         Raises ``ParameterError`` for a value that is not a single line.
         """
         text = self.render()
-        end = line_ending(text)
-        blank = "" if not text else end if text.endswith("\n") else end * 2
+        newline = line_ending(text)
+        blank = "" if not text else newline if text.endswith("\n") else newline * 2
         if text.endswith(("\n\n", "\n\r\n")):
             blank = ""
         pairs = ((key, value) for key, values in options.items() for value in _value_list(key, values))
-        new = [f"{type}: {id}{end}", *(f"{_INDENT}{key} {value}".rstrip() + end for key, value in pairs)]
-        section = _section(max((each.line for each in self.sections), default=0) + 1, (), new, ())
+        new = [
+            f"{type}: {id}{newline}",
+            *(f"{_INDENT}{key} {value}".rstrip() + newline for key, value in pairs),
+        ]
+        section = _section(max((existing.line for existing in self.sections), default=0) + 1, (), new, ())
         if not self.sections:
             return replace(self, top=(*self.top, blank), sections=(section,))
         last = self.sections[-1]
@@ -216,13 +223,13 @@ def parse(text: str) -> tuple[Section, ...]:
 def problems(text: str) -> tuple[Problem, ...]:
     """Returns a file's syntax errors and duplicates. The meaning of the options is not checked."""
     file = SectionFile.parse(text)
-    found = [*file.problems, *(problem for section in file.sections for problem in section.problems)]
-    known: dict[tuple[str, str], int] = {}
+    result = [*file.problems, *(problem for section in file.sections for problem in section.problems)]
+    first_lines: dict[tuple[str, str], int] = {}
     for section in file.sections:
-        first = known.setdefault((section.type, section.id), section.line)
+        first = first_lines.setdefault((section.type, section.id), section.line)
         if section.id and first != section.line:
-            found.append(duplicate_problem(section, first))
-    return tuple(sorted(found, key=lambda problem: problem.line))
+            result.append(duplicate_problem(section, first))
+    return tuple(sorted(result, key=lambda problem: problem.line))
 
 
 def duplicate_problem(section: Section, first: int) -> Problem:
@@ -237,23 +244,23 @@ def duplicate_problem(section: Section, first: int) -> Problem:
 def _section(line: int, above: Iterable[str], body: list[str], below: Iterable[str]) -> Section:
     header = _HEADER.fullmatch(stripped(body[0]))
     type, id = (header["type"], stripped(header["id"])) if header else ("", "")
-    found = []
+    errors = []
     if not id:
         cause = f"'{visible(stripped(body[0]))}' does not start a section; write '{type or 'TYPE'}: NAME'"
-        found.append(Problem(line, cause))
+        errors.append(Problem(line, cause))
     options: dict[str, str] = {}
-    for at, key, value in _options(body):
-        if not indented(body[at]):
-            said = key if "password" in key or "key" in key else visible(stripped(body[at]))
-            cause = f"'{said}' is not indented; add a tab before it"
-            found.append(Problem(line + at, cause))
+    for offset, key, value in _options(body):
+        if not indented(body[offset]):
+            excerpt = key if "password" in key or "key" in key else visible(stripped(body[offset]))
+            cause = f"'{excerpt}' is not indented; add a tab before it"
+            errors.append(Problem(line + offset, cause))
         elif key in options:
-            found.append(
-                Problem(line + at, f"key '{visible(key)}' is set twice in '{id}'; remove one of them")
+            errors.append(
+                Problem(line + offset, f"key '{visible(key)}' is set twice in '{id}'; remove one of them")
             )
         options.setdefault(key, _value(key, value))
     options = {key: value for key, value in options.items() if value}
-    return Section(type, id, options, line, tuple(found), tuple(above), tuple(body), tuple(below))
+    return Section(type, id, options, line, tuple(errors), tuple(above), tuple(body), tuple(below))
 
 
 def _value_list(key: str, value: str | Sequence[str]) -> list[str]:
@@ -263,9 +270,9 @@ def _value_list(key: str, value: str | Sequence[str]) -> list[str]:
 
 def _options(body: Iterable[str]) -> Iterable[tuple[int, str, str]]:
     """Yields (line offset within the section, key, value) for each option."""
-    for at, line in enumerate(body):
-        if at and not _is_blank_or_comment(line):
-            yield at, *key_and_value(line)
+    for offset, line in enumerate(body):
+        if offset and not _is_blank_or_comment(line):
+            yield offset, *key_and_value(line)
 
 
 def _value(key: str, written: str) -> str:
@@ -273,30 +280,31 @@ def _value(key: str, written: str) -> str:
 
 
 def _is_blank_or_comment(line: str) -> bool:
-    said = stripped(line)
-    return not said or said.startswith("#")
+    content = stripped(line)
+    return not content or content.startswith("#")
 
 
 def _with_value(line: str, key: str, old: str, new: str) -> str:
     """Returns an option's line with another value. Its indentation and the blanks after the key stay."""
     if not old or not indented(line):
         return f"{_INDENT}{key} {new}".rstrip() + line_ending(line)
-    at = line.index(old, line.index(key) + len(key))
-    return line[:at] + new + line_ending(line)
+    start = line.index(old, line.index(key) + len(key))
+    return line[:start] + new + line_ending(line)
 
 
 def _joined(body: list[str]) -> list[str]:
     """Returns the lines, after making sure that each one except the last ends with a newline."""
     return [
-        line if line.endswith("\n") or at == len(body) - 1 else f"{line}\n" for at, line in enumerate(body)
+        line if line.endswith("\n") or index == len(body) - 1 else f"{line}\n"
+        for index, line in enumerate(body)
     ]
 
 
 def _pop_trailing_comments(below: list[str]) -> list[str]:
     """Remove the comment lines at the end of ``below``, and return them: they belong to the next section."""
-    at = len(below)
-    while at and stripped(below[at - 1]) and not indented(below[at - 1]):
-        at -= 1
-    above = below[at:]
-    del below[at:]
+    start = len(below)
+    while start and stripped(below[start - 1]) and not indented(below[start - 1]):
+        start -= 1
+    above = below[start:]
+    del below[start:]
     return above

@@ -44,15 +44,15 @@ class Frames:
     def feed(self, data: bytes) -> list[Frame]:
         """Add received bytes, and return the frames that are now complete. Raises ``BadFrame``."""
         self._rest += data
-        found: list[Frame] = []
+        frames: list[Frame] = []
         while self._rest:
             length, frame = self._next()
             if length == 0:
                 break
             self._rest = self._rest[length:]
             if frame is not None:
-                found.append(frame)
-        return found
+                frames.append(frame)
+        return frames
 
     def _next(self) -> tuple[int, Frame | None]:
         """Returns (length, frame) for the first buffered message. The length is 0 if it is incomplete."""
@@ -63,20 +63,20 @@ class Frames:
                 head = self._parse_header(1)
                 if head is None:
                     return 0, None
-                at, (length,) = head
+                header_length, (length,) = head
                 if length > MAX_LENGTH_BYTES:
                     raise BadFrame(f"a frame of {length} bytes; at most {MAX_LENGTH_BYTES} are allowed")
-                if len(self._rest) < at + length:
+                if len(self._rest) < header_length + length:
                     return 0, None
-                return at + length, Typed(self._rest[at : at + length])
+                return header_length + length, Typed(self._rest[header_length : header_length + length])
             case b"1":
                 head = self._parse_header(2)
                 if head is None:
                     return 0, None
-                at, (columns, rows) = head
+                header_length, (columns, rows) = head
                 if not (0 < columns <= MAX_SIDE and 0 < rows <= MAX_SIDE):
                     raise BadFrame(f"a terminal of {columns} by {rows}")
-                return at, Resized(columns, rows)
+                return header_length, Resized(columns, rows)
             case other:
                 raise BadFrame(f"a frame that begins with {other!r}")
 

@@ -63,18 +63,18 @@ class Caller:
         self._tasks = tasks
         self._auditor = auditor
 
-    def authorise(self, match: Match, identity: Identity | None, given: Pairs) -> None:
+    def authorise(self, match: Match, identity: Identity | None, pairs: Pairs) -> None:
         """Check that the caller may call the method. Do this before handling or forwarding the request.
 
         Raises ``AuthenticationError`` or ``PermissionDenied``.
         """
         try:
-            self._authorise(match, identity, given)
+            self._authorise(match, identity, pairs)
         except KvorumError as error:
-            self._audit(match, identity, given, error.code, str(error))
+            self._audit(match, identity, pairs, error.code, str(error))
             raise
 
-    def _authorise(self, match: Match, identity: Identity | None, given: Pairs) -> None:
+    def _authorise(self, match: Match, identity: Identity | None, pairs: Pairs) -> None:
         target = match.target
         if isinstance(target, Listing):
             authorise(LoggedIn(), identity, self._authority, {})
@@ -83,10 +83,10 @@ class Caller:
         if identity is not None and identity.token is not None and not method.allow_token:
             raise PermissionDenied("Permission check failed (API tokens may not call this method)")
         if not isinstance(method.permission, Anyone):
-            authorise(method.permission, identity, self._authority, _values(match.values, given))
+            authorise(method.permission, identity, self._authority, _path_variables(match.values, pairs))
 
     async def call(
-        self, match: Match, identity: Identity | None, given: Pairs, upload: Upload | None = None
+        self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None = None
     ) -> object:
         """Call the method for a caller that ``authorise`` has accepted. For a task, return its UPID.
 
@@ -95,23 +95,23 @@ class Caller:
         the method raises.
         """
         try:
-            result = await self._call(match, identity, given, upload)
+            result = await self._call(match, identity, pairs, upload)
         except ParameterError as error:
-            wrong = ", ".join(error.errors)  # only the names: the messages may quote a password
-            self._audit(match, identity, given, error.code, f"{error.args[0]} ({wrong})")
+            invalid_names = ", ".join(error.errors)  # only the names: the messages may quote a password
+            self._audit(match, identity, pairs, error.code, f"{error.args[0]} ({invalid_names})")
             raise
         except KvorumError as error:
-            self._audit(match, identity, given, error.code, str(error))
+            self._audit(match, identity, pairs, error.code, str(error))
             raise
         except Exception as error:
-            self._audit(match, identity, given, 500, type(error).__name__)
+            self._audit(match, identity, pairs, 500, type(error).__name__)
             raise
         upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
-        self._audit(match, identity, given, 200, upid)
+        self._audit(match, identity, pairs, 200, upid)
         return result
 
     def _audit(
-        self, match: Match, identity: Identity | None, given: Pairs, status: int, outcome: str
+        self, match: Match, identity: Identity | None, pairs: Pairs, status: int, outcome: str
     ) -> None:
         if self._auditor is None or not isinstance(match.target, Route) or match.target.method.verb == "GET":
             return
@@ -120,27 +120,27 @@ class Caller:
             match.values.get(part[1:-1], part) if part.startswith("{") else part
             for part in method.path.split("/")
         )
-        known = {field.alias or name for name, field in method.parameters.model_fields.items()}
-        parameters = {name: text for name, text in given if name in known and name not in match.values}
+        declared = {field.alias or name for name, field in method.parameters.model_fields.items()}
+        parameters = {name: text for name, text in pairs if name in declared and name not in match.values}
         self._auditor.note(identity or NOBODY, method.verb, path, parameters, status, outcome)
 
     async def _call(
-        self, match: Match, identity: Identity | None, given: Pairs, upload: Upload | None
+        self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None
     ) -> object:
         target = match.target
         if isinstance(target, Listing):
             _check_names(match.values)
             return target.rows()
         method = target.method
-        parameters = target.decoder.decode(match.values, given)
+        parameters = target.decoder.decode(match.values, pairs)
         if not isinstance(method.permission, Anyone | LoggedIn):
             authorise(method.permission, identity, self._authority, _parsed_values(parameters))
-        who = identity or NOBODY
-        if (who.user, who.token) != (ROOT, None) and who.node is None:
-            for name in _for_root(type(parameters)):
+        caller = identity or NOBODY
+        if (caller.user, caller.token) != (ROOT, None) and caller.node is None:
+            for name in _root_only_parameters(type(parameters)):
                 if getattr(parameters, name):
                     raise PermissionDenied(f"only root can use '{name}'")
-        context = Context(self._store, self._services, who, self._authority, upload)
+        context = Context(self._store, self._services, caller, self._authority, upload)
         result = await method.handler(context, parameters)
         if isinstance(result, Work):
             assert method.task, (
@@ -149,23 +149,25 @@ class Caller:
             assert self._tasks is not None, (
                 f"{method.verb} {method.path} is a task and must be protected=True"
             )
-            return self._tasks.start(result, who.name)
+            return self._tasks.start(result, caller.name)
         return result
 
 
 @functools.cache
-def _for_root(parameters: type[Parameters]) -> tuple[str, ...]:
+def _root_only_parameters(parameters: type[Parameters]) -> tuple[str, ...]:
     """Returns the parameters that only root may use."""
     fields = parameters.model_fields.items()
-    return tuple(name for name, field in fields if any(isinstance(one, ForRoot) for one in field.metadata))
+    return tuple(
+        name for name, field in fields if any(isinstance(marker, ForRoot) for marker in field.metadata)
+    )
 
 
-def _values(path: Mapping[str, str], given: Pairs) -> Mapping[str, str]:
+def _path_variables(path: Mapping[str, str], pairs: Pairs) -> Mapping[str, str]:
     """Returns the values for the variables of a permission path, such as ``vmid`` in ``/vms/{vmid}``.
 
     A value in the URL's path overrides a query or body parameter of the same name.
     """
-    return {**dict(given), **path} if given else path
+    return {**dict(pairs), **path} if pairs else path
 
 
 def _parsed_values(parameters: Parameters) -> Mapping[str, str]:
@@ -179,7 +181,7 @@ def _parsed_values(parameters: Parameters) -> Mapping[str, str]:
 def _check_names(values: Mapping[str, str]) -> None:
     """Raise ``ParameterError`` if a path contains an invalid node name, VM id or storage name."""
     errors = {}
-    for name, check in _NAMES.items():
+    for name, check in _NAME_CHECKS.items():
         try:
             if name in values:
                 check(values[name])
@@ -189,6 +191,6 @@ def _check_names(values: Mapping[str, str]) -> None:
         raise ParameterError(errors)
 
 
-_NAMES: Mapping[str, Callable[[str], object]] = {
+_NAME_CHECKS: Mapping[str, Callable[[str], object]] = {
     "node": ids.node_name, "vmid": ids.vmid, "storage": ids.storage_name,
 }  # fmt: skip

@@ -247,9 +247,9 @@ class Work:
     type: str
     id: str
     run: Callable[[TaskLog], Awaitable[None]]
-    asked: Callable[[Identity], None] | None = None
-    """Called whenever somebody reads the status or the log of the running task."""
-    skipped: Callable[[], None] | None = None
+    on_polled: Callable[[Identity], None] | None = None
+    """A function that is called whenever somebody reads the status or the log of the running task."""
+    on_skipped: Callable[[], None] | None = None
     """A cleanup function, which is called instead of ``run`` if the task is stopped before it begins.
 
     It must free the resources that ``run`` would have freed.
@@ -313,7 +313,7 @@ class Method:
 
     The request's body is then streamed as ``multipart/form-data``, with the form fields before the file.
     """
-    remembered: bool = False
+    works_offline: bool = False
     """Whether the method also works while the node named in the path is offline.
 
     The node that received the request then answers it from stored data, instead of forwarding it.
@@ -336,7 +336,7 @@ def method(
     allow_token: bool = True,
     commands: tuple[Command, ...] = (),
     upload: bool = False,
-    remembered: bool = False,
+    works_offline: bool = False,
     websocket: bool = False,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
     """Returns a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
@@ -365,7 +365,7 @@ def method(
             summary=(function.__doc__ or "").strip().split("\n\n")[0],
             commands=commands,
             upload=upload,
-            remembered=remembered,
+            works_offline=works_offline,
             websocket=websocket,
         )
         return function

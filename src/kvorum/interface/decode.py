@@ -96,14 +96,16 @@ class Decoder:
         self._optional = {
             field.alias or name for name, field in model.model_fields.items() if not field.is_required()
         } - _SELECTIONS
-        self._deletes = "delete" in model.model_fields
+        self._has_delete = "delete" in model.model_fields
         unset = {field.alias or name for name, field in model.model_fields.items() if field.default is None}
-        self._blank = frozenset() if clears or self._deletes else frozenset(self._optional & unset)
+        self._omitted_if_empty = (
+            frozenset() if clears or self._has_delete else frozenset(self._optional & unset)
+        )
         """The parameters that count as omitted if their value is empty."""
-        self._empty = model() if not model.model_fields else None
+        self._empty_parameters = model() if not model.model_fields else None
 
-    def decode(self, path: Mapping[str, str], given: Pairs = ()) -> Parameters:
-        """Build the parameter model from the values in the URL's path and the query or body (``given``).
+    def decode(self, path: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
+        """Build the parameter model from the values in the URL's path and the query or body (``pairs``).
 
         An empty value for an optional parameter is handled by the first rule that applies:
 
@@ -116,38 +118,40 @@ class Decoder:
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.
         """
-        if self._empty is not None and not given and not path:
-            return self._empty
-        values = self._gather(path, given)
+        if self._empty_parameters is not None and not pairs and not path:
+            return self._empty_parameters
+        values = self._gather(path, pairs)
         try:
             return self._model.model_validate(values)
         except ValidationError as error:
-            wrong = error.errors(include_url=False)
+            errors = error.errors(include_url=False)
         blank = {
-            str(each["loc"][0]) for each in wrong if each["loc"] and each["input"] == ""
+            str(detail["loc"][0]) for detail in errors if detail["loc"] and detail["input"] == ""
         } & self._optional
-        rest = [each for each in wrong if str(next(iter(each["loc"]), "")) not in blank]
-        removed = {name: f"the value is empty; to remove the setting, send delete={name}" for name in blank}
-        if rest or not blank or self._deletes:
-            raise ParameterError(_error_messages(rest) | (removed if self._deletes else {}))
-        return self.decode(path, [(name, text) for name, text in given if name not in blank])
+        other_errors = [detail for detail in errors if str(next(iter(detail["loc"]), "")) not in blank]
+        delete_hints = {
+            name: f"the value is empty; to remove the setting, send delete={name}" for name in blank
+        }
+        if other_errors or not blank or self._has_delete:
+            raise ParameterError(_error_messages(other_errors) | (delete_hints if self._has_delete else {}))
+        return self.decode(path, [(name, text) for name, text in pairs if name not in blank])
 
-    def _gather(self, path: Mapping[str, str], given: Iterable[tuple[str, str]]) -> dict[str, object]:
+    def _gather(self, path: Mapping[str, str], pairs: Iterable[tuple[str, str]]) -> dict[str, object]:
         values: dict[str, object] = dict(path)
-        wrong: dict[str, str] = {}
-        for name, text in given:
-            if not text and name in self._blank:
+        errors: dict[str, str] = {}
+        for name, text in pairs:
+            if not text and name in self._omitted_if_empty:
                 continue
             if name in self._sequences:
-                present = values.setdefault(name, [])
-                assert isinstance(present, list)
-                present.append(text)
+                items = values.setdefault(name, [])
+                assert isinstance(items, list)
+                items.append(text)
             elif name not in values:
                 values[name] = text
             elif values[name] != text:
-                wrong[name] = _given_twice(name, str(values[name]), text, in_path=name in path)
-        if wrong:
-            raise ParameterError(wrong)
+                errors[name] = _given_twice(name, str(values[name]), text, in_path=name in path)
+        if errors:
+            raise ParameterError(errors)
         return values
 
 
@@ -171,39 +175,39 @@ def _is_sequence(annotation: object) -> bool:
 
 
 def _error_messages(errors: Iterable[ErrorDetails]) -> dict[str, str]:
-    found: dict[str, str] = {}
+    messages: dict[str, str] = {}
     for error in errors:
         name = str(error["loc"][0]) if error["loc"] else "parameters"
-        found.setdefault(name, _error_message(error))
-    return found
+        messages.setdefault(name, _error_message(error))
+    return messages
 
 
 def _error_message(error: ErrorDetails) -> str:
     """Converts a pydantic error to a message in the API's established wording."""
-    kind, given, context = error["type"], error.get("input"), error.get("ctx", {})
+    kind, value, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:
         case "missing":
             return "property is missing and it is not optional"
         case "extra_forbidden":
             return "property is not defined in schema and the schema does not allow additional properties"
         case "int_parsing" | "int_type" | "int_from_float":
-            return f"type check ('integer') failed - got '{given}'"
+            return f"type check ('integer') failed - got '{value}'"
         case "float_parsing" | "float_type":
-            return f"type check ('number') failed - got '{given}'"
+            return f"type check ('number') failed - got '{value}'"
         case "bool_parsing" | "bool_type":
-            return f"type check ('boolean') failed - got '{given}'"
+            return f"type check ('boolean') failed - got '{value}'"
         case "literal_error" | "enum":
-            return f"value '{given}' is not one of {context.get('expected')}"
+            return f"value '{value}' is not one of {context.get('expected')}"
         case "greater_than_equal":
-            return f"value '{given}' must have a minimum value of {context.get('ge')}"
+            return f"value '{value}' must have a minimum value of {context.get('ge')}"
         case "less_than_equal":
-            return f"value '{given}' must have a maximum value of {context.get('le')}"
+            return f"value '{value}' must have a maximum value of {context.get('le')}"
         case "string_too_long":
             return f"value may only be {context.get('max_length')} characters long"
         case "string_too_short":
             return f"value must be at least {context.get('min_length')} characters long"
         case "string_pattern_mismatch":
-            return f"value '{given}' does not match the pattern '{context.get('pattern')}'"
+            return f"value '{value}' does not match the pattern '{context.get('pattern')}'"
         case "value_error":
             return str(context.get("error", error["msg"]))
         case _:

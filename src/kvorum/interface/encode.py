@@ -29,13 +29,13 @@ _encoder = msgspec.json.Encoder()
 class Page(Generic[T]):
     """One page of a longer list.
 
-    In the response, ``data`` holds the page's rows, and ``total`` is the length of the whole list. ``beside``
+    In the response, ``data`` holds the page's rows, and ``total`` is the length of the whole list. ``extra``
     holds further top-level keys for the response.
     """
 
     rows: Sequence[T]
     total: int
-    beside: Mapping[str, object] = field(default_factory=dict)
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,15 +58,15 @@ class Encoded(Generic[T]):
 class Download(Generic[T]):
     """A result that sends a file from this node's disk to the client, unchanged.
 
-    If ``shown`` is set, the file is only sent for requests under ``/api2/png``. Requests for JSON get
-    ``shown`` instead.
+    If ``data`` is set, the file is only sent for requests under ``/api2/png``. Requests for JSON get
+    ``data`` instead of the file.
     """
 
     path: PurePath
     content_type: str
     name: str
     """The file name for the client's browser."""
-    shown: T | None = None
+    data: T | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class ViewerFile(Generic[T]):
     Requests under ``/api2/spiceconfig`` get the settings as a file. Other requests get them as JSON.
     """
 
-    shown: T
+    data: T
     name: str
     """The file name for the client's browser."""
 
@@ -94,7 +94,7 @@ def plain(value: object) -> object:
         return [item if item.__class__ in _AS_IS else plain(item) for item in value]
     if isinstance(value, msgspec.Struct):
         names = zip(value.__struct_encode_fields__, value.__struct_fields__, strict=True)
-        return _object({shown: getattr(value, name) for shown, name in names})
+        return _object({key: getattr(value, name) for key, name in names})
     if isinstance(value, Encoded):
         return msgspec.json.decode(value.json)
     if isinstance(value, BaseModel):
@@ -145,9 +145,9 @@ def _readable(value: object) -> object:
 def success(result: object) -> dict[str, object]:
     """Returns the body of a successful response. It has the key ``data``, plus ``total`` for a ``Page``."""
     if isinstance(result, Page):
-        return {"data": plain(result.rows), "total": result.total, **result.beside}
+        return {"data": plain(result.rows), "total": result.total, **result.extra}
     if isinstance(result, Encoded):
         return {"data": msgspec.Raw(result.json)}
     if isinstance(result, Download | ViewerFile):
-        return {"data": plain(result.shown)}
+        return {"data": plain(result.data)}
     return {"data": plain(result)}

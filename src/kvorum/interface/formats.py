@@ -36,12 +36,12 @@ class SchemaPattern:
     def __get_pydantic_json_schema__(
         self, schema: CoreSchema, handler: GetJsonSchemaHandler
     ) -> JsonSchemaValue:
-        found = handler(schema)
-        for part in found.get("anyOf", [found]):
-            text = part.get("items", part)
-            if text.get("type") == "string":
-                text["pattern"] = f"^(?:{self.expression})$"
-        return found
+        json_schema = handler(schema)
+        for part in json_schema.get("anyOf", [json_schema]):
+            item_schema = part.get("items", part)
+            if item_schema.get("type") == "string":
+                item_schema["pattern"] = f"^(?:{self.expression})$"
+        return json_schema
 
 
 _OCTET = "(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])"
@@ -56,9 +56,9 @@ def list_of(pattern: str) -> str:
     return f"(?:{pattern})(?:[,; ]+(?:{pattern}))*"
 
 
-def split_list(text: str) -> list[str]:
+def split_list(item_schema: str) -> list[str]:
     """Split the text of a ``-list`` parameter into its values. Empty ones are dropped."""
-    return [part for part in _SEPARATOR.split(text) if part]
+    return [part for part in _SEPARATOR.split(item_schema) if part]
 
 
 def _split_each(value: object) -> object:
@@ -73,9 +73,9 @@ TextList = Annotated[tuple[str, ...], BeforeValidator(_split_each)]
 """A ``-list`` parameter: ``a,b;c d`` becomes ``("a", "b", "c", "d")``."""
 
 
-def _schedule(text: str) -> str:
-    calendar_event.CalendarEvent.parse(text)
-    return text
+def _schedule(item_schema: str) -> str:
+    calendar_event.CalendarEvent.parse(item_schema)
+    return item_schema
 
 
 Schedule = Annotated[

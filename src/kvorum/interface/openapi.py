@@ -82,11 +82,11 @@ _SECURITY: Schema = {
 
 def document(methods: Iterable[Method], version: str) -> Schema:
     """Returns the OpenAPI document for the methods. It depends only on their declarations and ``version``."""
-    shown = [method for method in methods if not isinstance(method.permission, NodeOnly)]
+    public = [method for method in methods if not isinstance(method.permission, NodeOnly)]
     paths: dict[str, Schema] = {}
-    for method in shown:
+    for method in public:
         paths.setdefault(method.path, {})[method.verb.lower()] = _operation(method)
-    for path, children in directories(shown).items():
+    for path, children in directories(public).items():
         paths.setdefault(path, {})["get"] = _directory(path, children)
     return {
         "openapi": "3.1.0",
@@ -111,16 +111,18 @@ def document(methods: Iterable[Method], version: str) -> Schema:
     }
 
 
-def render(found: Mapping[str, Any]) -> str:
+def render(document: Mapping[str, Any]) -> str:
     """Returns the document as text with one operation per line, for readable diffs."""
     lines = []
-    for key, value in found.items():
+    for key, value in document.items():
         if key != "paths":
             lines.append(f"{_compact(key)}: {_compact(value)}")
             continue
         entries = [
             f"  {_compact(path)}: {{\n"
-            + ",\n".join(f"   {_compact(verb)}: {_compact(one)}" for verb, one in sorted(item.items()))
+            + ",\n".join(
+                f"   {_compact(verb)}: {_compact(operation)}" for verb, operation in sorted(item.items())
+            )
             + "\n  }"
             for path, item in value.items()
         ]
@@ -134,17 +136,17 @@ def directories(methods: Iterable[Method]) -> dict[str, tuple[str, ...]]:
     A directory is a path that has methods below it, but no GET method of its own. Children that are
     parameters, such as ``{vmid}``, are not listed.
     """
-    below: dict[str, set[str]] = {}
-    answered = set()
+    children: dict[str, set[str]] = {}
+    with_get = set()
     for method in methods:
         if method.verb == "GET":
-            answered.add(method.path)
+            with_get.add(method.path)
         parts = method.path.strip("/").split("/")
         for depth, part in enumerate(parts):
-            names = below.setdefault("/" + "/".join(parts[:depth]), set())
+            names = children.setdefault("/" + "/".join(parts[:depth]), set())
             if not part.startswith("{"):
                 names.add(part)
-    return {path: tuple(sorted(names)) for path, names in sorted(below.items()) if path not in answered}
+    return {path: tuple(sorted(names)) for path, names in sorted(children.items()) if path not in with_get}
 
 
 def describe_requirement(requirement: Requirement) -> str:
@@ -164,11 +166,11 @@ def describe_requirement(requirement: Requirement) -> str:
         case RealmPrivilege(name):
             return f"{name} on /access/realm/REALM, where REALM is the realm of 'userid'"
         case UserPrivilege(names, groups):
-            which = (
+            scope = (
                 "every group in 'groups'" if groups is GroupsGiven.CREATE else "one of the groups of 'userid'"
             )
-            also = " and on every group in 'groups'" if groups is GroupsGiven.UPDATE else ""
-            return f"{' or '.join(names)} on /access/groups, or on {which}{also}"
+            new_groups = " and on every group in 'groups'" if groups is GroupsGiven.UPDATE else ""
+            return f"{' or '.join(names)} on /access/groups, or on {scope}{new_groups}"
         case RightsOn(parameter):
             return (
                 f"Permissions.Modify on the path in '{parameter}'; for a guest, storage or pool, "
@@ -223,16 +225,16 @@ _BODIES = ("application/json", "application/x-www-form-urlencoded")
 _UPLOAD = ("multipart/form-data",)
 
 
-def _parameter(name: str, place: str, part: Schema, required: bool) -> Schema:
-    shown: Schema = {"name": name, "in": place, "required": required, "schema": dict(part)}
-    if description := shown["schema"].pop("description", ""):
-        shown["description"] = description
-    return shown
+def _parameter(name: str, location: str, part: Schema, required: bool) -> Schema:
+    parameter: Schema = {"name": name, "in": location, "required": required, "schema": dict(part)}
+    if description := parameter["schema"].pop("description", ""):
+        parameter["description"] = description
+    return parameter
 
 
-def _body(properties: dict[str, Schema], required: set[str], more: bool) -> Schema:
+def _body(properties: dict[str, Schema], required: set[str], allows_extra: bool) -> Schema:
     plain, families = _families(properties)
-    body: Schema = {"type": "object", "properties": plain, "additionalProperties": more}
+    body: Schema = {"type": "object", "properties": plain, "additionalProperties": allows_extra}
     if families:
         body["patternProperties"] = families
     if required:
@@ -263,17 +265,17 @@ def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[st
 
 def _tidy(part: Mapping[str, Any], schema: Mapping[str, Any]) -> Schema:
     """Returns a property's schema without its title, and without the ``null`` that marks it as optional."""
-    found = dict(part)
-    if isinstance(reference := found.pop("$ref", None), str):
-        found = {**schema["$defs"][reference.rpartition("/")[2]], **found}
-    choices = [choice for choice in found.pop("anyOf", ()) if choice.get("type") != "null"]
+    tidied = dict(part)
+    if isinstance(reference := tidied.pop("$ref", None), str):
+        tidied = {**schema["$defs"][reference.rpartition("/")[2]], **tidied}
+    choices = [choice for choice in tidied.pop("anyOf", ()) if choice.get("type") != "null"]
     if len(choices) == 1:
-        found = {**choices[0], **found}
+        tidied = {**choices[0], **tidied}
     elif choices:
-        found["anyOf"] = [_tidy(choice, schema) for choice in choices]
-    if found.get("default", "") in (None, "", []):
-        found.pop("default", None)
-    return {key: value for key, value in found.items() if key not in _DROPPED}
+        tidied["anyOf"] = [_tidy(choice, schema) for choice in choices]
+    if tidied.get("default", "") in (None, "", []):
+        tidied.pop("default", None)
+    return {key: value for key, value in tidied.items() if key not in _DROPPED}
 
 
 def _file(method: Method) -> Schema:

@@ -54,9 +54,9 @@ def authorise(
         return
     if identity is None:
         raise AuthenticationError("No ticket")
-    lacking = _denial_reason(requirement, identity, authority, values)
-    if lacking is not None:
-        raise PermissionDenied(f"Permission check failed ({lacking})")
+    reason = _denial_reason(requirement, identity, authority, values)
+    if reason is not None:
+        raise PermissionDenied(f"Permission check failed ({reason})")
 
 
 def _denial_reason(
@@ -71,8 +71,8 @@ def _denial_reason(
         case LoggedIn():
             return None if identity.node is None else "a node's ticket is not a user's login"
         case RootOnly():
-            in_person = identity.user == ROOT and identity.token is None and identity.node is None
-            return None if in_person else f"user != {ROOT}"
+            is_root = identity.user == ROOT and identity.token is None and identity.node is None
+            return None if is_root else f"user != {ROOT}"
         case Privilege():
             return _privilege_denial(requirement, identity, authority, values)
         case OwnUser() | RealmPrivilege() | UserPrivilege() | RightsOn() if identity.node is not None:
@@ -89,12 +89,12 @@ def _denial_reason(
         case RightsOn(parameter):
             return _rights_on_denial(values.get(parameter, ""), identity, authority)
         case AllOf(parts):
-            missing = (_denial_reason(part, identity, authority, values) for part in parts)
-            return next((text for text in missing if text is not None), None)
+            denials = (_denial_reason(part, identity, authority, values) for part in parts)
+            return next((reason for reason in denials if reason is not None), None)
         case AnyOf(parts):
-            texts = [_denial_reason(part, identity, authority, values) for part in parts]
-            present = [text for text in texts if text is not None]
-            return None if len(present) < len(texts) else " or ".join(present)
+            results = [_denial_reason(part, identity, authority, values) for part in parts]
+            reasons = [reason for reason in results if reason is not None]
+            return None if len(reasons) < len(results) else " or ".join(reasons)
         case _:
             return f"unknown requirement {type(requirement).__name__}"
 
@@ -118,25 +118,25 @@ def _privilege_denial(
 def _user_privilege_denial(
     requirement: UserPrivilege, identity: Identity, authority: Authority, values: Mapping[str, str]
 ) -> str | None:
-    def has(group: str = "") -> bool:
+    def is_allowed(group: str = "") -> bool:
         path = f"/access/groups/{group}" if group else "/access/groups"
         return any(authority.allowed(identity, path, name) for name in requirement.names)
 
-    if has():
+    if is_allowed():
         return None
-    named = "|".join(requirement.names)
-    given = split_list(values.get("groups", ""))
+    privileges = "|".join(requirement.names)
+    new_groups = split_list(values.get("groups", ""))
     if requirement.groups is not GroupsGiven.CREATE:
         user = values.get("userid", "")
         groups = authority.groups(user)
-        if groups is None or not any(has(group) for group in groups):
-            return f"/access/groups, {named}"
-    elif not given:
-        return f"/access/groups, {named}"
+        if groups is None or not any(is_allowed(group) for group in groups):
+            return f"/access/groups, {privileges}"
+    elif not new_groups:
+        return f"/access/groups, {privileges}"
     if requirement.groups is not GroupsGiven.IGNORED:
-        for group in given:
-            if "/" in group or not has(group):
-                return f"/access/groups/{group}, {named}"
+        for group in new_groups:
+            if "/" in group or not is_allowed(group):
+                return f"/access/groups/{group}, {privileges}"
     return None
 
 
@@ -149,11 +149,11 @@ def _rights_on_denial(path: str, identity: Identity, authority: Authority) -> st
             else "/access, Permissions.Modify"
         )
     path = "/" + "/".join(parts)
-    instead = ALLOCATES.get(parts[0], "") if len(parts) > 1 else ""
-    for name in filter(None, ("Permissions.Modify", instead)):
+    alternative = ALLOCATES.get(parts[0], "") if len(parts) > 1 else ""
+    for name in filter(None, ("Permissions.Modify", alternative)):
         if authority.allowed(identity, path, name):
             return None
-    return f"{path}, {'|'.join(filter(None, ('Permissions.Modify', instead)))}"
+    return f"{path}, {'|'.join(filter(None, ('Permissions.Modify', alternative)))}"
 
 
 def fill(template: str, values: Mapping[str, str]) -> str | None:

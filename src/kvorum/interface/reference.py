@@ -16,17 +16,17 @@ def pages(document: Mapping[str, Any]) -> dict[str, str]:
         for verb in sorted(item):
             operation = item[verb]
             areas.setdefault(operation["tags"][0], []).append(_operation(verb.upper(), path, operation))
-    found = {f"{area}.md": f"# /{area}\n\n" + "\n".join(texts) for area, texts in areas.items()}
+    files = {f"{area}.md": f"# /{area}\n\n" + "\n".join(texts) for area, texts in areas.items()}
     lines = [
         f"- [{area}]({area}.md): {len(texts)} method{'s' if len(texts) > 1 else ''}"
         for area, texts in sorted(areas.items())
     ]
-    found["README.md"] = (
+    files["README.md"] = (
         "# The API\n\n`python -m kvorum.cli.generate` generates these pages from the source code, so don't "
         "edit them. Every node serves this reference as web pages at `/api2/html/`, and as an OpenAPI 3.1 "
         "document at `/api2/openapi.json`.\n\n" + "\n".join(lines) + "\n"
     )
-    return found
+    return files
 
 
 def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
@@ -54,11 +54,13 @@ def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
 
 
 def _row(name: str, part: Mapping[str, Any], required: bool, description: str) -> str:
-    kind = ", ".join(str(one) for one in part["enum"]) if "enum" in part else str(part.get("type", "any"))
-    about = [description.rstrip(".")] if description else []
+    kind = (
+        ", ".join(str(choice) for choice in part["enum"]) if "enum" in part else str(part.get("type", "any"))
+    )
+    notes = [description.rstrip(".")] if description else []
     if required:
-        about.append("required")
+        notes.append("required")
     if "default" in part:
-        about.append(f"default {part['default']}")
-    cells = (f"`{name}`", kind, "; ".join(about))
+        notes.append(f"default {part['default']}")
+    cells = (f"`{name}`", kind, "; ".join(notes))
     return "| " + " | ".join(cell.replace("|", "\\|").replace("\n", " ") for cell in cells) + " |"

@@ -48,8 +48,8 @@ def result_schema(result: Any) -> Schema:
     if origin is typing.Literal:
         return {"enum": list(parts)}
     if origin in (Union, types.UnionType):
-        shown = [part for part in parts if not is_download(part)]
-        schemas = [result_schema(part) for part in shown]
+        json_parts = [part for part in parts if not is_download(part)]
+        schemas = [result_schema(part) for part in json_parts]
         return {"anyOf": schemas} if len(schemas) > 1 else schemas[0]
     if typing.is_typeddict(result):
         return _typed_dict(result)
@@ -72,7 +72,7 @@ def is_download(result: Any) -> bool:
 def is_picture(result: Any) -> bool:
     """Returns whether a method's result may be an image.
 
-    A client that asks for JSON gets ``Download.shown`` instead of the image.
+    A client that asks for JSON gets ``Download.data`` instead of the image.
     """
     return any(
         typing.get_origin(part) is Download and typing.get_args(part) != (types.NoneType,)
@@ -99,15 +99,13 @@ def _class(kind: type, parts: tuple[Any, ...]) -> Schema:
     if issubclass(kind, msgspec.Struct):
         hints = typing.get_type_hints(kind)
         names = zip(kind.__struct_encode_fields__, kind.__struct_fields__, strict=True)
-        return _object(
-            {shown: hints[name] for shown, name in names}, frozenset(kind.__struct_encode_fields__)
-        )
+        return _object({key: hints[name] for key, name in names}, frozenset(kind.__struct_encode_fields__))
     if issubclass(kind, Page):
         return {"type": "array", "items": result_schema(parts[0]) if parts else {}}
     if dataclasses.is_dataclass(kind):
         hints = typing.get_type_hints(kind)
-        names_of = [field.name for field in dataclasses.fields(kind)]
-        return _object({name: hints[name] for name in names_of}, frozenset(names_of))
+        field_names = [field.name for field in dataclasses.fields(kind)]
+        return _object({name: hints[name] for name in field_names}, frozenset(field_names))
     if issubclass(kind, Mapping):
         return {"type": "object", "additionalProperties": result_schema(parts[1]) if len(parts) == 2 else {}}
     if issubclass(kind, AbstractSequence | AbstractSet) and not issubclass(kind, str | bytes):
@@ -122,18 +120,18 @@ def _typed_dict(kind: Any) -> Schema:
     annotations (see the documentation of ``TypedDict``).
     """
     hints = typing.get_type_hints(kind, include_extras=True)
-    given = {name: typing.get_origin(hint) for name, hint in hints.items()}
-    optional = {name for name, origin in given.items() if origin is typing.NotRequired}
+    origins = {name: typing.get_origin(hint) for name, hint in hints.items()}
+    optional = {name for name, origin in origins.items() if origin is typing.NotRequired}
     if not kind.__total__:
-        optional |= {name for name, origin in given.items() if origin is not typing.Required}
-    plain = {
-        name: typing.get_args(hint)[0] if given[name] in (typing.NotRequired, typing.Required) else hint
+        optional |= {name for name, origin in origins.items() if origin is not typing.Required}
+    unwrapped = {
+        name: typing.get_args(hint)[0] if origins[name] in (typing.NotRequired, typing.Required) else hint
         for name, hint in hints.items()
     }
-    return _object(plain, frozenset(plain.keys() - optional))
+    return _object(unwrapped, frozenset(unwrapped.keys() - optional))
 
 
-def _object(hints: Mapping[str, Any], named: frozenset[str]) -> Schema:
+def _object(hints: Mapping[str, Any], required_names: frozenset[str]) -> Schema:
     """Returns the schema of an object.
 
     A field that may be ``None`` becomes an optional property, because it is left out instead of sent as
@@ -142,12 +140,12 @@ def _object(hints: Mapping[str, Any], named: frozenset[str]) -> Schema:
     required, properties = [], {}
     for name, hint in hints.items():
         parts = typing.get_args(hint) if typing.get_origin(hint) in (Union, types.UnionType) else (hint,)
-        present = [part for part in parts if part is not type(None)]
-        if len(present) == 1:
-            properties[name] = result_schema(present[0])
+        not_none = [part for part in parts if part is not type(None)]
+        if len(not_none) == 1:
+            properties[name] = result_schema(not_none[0])
         else:
-            properties[name] = {"anyOf": [result_schema(part) for part in present]}
-        if name in named and len(present) == len(parts):
+            properties[name] = {"anyOf": [result_schema(part) for part in not_none]}
+        if name in required_names and len(not_none) == len(parts):
             required.append(name)
     schema: Schema = {"type": "object", "properties": properties}
     if required:

@@ -61,7 +61,7 @@ class _Node:
     parameter: _Node | None = None
     name: str = ""
     routes: dict[str, Route] = field(default_factory=dict)
-    shown: bool = False
+    is_listed: bool = False
     """Whether directory listings show this path: true if users may call a method at or below it.
 
     Methods that only cluster nodes may call don't count.
@@ -71,8 +71,8 @@ class _Node:
         route = self.routes.get(verb)
         if route is not None:
             return Match(route, values)
-        if verb == "GET" and self.shown and (self.static or self.parameter):
-            names = sorted(name for name, child in self.static.items() if child.shown)
+        if verb == "GET" and self.is_listed and (self.static or self.parameter):
+            names = sorted(name for name, child in self.static.items() if child.is_listed)
             return Match(Listing(tuple(names)), values)
         return None
 
@@ -93,13 +93,13 @@ class Router:
         ``path`` is percent-encoded and does not include the prefix ``/api2/json``. Raises
         ``NotImplementedHere`` if nothing matches.
         """
-        found = self._fixed.get((verb, path))
-        if found is None:
+        match = self._fixed.get((verb, path))
+        if match is None:
             segments = [unquote(segment) for segment in path.split("/") if segment]
-            found = self._walk(self._root, verb, segments, 0, {})
-        if found is None:
+            match = self._walk(self._root, verb, segments, 0, {})
+        if match is None:
             raise NotImplementedHere(f"Method '{verb} {unquote(path) or '/'}' not implemented")
-        return found
+        return match
 
     def _walk(
         self, node: _Node, verb: str, segments: list[str], position: int, values: dict[str, str]
@@ -109,9 +109,9 @@ class Router:
         segment = segments[position]
         child = node.static.get(segment)
         if child is not None:
-            found = self._walk(child, verb, segments, position + 1, values)
-            if found is not None:
-                return found
+            match = self._walk(child, verb, segments, position + 1, values)
+            if match is not None:
+                return match
         child = node.parameter
         if child is None:
             return None
@@ -121,8 +121,8 @@ class Router:
 
     def _add(self, method: Method) -> None:
         node = self._root
-        shown = not isinstance(method.permission, NodeOnly)
-        node.shown |= shown
+        is_listed = not isinstance(method.permission, NodeOnly)
+        node.is_listed |= is_listed
         for segment in method.path.split("/"):
             if not segment:
                 continue
@@ -136,14 +136,14 @@ class Router:
                 node = node.parameter
             else:
                 node = node.static.setdefault(segment, _Node())
-            node.shown |= shown
+            node.is_listed |= is_listed
         node.routes[method.verb] = Route(method)
 
     def _collect(self, node: _Node, path: str) -> None:
         """Index all paths that have no parameters, so that ``match`` finds them in one dict look-up."""
         for verb in {*node.routes, "GET"}:
-            found = node.match(verb, _NO_VALUES)
-            if found is not None:
-                self._fixed[verb, path or "/"] = found
+            match = node.match(verb, _NO_VALUES)
+            if match is not None:
+                self._fixed[verb, path or "/"] = match
         for name, child in node.static.items():
             self._collect(child, f"{path}/{name}")

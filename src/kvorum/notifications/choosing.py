@@ -23,7 +23,7 @@ from kvorum.notifications.model import Notification
 log = logging.getLogger(__name__)
 
 DEADLINE_S = 10.0
-_EXPRESSION, _UNREAD = "regex:", "slow:"
+_REGEX_PREFIX, _INVALID_PREFIX = "regex:", "slow:"
 
 
 class Question(msgspec.Struct, frozen=True):
@@ -42,18 +42,18 @@ def answer(question: Question) -> tuple[str, ...]:
 
 async def choose(question: Question, deadline_s: float = DEADLINE_S) -> tuple[str, ...]:
     """Returns the names of the targets that get a notification, each once."""
-    if _EXPRESSION not in question.text:
+    if _REGEX_PREFIX not in question.text:
         return answer(question)
     process = await asyncio.create_subprocess_exec(sys.executable, "-m", __name__, stdin=PIPE, stdout=PIPE)
     try:
         async with asyncio.timeout(deadline_s):
-            said, _ = await process.communicate(msgspec.json.encode(question))
-        return msgspec.json.decode(said, type=tuple[str, ...])
+            stdout, _ = await process.communicate(msgspec.json.encode(question))
+        return msgspec.json.decode(stdout, type=tuple[str, ...])
     except (TimeoutError, msgspec.MsgspecError):
         log.warning(
             "a regular expression in notifications.cfg takes too long, so its rule is treated as a match"
         )
-        return answer(Question(question.text.replace(_EXPRESSION, _UNREAD), question.notification))
+        return answer(Question(question.text.replace(_REGEX_PREFIX, _INVALID_PREFIX), question.notification))
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
@@ -62,5 +62,5 @@ async def choose(question: Question, deadline_s: float = DEADLINE_S) -> tuple[st
 
 
 if __name__ == "__main__":
-    asked = msgspec.json.decode(sys.stdin.buffer.read(), type=Question)
-    sys.stdout.buffer.write(msgspec.json.encode(answer(asked)))
+    received = msgspec.json.decode(sys.stdin.buffer.read(), type=Question)
+    sys.stdout.buffer.write(msgspec.json.encode(answer(received)))

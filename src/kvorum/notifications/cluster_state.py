@@ -10,14 +10,14 @@ from kvorum.store import Membership
 
 LOST_AFTER_S = 300.0
 """Seconds after which a lost node or a lost quorum is reported. This is longer than a reboot takes."""
-FULL, ROOM_AGAIN = 0.9, 0.85
-"""A storage becomes nearly full at the usage ``FULL``. It stays so until it drops below ``ROOM_AGAIN``."""
+FULL_USAGE, RECOVERED_USAGE = 0.9, 0.85
+"""A storage is nearly full from ``FULL_USAGE`` on, until its usage drops below ``RECOVERED_USAGE``."""
 
 
 def is_lowest(membership: Membership, node: str) -> bool:
     """Returns whether a node has the lowest id of all online nodes."""
-    here = [member for member in membership.members if member.online]
-    return not here or min(here, key=lambda member: member.nodeid).name == node
+    online = [member for member in membership.members if member.online]
+    return not online or min(online, key=lambda member: member.nodeid).name == node
 
 
 class LostNodes:
@@ -26,15 +26,17 @@ class LostNodes:
     def __init__(self) -> None:
         self._since: dict[str, float] = {}
 
-    def look(self, membership: Membership, told: Collection[str], now: float) -> set[str]:
+    def look(self, membership: Membership, reported: Collection[str], now: float) -> set[str]:
         """Returns the nodes that have been offline for at least ``LOST_AFTER_S``.
 
-        ``told`` contains the nodes that were already reported. They stay in the result for as long as they
-        are offline.
+        ``reported`` contains the nodes that were already reported. They stay in the result for as long as
+        they are offline.
         """
-        silent = {member.name for member in membership.members if not member.online}
-        self._since = {name: min(self._since.get(name, now), now) for name in silent}
-        return {name for name, since in self._since.items() if name in told or now - since >= LOST_AFTER_S}
+        offline = {member.name for member in membership.members if not member.online}
+        self._since = {name: min(self._since.get(name, now), now) for name in offline}
+        return {
+            name for name, since in self._since.items() if name in reported or now - since >= LOST_AFTER_S
+        }
 
     def forget_online(self, membership: Membership) -> None:
         """Reset the offline timer of each node that is online now."""
@@ -91,29 +93,31 @@ def node_lost(names: Sequence[str], membership: Membership) -> Event:
     )
 
 
-def full_storages(records: Mapping[str, Sequence[StorageRecord]], told: Collection[str]) -> set[str]:
+def full_storages(records: Mapping[str, Sequence[StorageRecord]], reported: Collection[str]) -> set[str]:
     """Returns the keys of the storages that are nearly full.
 
     A shared storage's key is its name. A local storage's key also names the node, such as ``local n1``.
-    ``told`` contains the keys that were already reported.
+    ``reported`` contains the keys that were already reported.
     """
-    shares = _usage_by_storage(records)
+    usages = _usage_by_storage(records)
     # A reported storage without usage data stays in the result, because its node may just be off.
-    silent = {key for key in told if key not in shares}
-    return silent | {
-        key for key, (share, _) in shares.items() if share >= (ROOM_AGAIN if key in told else FULL)
+    without_data = {key for key in reported if key not in usages}
+    return without_data | {
+        key
+        for key, (usage, _) in usages.items()
+        if usage >= (RECOVERED_USAGE if key in reported else FULL_USAGE)
     }
 
 
 def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageRecord]]) -> Event:
     """Returns the event that reports the storages in ``keys`` as nearly full."""
-    shares = _usage_by_storage(records)
+    usages = _usage_by_storage(records)
     storages = []
     for key in keys:
-        share, record = shares[key]
+        usage, record = usages[key]
         name, _, node = key.partition(" ")
         storages.append(
-            {"storage": name, "node": node, "percent": int(share * 100), "free": record.maxdisk - record.disk,
+            {"storage": name, "node": node, "percent": int(usage * 100), "free": record.maxdisk - record.disk,
              "total": record.maxdisk}
         )  # fmt: skip
     node = node_of_storage(keys[0])
@@ -129,8 +133,11 @@ def _usage_by_storage(
     records: Mapping[str, Sequence[StorageRecord]],
 ) -> dict[str, tuple[float, StorageRecord]]:
     return {
-        each.storage if each.shared else f"{each.storage} {node}": (each.disk / each.maxdisk, each)
-        for node, found in sorted(records.items())
-        for each in found
-        if each.available and each.maxdisk
+        record.storage if record.shared else f"{record.storage} {node}": (
+            record.disk / record.maxdisk,
+            record,
+        )
+        for node, node_records in sorted(records.items())
+        for record in node_records
+        if record.available and record.maxdisk
     }

@@ -1,9 +1,9 @@
 """Reports conditions of the whole cluster, such as a lost node, once and from one node only.
 
-    conditions.add("backup-overdue", look, make)
+    conditions.add("backup-overdue", find_affected, make_event)
 
-``look`` returns the objects that the condition applies to now, such as the ids of VMs. ``make`` builds one
-event from the objects that have not been reported yet.
+``find_affected`` returns the objects that the condition applies to now, such as the ids of VMs.
+``make_event`` builds one event from the objects that have not been reported yet.
 
 No object is reported twice, even if another node takes over the checks. A file in the store lists the
 reported objects, and only the node that adds an object to this file reports the object. An object is removed
@@ -44,8 +44,8 @@ MakeEvent = Callable[[Sequence[str]], Event]
 
 @dataclass(frozen=True, slots=True)
 class _Condition:
-    look: FindAffected
-    make: MakeEvent
+    find_affected: FindAffected
+    make_event: MakeEvent
     node_of: Callable[[str], str]
 
 
@@ -55,32 +55,36 @@ class Conditions:
     def __init__(
         self,
         store: Store,
-        tell: Callable[[Event], Awaitable[None]],
+        notify: Callable[[Event], Awaitable[None]],
         prefixes: Sequence[str] = ("ha/manager_status",),
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Set up the checks. ``tell`` is called with each event to report.
+        """Set up the checks. ``notify`` is called with each event to report.
 
         ``prefixes`` are path prefixes in the store. A change to a file with one of these prefixes triggers a
         check at once.
         """
         self._store = store
-        self._notify = tell
+        self._notify = notify
         self._prefixes = tuple(prefixes)
         self._clock = clock
         self._conditions: dict[str, _Condition] = {}
         self._changed = asyncio.Event()
 
     def add(
-        self, name: str, look: FindAffected, make: MakeEvent, node_of: Callable[[str], str] = lambda each: ""
+        self,
+        name: str,
+        find_affected: FindAffected,
+        make_event: MakeEvent,
+        node_of: Callable[[str], str] = lambda key: "",
     ) -> None:
         """Register a condition to check periodically, such as "a storage is nearly full".
 
-        ``look`` finds the affected objects (here, the storages), and ``make`` builds an event from them.
-        ``node_of`` returns the node that an object belongs to. There is a separate event for each node, so
-        that a matcher can choose by ``hostname``.
+        ``find_affected`` finds the affected objects (here, the storages), and ``make_event`` builds an event
+        from them. ``node_of`` returns the node that an object belongs to. There is a separate event for each
+        node, so that a matcher can choose by ``hostname``.
         """
-        self._conditions[name] = _Condition(look, make, node_of)
+        self._conditions[name] = _Condition(find_affected, make_event, node_of)
 
     async def run(self) -> None:
         """Check the conditions until cancelled."""
@@ -106,19 +110,19 @@ class Conditions:
         """
         condition = self._conditions[name]
         file = self._store.read(FILE)
-        told = _read(file.data if file is not None else b"{}")
-        before = told.get(name, ())
-        now = tuple(sorted(await condition.look(before, self._clock())))
-        if now == before:
+        reported = _read(file.data if file is not None else b"{}")
+        before = reported.get(name, ())
+        affected = tuple(sorted(await condition.find_affected(before, self._clock())))
+        if affected == before:
             return
-        changed = {**told, name: now}
+        changed = {**reported, name: affected}
         data = msgspec.json.encode({key: value for key, value in changed.items() if value})
         await self._store.transact([Write(FILE, data)], [Expect.as_read(FILE, file)], who="root@pam")
         by_node: dict[str, list[str]] = {}
-        for each in now:
-            if each not in before:
-                by_node.setdefault(condition.node_of(each), []).append(each)
-        for event in [condition.make(new) for new in by_node.values()]:
+        for item in affected:
+            if item not in before:
+                by_node.setdefault(condition.node_of(item), []).append(item)
+        for event in [condition.make_event(new) for new in by_node.values()]:
             await self._notify(event)
 
     async def _watch(self) -> None:

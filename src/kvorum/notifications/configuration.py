@@ -139,7 +139,7 @@ class Configuration:
 
         If ``secrets`` is given, it replaces the entry's secrets.
         """
-        if not self._written(entry):
+        if not self._has_section(entry):
             options = _values(entry.section.changed(settings, delete))
             changed = replace(self, file=self.file.with_section(entry.type, entry.name, options))
         else:
@@ -154,31 +154,31 @@ class Configuration:
         A built-in entry is not removed, but reset to its defaults.
         """
         file = self.file
-        if self._written(entry):
+        if self._has_section(entry):
             file = file.without(entry.section)
         private = self.private if entry.private is None else self.private.without(entry.private)
         return Configuration(file, private)
 
     def _entries(self) -> dict[str, Entry]:
         private = {(section.type, section.id): section for section in reversed(self.private.sections)}
-        found: dict[str, Entry] = {}
+        entries: dict[str, Entry] = {}
         for section in self.file.sections:
-            if not section.id or section.id in found or section.type not in (MATCHER, *TARGETS):
+            if not section.id or section.id in entries or section.type not in (MATCHER, *TARGETS):
                 continue
             origin: Origin = "user-created"
-            if (known := BUILT_IN.get(section.id)) is not None and known.type == section.type:
-                same = _values(known.section) == _values(section)
-                origin = "builtin" if same else "modified-builtin"
-            found[section.id] = Entry(section, private.get((section.type, section.id)), origin)
-        return {**{name: entry for name, entry in BUILT_IN.items() if name not in found}, **found}
+            if (built_in := BUILT_IN.get(section.id)) is not None and built_in.type == section.type:
+                is_unchanged = _values(built_in.section) == _values(section)
+                origin = "builtin" if is_unchanged else "modified-builtin"
+            entries[section.id] = Entry(section, private.get((section.type, section.id)), origin)
+        return {**{name: entry for name, entry in BUILT_IN.items() if name not in entries}, **entries}
 
-    def _written(self, entry: Entry) -> bool:
+    def _has_section(self, entry: Entry) -> bool:
         """Returns whether the file has a section for the entry. Built-in entries need none."""
-        return any((each.type, each.id) == (entry.type, entry.name) for each in self.file.sections)
+        return any((section.type, section.id) == (entry.type, entry.name) for section in self.file.sections)
 
     def _with_secrets(self, type: str, name: str, secrets: Sequence[str]) -> Configuration:
         file = self.private
-        old = next((each for each in file.sections if (each.type, each.id) == (type, name)), None)
+        old = next((section for section in file.sections if (section.type, section.id) == (type, name)), None)
         if old is not None and not secrets:
             file = file.without(old)
         elif old is not None:

@@ -38,18 +38,22 @@ class Deliveries:
     """This node's queue of notifications. It keeps them on disk, sends them, and retries after failures."""
 
     def __init__(
-        self, folder: Path, send: Send, note: Callable[[str], None], clock: Callable[[], float] = time.time
+        self,
+        folder: Path,
+        send: Send,
+        cluster_log: Callable[[str], None],
+        clock: Callable[[], float] = time.time,
     ) -> None:
-        """Keep the queue in ``folder``. ``note`` is a function that writes a message to the cluster log."""
+        """Keep the queue in ``folder``. ``cluster_log`` writes a message to the cluster log."""
         self._folder = folder
         self._send = send
-        self._cluster_log = note
+        self._cluster_log = cluster_log
         self._clock = clock
         self._waiting: dict[str, Waiting] = {}
         self._busy: dict[str, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
-        self._numbers = itertools.count()
-        self._adding = asyncio.Lock()
+        self._id_counter = itertools.count()
+        self._load_lock = asyncio.Lock()
         """A lock that keeps ``run`` from loading the queue while ``put`` is adding a notification.
 
         Without the lock, the new notification could be sent twice.
@@ -69,84 +73,90 @@ class Deliveries:
             )
             return
         now = self._clock()
-        id = f"{time.time_ns():x}-{next(self._numbers)}"
-        new = Waiting(id, target, notification, now, mailto)
-        async with self._adding:
-            await self._store(new)
-            self._waiting[id] = new
+        id = f"{time.time_ns():x}-{next(self._id_counter)}"
+        queued = Waiting(id, target, notification, now, mailto)
+        async with self._load_lock:
+            await self._write_file(queued)
+            self._waiting[id] = queued
         self._changed.set()
 
     async def run(self) -> None:
         """Deliver notifications until cancelled."""
-        async with self._adding:
+        async with self._load_lock:
             self._waiting = {**await asyncio.to_thread(self._load), **self._waiting}
         try:
             while True:
                 self._changed.clear()
                 now = self._clock()
-                ready, following = next_due(self._waiting.values(), self._busy, now)
-                for each in ready:
-                    self._busy[each.target] = asyncio.create_task(self._deliver(each), name=f"send {each.id}")
-                wait = LONGEST_WAIT_S if following is None else min(LONGEST_WAIT_S, following - now + 0.05)
+                ready, next_time = next_due(self._waiting.values(), self._busy, now)
+                for queued in ready:
+                    self._busy[queued.target] = asyncio.create_task(
+                        self._deliver(queued), name=f"send {queued.id}"
+                    )
+                wait_s = LONGEST_WAIT_S if next_time is None else min(LONGEST_WAIT_S, next_time - now + 0.05)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(wait):
+                    async with asyncio.timeout(wait_s):
                         await self._changed.wait()
         finally:
             for task in self._busy.values():
                 task.cancel()
             await asyncio.gather(*self._busy.values(), return_exceptions=True)
 
-    async def _deliver(self, each: Waiting) -> None:
+    async def _deliver(self, queued: Waiting) -> None:
         try:
-            await self._send(each)
+            await self._send(queued)
         except DeliveryError as error:
-            partly = error.mailto if isinstance(error, Refused) else ()
-            await self._failed(each, str(error), refused=isinstance(error, Refused), mailto=partly)
+            refused_recipients = error.mailto if isinstance(error, Refused) else ()
+            await self._on_failed(
+                queued, str(error), refused=isinstance(error, Refused), mailto=refused_recipients
+            )
         except KvorumError as error:
-            await self._failed(each, str(error), refused=True)
+            await self._on_failed(queued, str(error), refused=True)
         except Exception as error:
-            log.exception("notification '%s'", each.notification.title)
-            await self._failed(each, f"internal error: {error!r}", refused=True)
+            log.exception("notification '%s'", queued.notification.title)
+            await self._on_failed(queued, f"internal error: {error!r}", refused=True)
         else:
-            await self._forget(each)
-            self._waiting = delivered(self._waiting, each)
+            await self._remove_file(queued)
+            self._waiting = delivered(self._waiting, queued)
         finally:
-            self._busy.pop(each.target, None)
+            self._busy.pop(queued.target, None)
             self._changed.set()
 
-    async def _failed(self, each: Waiting, why: str, *, refused: bool, mailto: tuple[str, ...] = ()) -> None:
-        self._waiting = failed(self._waiting, each, self._clock(), refused=refused, mailto=mailto)
-        named = f"notification '{each.notification.title}' to '{each.target or ', '.join(each.mailto)}'"
-        if (left := self._waiting.get(each.id)) is not None:
-            (log.info if each.attempts else log.warning)("%s could not be delivered yet: %s", named, why)
-            await self._store(left)
+    async def _on_failed(
+        self, queued: Waiting, reason: str, *, refused: bool, mailto: tuple[str, ...] = ()
+    ) -> None:
+        self._waiting = failed(self._waiting, queued, self._clock(), refused=refused, mailto=mailto)
+        label = f"notification '{queued.notification.title}' to '{queued.target or ', '.join(queued.mailto)}'"
+        if (retry := self._waiting.get(queued.id)) is not None:
+            (log.info if queued.attempts else log.warning)("%s could not be delivered yet: %s", label, reason)
+            await self._write_file(retry)
         else:
             self._cluster_log(
-                f"{named} was not delivered within {GIVE_UP_S / 3600:g} hours and is dropped: {why}"
+                f"{label} was not delivered within {GIVE_UP_S / 3600:g} hours and is dropped: {reason}"
             )
-            await self._forget(each)
+            await self._remove_file(queued)
 
-    async def _store(self, each: Waiting) -> None:
+    async def _write_file(self, queued: Waiting) -> None:
         try:
-            await durable.in_thread(durable.write, self._file(each), msgspec.json.encode(each))
+            await durable.in_thread(durable.write, self._file(queued), msgspec.json.encode(queued))
         except OSError as error:
-            log.error("notifications: can't write '%s': %s", self._file(each), error.strerror)
+            log.error("notifications: can't write '%s': %s", self._file(queued), error.strerror)
 
-    async def _forget(self, each: Waiting) -> None:
+    async def _remove_file(self, queued: Waiting) -> None:
         try:
-            await durable.in_thread(durable.remove, self._file(each))
+            await durable.in_thread(durable.remove, self._file(queued))
         except OSError as error:
-            log.error("notifications: can't remove '%s': %s", self._file(each), error.strerror)
+            log.error("notifications: can't remove '%s': %s", self._file(queued), error.strerror)
 
-    def _file(self, each: Waiting) -> Path:
-        return self._folder / f"{each.id}.json"
+    def _file(self, queued: Waiting) -> Path:
+        return self._folder / f"{queued.id}.json"
 
     def _load(self) -> dict[str, Waiting]:
-        found = {}
+        queue = {}
         for path in sorted(self._folder.glob("*.json")):
             try:
-                each = msgspec.json.decode(path.read_bytes(), type=Waiting)
-                found[each.id] = each
+                queued = msgspec.json.decode(path.read_bytes(), type=Waiting)
+                queue[queued.id] = queued
             except (OSError, msgspec.MsgspecError) as error:
                 log.error("notifications: can't read '%s', so it is skipped: %s", path, error)
-        return found
+        return queue

@@ -17,6 +17,6 @@ class DeliveryError(KvorumError):
 class Refused(DeliveryError):
     """The server refuses this notification. If it refused only some recipients, ``mailto`` lists them."""
 
-    def __init__(self, sentence: str, mailto: tuple[str, ...] = ()) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, mailto: tuple[str, ...] = ()) -> None:
+        super().__init__(message)
         self.mailto = mailto

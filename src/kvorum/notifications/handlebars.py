@@ -34,7 +34,7 @@ _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",
     re.DOTALL,
 )
-_WORD = re.compile(
+_TOKEN = re.compile(
     r"""\s*(?:(?P<paren>[()])|"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<name>(?:\[[^\]]*\]|[^\s()"'\[])+))"""
 )
 _PART = re.compile(r"\[([^\]]*)\]|([^.\[\]/]+)")
@@ -56,8 +56,10 @@ def _size(count: object) -> str:
 
 def _duration(seconds: object) -> str:
     hours, rest = divmod(round(float(str(seconds))), 3600)
-    minutes, left = divmod(rest, 60)
-    return " ".join([f"{hours}h"] * bool(hours) + [f"{minutes}m"] * bool(hours or minutes) + [f"{left}s"])
+    minutes, extra_seconds = divmod(rest, 60)
+    return " ".join(
+        [f"{hours}h"] * bool(hours) + [f"{minutes}m"] * bool(hours or minutes) + [f"{extra_seconds}s"]
+    )
 
 
 HELPERS: Mapping[str, Helper] = {
@@ -97,21 +99,21 @@ def render(template: str, values: Mapping[str, object], *, escape_html: bool = F
 
 
 def _parse(template: str) -> _Block:
-    stack, at, trim = [_Block()], 0, False
+    stack, position, trim = [_Block()], 0, False
     for match in _TAG.finditer(template):
-        text = template[at : match.start()]
-        at = match.end()
+        text = template[position : match.start()]
+        position = match.end()
         tag = (match["tag"] or "").strip()
         is_block = match["raw"] is None and (
             match["tag"] is None or tag[:1] in ("#", "/", "!") or tag == "else"
         )
-        line_end = re.match(r"[ \t]*(?:\r?\n|\Z)", template[at:])
+        line_end = re.match(r"[ \t]*(?:\r?\n|\Z)", template[position:])
         line_start = re.search(r"(?:\A|\n)[ \t]*\Z", template[: match.start()])
         if trim:
             text = text.lstrip()
         if is_block and line_end and line_start:
             text = text.rstrip(" \t")
-            at += line_end.end()
+            position += line_end.end()
         stack[-1].add(text.rstrip() if match["left"] else text)
         trim = bool(match["right"])
         if match["raw"] is not None:
@@ -134,7 +136,7 @@ def _parse(template: str) -> _Block:
             stack[-1].add(_Output(tag, False))
     if len(stack) > 1:
         raise TemplateError(f"'{{{{#{stack[-1].name}}}}}' has no end: add '{{{{/{stack[-1].name}}}}}'")
-    rest = template[at:]
+    rest = template[position:]
     stack[0].add(rest.lstrip() if trim else rest)
     return stack[0]
 
@@ -143,7 +145,7 @@ class _Rendering:
     def __init__(self, out: list[str], escape_html: bool) -> None:
         self._out = out
         self._escape = escape_html
-        self._left = MAX_CHARACTERS
+        self._budget = MAX_CHARACTERS
 
     def parts(self, parts: Sequence[str | _Output | _Block], scopes: Sequence[Mapping[str, object]]) -> None:
         for part in parts:
@@ -156,26 +158,28 @@ class _Rendering:
             elif part.name == "each":
                 self._each(part, scopes)
             else:
-                wanted = bool(_evaluate(part.arguments, scopes)) == (part.name == "if")
-                self.parts(part.parts if wanted else part.otherwise or (), scopes)
+                is_true = bool(_evaluate(part.arguments, scopes)) == (part.name == "if")
+                self.parts(part.parts if is_true else part.otherwise or (), scopes)
 
     def _each(self, block: _Block, scopes: Sequence[Mapping[str, object]]) -> None:
-        found = _evaluate(block.arguments, scopes)
+        collection = _evaluate(block.arguments, scopes)
         pairs: list[tuple[object, object]] = []
-        if isinstance(found, Mapping):
-            pairs = list(found.items())
-        elif isinstance(found, Sequence) and not isinstance(found, str):
-            pairs = list(enumerate(found))
-        for at, (key, value) in enumerate(pairs):
+        if isinstance(collection, Mapping):
+            pairs = list(collection.items())
+        elif isinstance(collection, Sequence) and not isinstance(collection, str):
+            pairs = list(enumerate(collection))
+        for index, (key, value) in enumerate(pairs):
             self._spend(_COST)
-            inner = {
+            loop_scope = {
                 "this": value,
                 "@key": key,
-                "@index": at,
-                "@first": at == 0,
-                "@last": at == len(pairs) - 1,
+                "@index": index,
+                "@first": index == 0,
+                "@last": index == len(pairs) - 1,
             }
-            self.parts(block.parts, [*scopes, inner | dict(value) if isinstance(value, Mapping) else inner])
+            self.parts(
+                block.parts, [*scopes, loop_scope | dict(value) if isinstance(value, Mapping) else loop_scope]
+            )
         if not pairs:
             self.parts(block.otherwise or (), scopes)
 
@@ -184,65 +188,65 @@ class _Rendering:
         self._out.append(text)
 
     def _spend(self, count: int) -> None:
-        self._left -= count
-        if self._left < 0:
+        self._budget -= count
+        if self._budget < 0:
             raise TemplateError(
                 f"its text has more than {MAX_CHARACTERS} characters, or takes too long to create"
             )
 
 
 def _evaluate(expression: str, scopes: Sequence[Mapping[str, object]]) -> object:
-    words, at = [], 0
-    while at < len(expression.rstrip()):
-        match = _WORD.match(expression, at)
+    tokens, position = [], 0
+    while position < len(expression.rstrip()):
+        match = _TOKEN.match(expression, position)
         if match is None:
             raise TemplateError(f"'{{{{{expression.strip()}}}}}' is not a valid expression")
-        words.append(match)
-        at = match.end()
-    value, rest = _call(words, scopes)
+        tokens.append(match)
+        position = match.end()
+    value, rest = _call(tokens, scopes)
     if rest:
         raise TemplateError(f"'{{{{{expression.strip()}}}}}' has an extra ')'")
     return value
 
 
 def _call(
-    words: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
+    tokens: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
 ) -> tuple[object, Sequence[re.Match[str]]]:
     """Evaluate an expression's tokens, up to their end or to a closing parenthesis.
 
     Returns the value and the remaining tokens.
     """
-    if not words:
+    if not tokens:
         raise TemplateError("'{{}}' is empty; write a variable's name in it")
-    name = words[0]["name"]
-    if name in HELPERS and len(words) > 1 and words[1]["paren"] != ")":
-        arguments, words = [], words[1:]
-        while words and words[0]["paren"] != ")":
-            value, words = _argument(words, scopes)
+    name = tokens[0]["name"]
+    if name in HELPERS and len(tokens) > 1 and tokens[1]["paren"] != ")":
+        arguments, tokens = [], tokens[1:]
+        while tokens and tokens[0]["paren"] != ")":
+            value, tokens = _argument(tokens, scopes)
             arguments.append(value)
         try:
-            return HELPERS[name](*arguments), words
+            return HELPERS[name](*arguments), tokens
         except (TypeError, ValueError) as error:
             raise TemplateError(f"the helper '{name}' got wrong arguments: {error}") from None
-    value, words = _argument(words, scopes)
-    if words and words[0]["paren"] != ")":
+    value, tokens = _argument(tokens, scopes)
+    if tokens and tokens[0]["paren"] != ")":
         raise TemplateError(f"'{name}' is not a helper; use {', '.join(HELPERS)}")
-    return value, words
+    return value, tokens
 
 
 def _argument(
-    words: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
+    tokens: Sequence[re.Match[str]], scopes: Sequence[Mapping[str, object]]
 ) -> tuple[object, Sequence[re.Match[str]]]:
-    word = words[0]
-    if word["paren"]:
-        value, rest = _call(words[1:], scopes) if word["paren"] == "(" else (None, ())
+    token = tokens[0]
+    if token["paren"]:
+        value, rest = _call(tokens[1:], scopes) if token["paren"] == "(" else (None, ())
         if not rest:
             raise TemplateError("the parentheses are not balanced")
         return value, rest[1:]
-    if (text := word["double"] if word["double"] is not None else word["single"]) is not None:
-        return text, words[1:]
-    name = word["name"]
-    return (int(name) if _NUMBER.fullmatch(name) else _look_up(name, scopes)), words[1:]
+    if (text := token["double"] if token["double"] is not None else token["single"]) is not None:
+        return text, tokens[1:]
+    name = token["name"]
+    return (int(name) if _NUMBER.fullmatch(name) else _look_up(name, scopes)), tokens[1:]
 
 
 def _look_up(path: str, scopes: Sequence[Mapping[str, object]]) -> object:

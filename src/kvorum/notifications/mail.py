@@ -21,15 +21,15 @@ def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[s
     ``addresses`` maps user names to mail addresses. Raises ``KvorumError`` if the result would be empty.
     """
     users = tuple(users)
-    found = tuple(dict.fromkeys([*mailto, *(addresses[user] for user in users if addresses.get(user))]))
-    if not found and users:
+    result = tuple(dict.fromkeys([*mailto, *(addresses[user] for user in users if addresses.get(user))]))
+    if not result and users:
         raise KvorumError(
             f"user '{users[0]}' has no e-mail address; set it with 'pveum user modify {users[0]} --email "
             "ADDRESS'"
         )
-    if not found:
+    if not result:
         raise KvorumError("the target has no recipient; set 'mailto' or 'mailto-user'")
-    return found
+    return result
 
 
 def compose(

@@ -21,14 +21,14 @@ def targets_of(
 
     ``moment`` is the local time of the event.
     """
-    known = configuration.targets
+    targets = configuration.targets
     chosen = (
         name
         for matcher in configuration.matchers.values()
         if not matcher.disabled and matches(matcher, notification, moment)
         for name in matcher.all("target")
     )
-    return tuple(name for name in dict.fromkeys(chosen) if name in known and not known[name].disabled)
+    return tuple(name for name in dict.fromkeys(chosen) if name in targets and not targets[name].disabled)
 
 
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
@@ -38,23 +38,23 @@ def matches(matcher: Entry, notification: Notification, moment: datetime.datetim
     ``invert-match``, it counts as false for the same reason.
     """
     results, inverted = [], matcher.flag("invert-match")
-    for key, make in RULES.items():
+    for key, parse_rule in RULES.items():
         for text in matcher.all(key):
             try:
-                results.append(make(text)(notification, moment))
+                results.append(parse_rule(text)(notification, moment))
             except ValueError:
                 results.append(not inverted)
-    found = any(results) if results and matcher.get("mode") == "any" else all(results)
-    return found != inverted
+    matched = any(results) if results and matcher.get("mode") == "any" else all(results)
+    return matched != inverted
 
 
 def problems(text: str) -> Iterable[str]:
     """Yields a message with the line number for each invalid rule in the text of notifications.cfg."""
     for section in Configuration.parse(text).file.sections:
-        for key, make in RULES.items() if section.type == MATCHER else ():
+        for key, parse_rule in RULES.items() if section.type == MATCHER else ():
             for value in section.values(key):
                 try:
-                    make(value)
+                    parse_rule(value)
                 except ValueError as error:
                     yield f"line {section.line_of(key)}: {error}"
 
@@ -82,10 +82,10 @@ def field_rule(text: str) -> Rule:
 
 def severity_rule(text: str) -> Rule:
     """Parses the value of a ``match-severity`` option. Raises ``ValueError`` with a message for the user."""
-    wanted = frozenset(part.strip() for part in text.split(","))
-    if wrong := sorted(wanted.difference(SEVERITIES)):
-        raise ValueError(f"'{wrong[0]}' is not a severity; use {', '.join(SEVERITIES)}")
-    return lambda notification, moment: notification.severity in wanted
+    severities = frozenset(part.strip() for part in text.split(","))
+    if unknown := sorted(severities.difference(SEVERITIES)):
+        raise ValueError(f"'{unknown[0]}' is not a severity; use {', '.join(SEVERITIES)}")
+    return lambda notification, moment: notification.severity in severities
 
 
 def calendar_rule(text: str) -> Rule:

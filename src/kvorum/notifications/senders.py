@@ -67,15 +67,15 @@ class Senders:
             raise DeliveryError(f"'{self._sendmail}' did not end within {DEADLINE_S:g} s") from None
 
     async def _mail(self, target: Entry, notification: Notification, id: str, mailto: Sequence[str]) -> None:
-        local = target.type == "sendmail"
+        is_local = target.type == "sendmail"
         users = read_users(self._store).users
         addresses = {name: user.email for name, user in users.items()}
-        if local:
+        if is_local:
             addresses[ROOT] = addresses.get(ROOT) or "root"  # root's local mailbox, or its mail alias
         to = mailto or mail.recipients(target.all("mailto"), target.all("mailto-user"), addresses)
         sender = self._sender(target.get("from-address"))
         message = mail.compose(notification, sender, target.get("author"), to, id)
-        if local:
+        if is_local:
             await self._by_sendmail(message, sender, to)
         else:
             await self._by_smtp(target, message, sender, to)
@@ -95,15 +95,15 @@ class Senders:
                 "use a target of type smtp"
             ) from None
         try:
-            _, said = await process.communicate(message.as_bytes().replace(b"\r\n", b"\n"))
+            _, stderr = await process.communicate(message.as_bytes().replace(b"\r\n", b"\n"))
         finally:
             if process.returncode is None:
                 with contextlib.suppress(ProcessLookupError):
                     process.kill()
                 await process.wait()
         if process.returncode:
-            why = said.decode(errors="replace").strip()[:500] or f"exit code {process.returncode}"
-            raise Refused(f"'{self._sendmail}' failed: {why}")
+            reason = stderr.decode(errors="replace").strip()[:500] or f"exit code {process.returncode}"
+            raise Refused(f"'{self._sendmail}' failed: {reason}")
 
     async def _by_smtp(self, target: Entry, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
         import aiosmtplib
@@ -132,8 +132,8 @@ class Senders:
         finally:
             await _close(client)
         if refused:
-            name, answer = next(iter(refused.items()))
-            raise Refused(f"'{server}' refuses '{name}': {answer.code} {answer.message}", tuple(refused))
+            name, response = next(iter(refused.items()))
+            raise Refused(f"'{server}' refuses '{name}': {response.code} {response.message}", tuple(refused))
 
     async def _request(self, request: webhook.Request) -> None:
         import aiohttp
@@ -149,11 +149,11 @@ class Senders:
                     data=request.body,
                     proxy=proxy or None,
                     allow_redirects=False,
-                ) as answer,
+                ) as response,
             ):
-                if not 200 <= answer.status < 300:
-                    more = "; enter the address that it redirects to" if 300 <= answer.status < 400 else ""
-                    raise Refused(f"the server answered {answer.status} {answer.reason}{more}")
+                if not 200 <= response.status < 300:
+                    hint = "; enter the address that it redirects to" if 300 <= response.status < 400 else ""
+                    raise Refused(f"the server answered {response.status} {response.reason}{hint}")
         except aiohttp.InvalidURL:
             raise KvorumError("the URL must have the form https://SERVER/PATH") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:

@@ -34,7 +34,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     deliveries = Deliveries(
         paths.state / "notifications",
         send,
-        lambda sentence: cluster_log.note("root@pam", sentence, Severity.WARNING),
+        lambda message: cluster_log.note("root@pam", message, Severity.WARNING),
     )
     senders = Senders(store, await asyncio.to_thread(full_name, store.node))
     notifier = Notifier(store, senders, deliveries)
@@ -43,13 +43,13 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Conditions, conditions)
     lost = cluster_state.LostNodes()
     _register(conditions, store, lost)
-    work = [
+    tasks = [
         keep_running("notifications", deliveries.run),
         keep_running("conditions of the cluster", conditions.run),
         keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
         keep_running("returning nodes", lambda: _watch_returns(store, lost)),
     ]
-    async with cancelled_on_exit(*work):
+    async with cancelled_on_exit(*tasks):
         yield
 
 
@@ -73,11 +73,11 @@ async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
 
 
 def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNodes) -> None:
-    async def nodes(told: Collection[str], now: float) -> Collection[str]:
-        return lost.look(store.membership, told, now)
+    async def nodes(reported: Collection[str], now: float) -> Collection[str]:
+        return lost.look(store.membership, reported, now)
 
-    async def storages(told: Collection[str], now: float) -> Collection[str]:
-        return cluster_state.full_storages(read_records(store), told)
+    async def storages(reported: Collection[str], now: float) -> Collection[str]:
+        return cluster_state.full_storages(read_records(store), reported)
 
     conditions.add(
         "node-lost",

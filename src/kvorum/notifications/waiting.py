@@ -48,17 +48,17 @@ def next_due(
 
     The list contains the oldest due notification of each target, except for the targets in ``busy``.
     """
-    first: dict[str, Waiting] = {}
-    later: list[float] = []
-    for each in sorted(waiting, key=lambda each: (each.since, each.id)):
-        if each.target in busy:
+    oldest_due: dict[str, Waiting] = {}
+    due_times: list[float] = []
+    for queued in sorted(waiting, key=lambda queued: (queued.since, queued.id)):
+        if queued.target in busy:
             continue
         # A due time too far in the future means that the clock was set back, so don't wait for it.
-        if each.due <= now or each.due > now + LONGEST_PAUSE_S:
-            first.setdefault(each.target, each)
+        if queued.due <= now or queued.due > now + LONGEST_PAUSE_S:
+            oldest_due.setdefault(queued.target, queued)
         else:
-            later.append(each.due)
-    return list(first.values()), min(later, default=None)
+            due_times.append(queued.due)
+    return list(oldest_due.values()), min(due_times, default=None)
 
 
 def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waiting]:
@@ -67,8 +67,8 @@ def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waitin
     The target's other notifications become due at once, except for those that its server has refused.
     """
     return {
-        id: replace(each, due=0.0) if each.target == done.target and not each.refused else each
-        for id, each in waiting.items()
+        id: replace(queued, due=0.0) if queued.target == done.target and not queued.refused else queued
+        for id, queued in waiting.items()
         if id != done.id
     }
 
@@ -82,11 +82,11 @@ def failed(
     reached (``refused`` is false), the target's other notifications are postponed too.
     """
     pause = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(tried.attempts, 10))
-    left = dict(waiting)
+    queue = dict(waiting)
     if now - tried.since >= GIVE_UP_S:
-        del left[tried.id]
+        del queue[tried.id]
     else:
-        left[tried.id] = replace(
+        queue[tried.id] = replace(
             tried,
             attempts=tried.attempts + 1,
             due=now + pause,
@@ -94,7 +94,7 @@ def failed(
             mailto=mailto or tried.mailto,
         )
     if not refused:
-        for id, each in left.items():
-            if each.target == tried.target and each.due < now + pause:
-                left[id] = replace(each, due=now + pause)
-    return left
+        for id, queued in queue.items():
+            if queued.target == tried.target and queued.due < now + pause:
+                queue[id] = replace(queued, due=now + pause)
+    return queue

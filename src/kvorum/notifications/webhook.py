@@ -80,11 +80,11 @@ def _webhook(target: Entry, notification: Notification) -> Request:
             name: " ".join(render(value, values).split())
             for name, value in map(_parse_lenient, target.all("header"))
         }
-        body = render(_body(target.get("body")), values) if target.get("body") else None
+        body = render(_decoded_or_plain(target.get("body")), values) if target.get("body") else None
     except TemplateError as error:
         raise KvorumError(f"the template has an error: {error}") from None
-    if wrong := next((name for name in headers if not _TOKEN.fullmatch(name)), None):
-        raise KvorumError(f"'{wrong}' is not a valid header name")
+    if invalid := next((name for name in headers if not _TOKEN.fullmatch(name)), None):
+        raise KvorumError(f"'{invalid}' is not a valid header name")
     check_url(url)
     return Request(
         target.get("method", "post").upper(), url, headers, None if body is None else body.encode()
@@ -107,10 +107,10 @@ def check_url(url: str) -> None:
     """Raise ``KvorumError`` unless ``url`` is an HTTP URL. The error omits the URL to protect secrets."""
     try:
         parts = urlsplit(url)
-        good = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
-        good = False
-    if not good or any(character.isspace() for character in url):
+        is_valid = False
+    if not is_valid or any(character.isspace() for character in url):
         raise KvorumError("the URL must have the form https://SERVER/PATH")
 
 
@@ -127,10 +127,10 @@ def _parse_lenient(text: str) -> tuple[str, str]:
         name, _, value = text.partition(":")
         return name.strip(), value.strip()
     name, _, value = text.removeprefix("name=").partition(",value=")
-    return name, _body(value)
+    return name, _decoded_or_plain(value)
 
 
-def _body(text: str) -> str:
+def _decoded_or_plain(text: str) -> str:
     try:
         return decoded(text)
     except ValueError:

@@ -131,7 +131,7 @@ VMs are paused when no space is left on their storage.
 
 
 def notification(
-    event: Event, timestamp: int, read: Read, common: Mapping[str, str]
+    event: Event, timestamp: int, read_template: Read, common: Mapping[str, str]
 ) -> tuple[Notification, list[str]]:
     """Returns the notification about an event, and an error message for each user template that failed.
 
@@ -143,9 +143,9 @@ def notification(
 
     def text(part: str, kind: str, built_in: str) -> str:
         name = f"{event.type}-{part}.{kind}.hbs"
-        if (own := read(name)) is not None:
+        if (user_template := read_template(name)) is not None:
             try:
-                return render(own, values, escape_html=kind == "html")
+                return render(user_template, values, escape_html=kind == "html")
             except TemplateError as error:
                 problems.append(f"{FOLDER}/{name}: {error}")
         return render(built_in, values)

@@ -146,7 +146,7 @@ class Api:
             if target.method.where is Where.NODE:
                 match = self._resolve_node(match)
                 node = match.values["node"]
-                if node != self._store.node and not (target.method.remembered and self._is_offline(node)):
+                if node != self._store.node and not (target.method.works_offline and self._is_offline(node)):
                     return await self._to_node(request, node, sent, identity, target)
             if target.method.protected and self._daemon is not None:
                 self._require_login(identity, target)
@@ -164,7 +164,7 @@ class Api:
             self._authentication.check_parameters(
                 sent,
                 given,
-                needed=node_versions(self._store).all_have(SIGNED_PARAMETERS),
+                required=node_versions(self._store).all_have(SIGNED_PARAMETERS),
                 once=request.method == hdrs.METH_POST,  # refuse a replayed POST; other verbs may be retried
             )
         self._caller.authorise(match, identity, given)
@@ -197,7 +197,7 @@ class Api:
             return Identity(user="nobody@none", address=address)
         return self._authentication.identify(
             sent,
-            changes=request.method not in _READING and not _is_non_browser_upload(request, match),
+            modifies=request.method not in _READING and not _is_non_browser_upload(request, match),
             address=address,
             call=NodeCall(self._store.node, request.method, unquote(path)) if sent.node_ticket else None,
         )
@@ -230,7 +230,7 @@ class Api:
         def who() -> Identity | None:
             if not sent:
                 return self._trusted(request)
-            return self._authentication.identify(sent, changes=False, address=_address(request))
+            return self._authentication.identify(sent, modifies=False, address=_address(request))
 
         identity = who()
         if identity is None or identity.node is not None:

@@ -63,7 +63,7 @@ def reply(body: Mapping[str, object], status: int = 200, text: str = "") -> web.
 
 def result(value: object, flavour: str) -> web.StreamResponse:
     """Returns the answer of a successful method. ``flavour`` is one of ``FORMATS``, or ``text``."""
-    if isinstance(value, Download) and (value.shown is None or flavour == PNG):
+    if isinstance(value, Download) and (value.data is None or flavour == PNG):
         return _file(value)
     if flavour == SPICE and isinstance(value, ViewerFile):
         return _viewer_file(value)
@@ -83,7 +83,7 @@ def _viewer_file(found: ViewerFile[Any]) -> web.Response:
 
     The file has one ``key=value`` line per setting (GLib's manual, "Key-value file parser").
     """
-    lines = "".join(f"{key}={value}\n" for key, value in found.shown.items())
+    lines = "".join(f"{key}={value}\n" for key, value in found.data.items())
     headers = _HEADERS.copy()
     headers["Content-Type"] = "application/x-virt-viewer; charset=UTF-8"
     headers["Content-Disposition"] = f'attachment; filename="{_safe(found.name)}"'

@@ -45,7 +45,7 @@ class IncompleteVolumes:
     def __init__(self, storages: Storages, directory: Path) -> None:
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.left = self._intents.left
+        self.left = self._intents.needs_recovery
         self.check_name: Callable[[VolumeId], None] = lambda volume: None
         """Raises ``StorageError`` if a new volume must not get this name. ``guests.service`` sets it."""
 

@@ -57,7 +57,7 @@ async def need_feature(store: Store, feature: Feature) -> None:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + REPORT_S
     while message := (versions := node_versions(store)).missing_feature_message(feature):
-        if loop.time() >= deadline or all(node.told.version for node in versions.nodes if node.online):
+        if loop.time() >= deadline or all(node.advertised.version for node in versions.nodes if node.online):
             raise KvorumError(message)
         await asyncio.sleep(0.1)  # the store has no event for published values
 

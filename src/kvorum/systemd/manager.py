@@ -49,7 +49,7 @@ class Systemd:
     def __init__(self) -> None:
         self._bus: MessageBus | None = None
         self._jobs: dict[str, asyncio.Future[str]] = {}
-        self._ended: dict[str, str] = {}
+        self._unclaimed_results: dict[str, str] = {}
 
     async def __aenter__(self) -> Self:
         await self.connect()
@@ -68,7 +68,7 @@ class Systemd:
                 bus = await MessageBus(bus_type=BusType.SYSTEM).connect()
                 stack.callback(bus.disconnect)
                 self._bus = bus
-                bus.add_message_handler(self._signal)
+                bus.add_message_handler(self._on_signal)
                 await self._call(
                     "org.freedesktop.DBus",
                     "/org/freedesktop/DBus",
@@ -77,7 +77,7 @@ class Systemd:
                     "s",
                     [f"type='signal',sender='{_SERVICE}',interface='{_MANAGER}',member='JobRemoved'"],
                 )
-                await self._manager("Subscribe")
+                await self._call_manager("Subscribe")
             except (OSError, EOFError) as error:
                 raise SystemdError(f"can't connect to systemd over D-Bus: {error}") from error
             stack.pop_all()
@@ -90,60 +90,60 @@ class Systemd:
 
     async def start(self, unit: str, *, timeout: float = 90.0) -> None:
         """Start a unit and wait until it has started. Raises ``SystemdError`` if that fails."""
-        await self._job("StartUnit", unit, timeout)
+        await self._run_unit_job("StartUnit", unit, timeout)
 
     async def stop(self, unit: str, *, timeout: float = 90.0) -> None:
         """Stop a unit and wait until it has stopped."""
-        await self._job("StopUnit", unit, timeout)
+        await self._run_unit_job("StopUnit", unit, timeout)
 
     async def restart(self, unit: str, *, timeout: float = 90.0) -> None:
         """Restart a unit, or start it if it does not run, and wait until it has started."""
-        await self._job("RestartUnit", unit, timeout)
+        await self._run_unit_job("RestartUnit", unit, timeout)
 
     async def reload(self, unit: str, *, timeout: float = 90.0) -> None:
         """Make a unit reload its configuration. Raises ``SystemdError`` if that fails."""
-        await self._job("ReloadUnit", unit, timeout)
+        await self._run_unit_job("ReloadUnit", unit, timeout)
 
     async def enqueue_restart(self, unit: str) -> None:
         """Queue a unit's restart without waiting for it, so that a process can restart its own unit."""
-        await self._manager("RestartUnit", "ss", [unit, "replace"])
+        await self._call_manager("RestartUnit", "ss", [unit, "replace"])
 
     async def power(self, target: str) -> None:
         """Reboot or power off the host cleanly, as systemctl does.
 
         ``target`` is ``reboot.target`` or ``poweroff.target``.
         """
-        await self._manager("StartUnit", "ss", [target, "replace-irreversibly"])
+        await self._call_manager("StartUnit", "ss", [target, "replace-irreversibly"])
 
     async def units(self, names: Sequence[str]) -> list[Unit]:
         """Returns the state of each unit, in the order of ``names``.
 
         For a unit that does not exist, the field ``load`` is ``not-found``.
         """
-        (rows,) = await self._manager("ListUnitsByNames", "as", [list(names)])
-        found = {row[0]: row for row in rows}
+        (rows,) = await self._call_manager("ListUnitsByNames", "as", [list(names)])
+        rows_by_name = {row[0]: row for row in rows}
         units = []
         for name in names:
-            row = found.get(name, (name, "", "not-found", "inactive", "dead"))
-            file = "not-found"
+            row = rows_by_name.get(name, (name, "", "not-found", "inactive", "dead"))
+            file_state = "not-found"
             if row[2] != "not-found":
                 try:
-                    (file,) = await self._manager("GetUnitFileState", "s", [name])
+                    (file_state,) = await self._call_manager("GetUnitFileState", "s", [name])
                 except SystemdError:
-                    file = "unknown"  # a transient unit has no file
-            units.append(Unit(name, row[1], row[2], row[3], row[4], file or "unknown"))
+                    file_state = "unknown"  # a transient unit has no file
+            units.append(Unit(name, row[1], row[2], row[3], row[4], file_state or "unknown"))
         return units
 
     async def reset_failed(self, unit: str) -> None:
         """Forget earlier failures of a unit, so that its start limit does not prevent the next start."""
         try:
-            await self._manager("ResetFailedUnit", "s", [unit])
+            await self._call_manager("ResetFailedUnit", "s", [unit])
         except SystemdError:
             return  # a unit that is not loaded has no failure to forget
 
     async def active_state(self, unit: str) -> str:
         """Returns a unit's state, such as ``active``, ``inactive``, ``failed`` or ``activating``."""
-        (path,) = await self._manager("LoadUnit", "s", [unit])
+        (path,) = await self._call_manager("LoadUnit", "s", [unit])
         (value,) = await self._call(
             _SERVICE,
             str(path),
@@ -156,13 +156,13 @@ class Systemd:
 
     async def enable(self, units: Sequence[str]) -> None:
         """Make units start at boot."""
-        await self._manager("EnableUnitFiles", "asbb", [list(units), False, True])
-        await self._manager("Reload")
+        await self._call_manager("EnableUnitFiles", "asbb", [list(units), False, True])
+        await self._call_manager("Reload")
 
     async def disable(self, units: Sequence[str]) -> None:
         """Disable units, so that they no longer start at boot."""
-        await self._manager("DisableUnitFiles", "asb", [list(units), False])
-        await self._manager("Reload")
+        await self._call_manager("DisableUnitFiles", "asb", [list(units), False])
+        await self._call_manager("Reload")
 
     async def start_scope(
         self,
@@ -182,23 +182,25 @@ class Systemd:
 
         values = [["PIDs", Variant("au", list(pids))], ["Description", Variant("s", description)]]
         values += [[key, value] for key, value in (properties or {}).items()]
-        await self._wait(name, "StartTransientUnit", "ssa(sv)a(sa(sv))", [name, "fail", values, []], timeout)
+        await self._run_job(
+            name, "StartTransientUnit", "ssa(sv)a(sa(sv))", [name, "fail", values, []], timeout
+        )
 
     async def set_properties(self, unit: str, properties: Mapping[str, Variant]) -> None:
         """Change a running unit's properties without saving them. Raises ``SystemdError`` if that fails."""
         values = [[key, value] for key, value in properties.items()]
-        await self._manager("SetUnitProperties", "sba(sv)", [unit, True, values])
+        await self._call_manager("SetUnitProperties", "sba(sv)", [unit, True, values])
 
-    async def _job(self, member: str, unit: str, timeout: float) -> None:
-        await self._wait(unit, member, "ss", [unit, "replace"], timeout)
+    async def _run_unit_job(self, member: str, unit: str, timeout: float) -> None:
+        await self._run_job(unit, member, "ss", [unit, "replace"], timeout)
 
-    async def _wait(
+    async def _run_job(
         self, unit: str, member: str, signature: str, body: Sequence[object], timeout: float
     ) -> None:
-        (job,) = await self._manager(member, signature, body)
+        (job,) = await self._call_manager(member, signature, body)
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        if job in self._ended:
-            future.set_result(self._ended.pop(job))
+        if job in self._unclaimed_results:
+            future.set_result(self._unclaimed_results.pop(job))
         self._jobs[str(job)] = future
         try:
             async with asyncio.timeout(timeout):
@@ -210,7 +212,7 @@ class Systemd:
         if result not in ("done", "skipped"):
             raise SystemdError(f"{unit}: {member} ended as '{result}'; see 'journalctl -u {unit}'")
 
-    async def _manager(self, member: str, signature: str = "", body: Sequence[object] = ()) -> list[Any]:
+    async def _call_manager(self, member: str, signature: str = "", body: Sequence[object] = ()) -> list[Any]:
         return await self._call(_SERVICE, _PATH, _MANAGER, member, signature, body)
 
     async def _call(
@@ -246,7 +248,7 @@ class Systemd:
             raise SystemdError(f"systemd: {member}: {text}")
         return list(reply.body)
 
-    def _signal(self, message: Message) -> None:
+    def _on_signal(self, message: Message) -> None:
         from dbus_fast import MessageType
 
         if message.member != "JobRemoved" or message.message_type is not MessageType.SIGNAL:
@@ -254,8 +256,8 @@ class Systemd:
         _, job, _, result = message.body
         future = self._jobs.get(job)
         if future is None:
-            self._ended[job] = result
-            while len(self._ended) > 256:
-                self._ended.pop(next(iter(self._ended)))
+            self._unclaimed_results[job] = result
+            while len(self._unclaimed_results) > 256:
+                self._unclaimed_results.pop(next(iter(self._unclaimed_results)))
         elif not future.done():
             future.set_result(result)

@@ -26,9 +26,9 @@ async def feed_systemd_watchdog() -> None:
 
     Runs until it is cancelled. Returns at once if this process has no watchdog.
     """
-    wanted = os.environ.get("WATCHDOG_USEC", "")
-    if os.environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()) or not wanted.isdigit():
+    timeout_us = os.environ.get("WATCHDOG_USEC", "")
+    if os.environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()) or not timeout_us.isdigit():
         return
     while True:
         notify("WATCHDOG=1")
-        await asyncio.sleep(int(wanted) / 1e6 / 4)
+        await asyncio.sleep(int(timeout_us) / 1e6 / 4)

@@ -148,7 +148,7 @@ def offer(ctx: Context, settings: ConsoleSettings) -> ConsoleOffer:
             settings.task,
             settings.id,
             lambda log: consoles.serve(console, log),
-            skipped=lambda: consoles.release(console),
+            on_skipped=lambda: consoles.release(console),
         )
         upid = ctx.service(TaskRunner).start(work, user)
     except BaseException:

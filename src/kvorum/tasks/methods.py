@@ -151,7 +151,7 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
     permission=LoggedIn(),
     where=Where.NODE,
     protected=True,
-    remembered=True,
+    works_offline=True,
     commands=(Command("pvenode task list"),),
 )
 async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:

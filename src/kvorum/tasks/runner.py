@@ -124,7 +124,7 @@ class TaskRunner:
             self._report_disk_error,
         )
         task = asyncio.create_task(self._run(upid, work, file), name=str(upid))
-        self._running[upid] = _Running(TaskRecord(upid), task, file, work.asked)
+        self._running[upid] = _Running(TaskRecord(upid), task, file, work.on_polled)
         task.add_done_callback(lambda _: self._end_unstarted(upid, work, file))
         with self._catch_disk_errors():
             self._write_active()
@@ -167,7 +167,7 @@ class TaskRunner:
     def asked(self, upid: str, identity: Identity) -> None:
         """Tell a running task that the user ``identity`` has read the task's status or log.
 
-        This calls the task's callback ``Work.asked``, if it has one.
+        This calls the task's callback ``Work.on_polled``, if it has one.
         """
         running = self._running.get(_parse(upid))
         if running is not None and running.on_read is not None:
@@ -267,8 +267,8 @@ class TaskRunner:
         with file:
             file.end(f"TASK ERROR: {record.status}")
         self._end(record)
-        if work.skipped is not None:
-            work.skipped()
+        if work.on_skipped is not None:
+            work.on_skipped()
 
     def _end(self, record: TaskRecord) -> None:
         running = self._running.pop(record.upid)

@@ -100,11 +100,11 @@ async def test_a_disabled_or_expired_user_is_refused_at_once(world: World, chang
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
     token = await world.call("POST", "/access/users/joe@pve/token/ci", privsep=0)
     sent = f"joe@pve!ci={token['value']}"  # type: ignore[index]
-    assert world.authentication.identify(Credentials(token=sent), changes=True) == Identity("joe@pve", "ci")
+    assert world.authentication.identify(Credentials(token=sent), modifies=True) == Identity("joe@pve", "ci")
     await world.call("PUT", "/access/users/joe@pve", **change)
     for credentials in (Credentials(ticket=ticket), Credentials(token=sent)):
         with pytest.raises(AuthenticationError):
-            world.authentication.identify(credentials, changes=False)
+            world.authentication.identify(credentials, modifies=False)
     with pytest.raises(AuthenticationError, match="authentication failure"):
         await world.login("joe@pve", "correct horse")
 
@@ -165,10 +165,10 @@ async def test_a_tokens_value_is_shown_once_and_kept_as_a_hash(world: World) -> 
     changed = await world.call("PUT", "/access/users/joe@pve/token/ci", privsep=0, delete="comment,expire")
     assert changed == {"expire": 0, "privsep": 0}
     with pytest.raises(AuthenticationError, match="or its value is wrong"):
-        world.authentication.identify(Credentials(token="joe@pve!ci=guess"), changes=False)
+        world.authentication.identify(Credentials(token="joe@pve!ci=guess"), modifies=False)
     await world.call("DELETE", "/access/users/joe@pve/token/ci")
     with pytest.raises(AuthenticationError):
-        world.authentication.identify(Credentials(token=f"joe@pve!ci={made['value']}"), changes=False)
+        world.authentication.identify(Credentials(token=f"joe@pve!ci={made['value']}"), modifies=False)
 
 
 async def test_a_user_manages_only_its_own_tokens(world: World) -> None:
@@ -404,7 +404,7 @@ async def test_the_second_factor_challenge_has_the_known_format(world: World, to
     challenge = str(first["ticket"])
     assert challenge.startswith("PVE:!tfa!%7B%22totp%22%3Atrue")
     with pytest.raises(AuthenticationError):
-        world.authentication.identify(Credentials(ticket=challenge), changes=False)
+        world.authentication.identify(Credentials(ticket=challenge), modifies=False)
     with pytest.raises(AuthenticationError):
         await world.login("joe@pve", challenge)
     code = totp.at(int(world.clock.now))

@@ -101,5 +101,5 @@ def test_a_line_has_a_bounded_length(tmp_path: Path) -> None:
     note(log, **{f"name{number}" if number else "name": "x" * 1000 for number in range(200)})
     note(log, **dict.fromkeys(sorted(module.LOGGED_PARAMETERS), "\0" * 1000))
     for line in (tmp_path / "audit.log").read_text().splitlines():
-        assert len(line) < module.LONGEST_LINE
+        assert len(line) < module.MAX_LINE_BYTES
         assert len(json.loads(line)["parameters"]) <= module.MAX_PARAMETERS

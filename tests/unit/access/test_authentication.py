@@ -37,7 +37,7 @@ def test_a_ticket_names_its_user_on_every_node_with_the_same_keys(
     ticket, _ = authentication.issue("root@pam")
     assert ticket.startswith(f"PVE:root@pam:{int(clock.now):08X}::")
     elsewhere = Authentication(Keys(store), AccessAuthority(store, clock), clock)
-    assert elsewhere.identify(Credentials(ticket=ticket), changes=False) == Identity("root@pam")
+    assert elsewhere.identify(Credentials(ticket=ticket), modifies=False) == Identity("root@pam")
 
 
 def test_keys_follow_the_store_even_when_it_is_replaced(
@@ -48,7 +48,7 @@ def test_keys_follow_the_store_even_when_it_is_replaced(
     The version numbers then start again, so a new key file can have the same version as the old one.
     """
     ticket, _ = authentication.issue("root@pam")
-    assert authentication.identify(Credentials(ticket=ticket), changes=False) is not None
+    assert authentication.identify(Credentials(ticket=ticket), modifies=False) is not None
     other = MemoryStore("n1")
     for path, data in (*other_keys().items(), ("user.cfg", b"user:root@pam:1:0:::::\n")):
         asyncio.run(other.write(path, data))
@@ -57,10 +57,10 @@ def test_keys_follow_the_store_even_when_it_is_replaced(
         assert before is not None and after is not None and before.version == after.version
     monkeypatch.setattr(store, "read", other.read)
     with pytest.raises(AuthenticationError, match="invalid PVE ticket"):
-        authentication.identify(Credentials(ticket=ticket), changes=False)
+        authentication.identify(Credentials(ticket=ticket), modifies=False)
     fresh, _ = authentication.issue("root@pam")
     there = Authentication(Keys(other), AccessAuthority(other, clock), clock)
-    assert there.identify(Credentials(ticket=fresh), changes=False) == Identity("root@pam")
+    assert there.identify(Credentials(ticket=fresh), modifies=False) == Identity("root@pam")
 
 
 def other_keys() -> dict[str, bytes]:
@@ -75,7 +75,7 @@ def other_keys() -> dict[str, bytes]:
 
 
 def test_a_request_without_credentials_has_no_identity(authentication: Authentication) -> None:
-    assert authentication.identify(Credentials(), changes=False) is None
+    assert authentication.identify(Credentials(), modifies=False) is None
 
 
 def test_a_ticket_ends_after_two_hours_and_may_come_from_a_clock_five_minutes_ahead(
@@ -102,7 +102,7 @@ def test_a_changed_ticket_is_refused_with_the_sentence_clients_compare(
     ):
         if wrong:
             with pytest.raises(AuthenticationError) as caught:
-                authentication.identify(Credentials(ticket=wrong), changes=False)
+                authentication.identify(Credentials(ticket=wrong), modifies=False)
             assert str(caught.value) == "permission denied - invalid PVE ticket"
 
 
@@ -110,10 +110,10 @@ def test_a_change_needs_the_csrf_token_of_the_same_user(authentication: Authenti
     ticket, csrf = authentication.issue("root@pam")
     _, others = authentication.issue("joe@pve")
     good = Credentials(ticket=ticket, csrf=csrf)
-    assert authentication.identify(good, changes=True) == Identity("root@pam")
+    assert authentication.identify(good, modifies=True) == Identity("root@pam")
     for wrong in ("", others, csrf[:-1], "zz:zz", csrf.replace(":", ":x")):
         with pytest.raises(AuthenticationError) as caught:
-            authentication.identify(Credentials(ticket=ticket, csrf=wrong), changes=True)
+            authentication.identify(Credentials(ticket=ticket, csrf=wrong), modifies=True)
         assert str(caught.value) == "Permission denied - invalid csrf token"
 
 
@@ -121,15 +121,15 @@ def test_a_node_ticket_is_valid_for_a_minute_and_is_no_login(
     authentication: Authentication, clock: Clock
 ) -> None:
     word = authentication.node_ticket("n2", CALL)
-    found = authentication.identify(Credentials(node_ticket=word), changes=True, call=CALL)
+    found = authentication.identify(Credentials(node_ticket=word), modifies=True, call=CALL)
     assert found is not None
     assert found.node == "n2"
     assert not AccessAuthority(MemoryStore()).allowed(found, "/", "Sys.Audit")
     with pytest.raises(AuthenticationError):
-        authentication.identify(Credentials(ticket=word), changes=False)
+        authentication.identify(Credentials(ticket=word), modifies=False)
     clock.now += 361
     with pytest.raises(AuthenticationError, match="invalid node ticket"):
-        authentication.identify(Credentials(node_ticket=word), changes=True, call=CALL)
+        authentication.identify(Credentials(node_ticket=word), modifies=True, call=CALL)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_a_node_ticket_is_valid_for_one_call_only(
 ) -> None:
     word = authentication.node_ticket("n2", CALL)
     with pytest.raises(AuthenticationError, match="invalid node ticket"):
-        authentication.identify(Credentials(node_ticket=word), changes=True, call=other)
+        authentication.identify(Credentials(node_ticket=word), modifies=True, call=other)
 
 
 async def test_only_nodes_that_the_cluster_lists_may_call(
@@ -155,10 +155,10 @@ async def test_only_nodes_that_the_cluster_lists_may_call(
     """A removed node still has the keys on its disk, so its signature is valid."""
     word = Credentials(node_ticket=authentication.node_ticket("gone", CALL))
     with pytest.raises(AuthenticationError, match="the cluster has no node 'gone'"):
-        authentication.identify(word, changes=True, call=CALL)
+        authentication.identify(word, modifies=True, call=CALL)
     nodes = "nodelist {\n  node {\n    name: gone\n    nodeid: 4\n    ring0_addr: 192.0.2.4\n  }\n}\n"
     await store.write("corosync.conf", f"totem {{\n  version: 2\n  cluster_name: lab\n}}\n{nodes}")
-    found = authentication.identify(word, changes=True, call=CALL)
+    found = authentication.identify(word, modifies=True, call=CALL)
     assert found is not None and found.node == "gone"
 
 
@@ -167,13 +167,13 @@ def test_a_renamed_node_may_ask_for_its_new_name_under_its_old_one(
 ) -> None:
     call = NodeCall("n1", "GET", "/kvorum/cluster/configuration")
     word = Credentials(node_ticket=authentication.node_ticket("old", call))
-    assert authentication.identify(word, changes=False, call=call) is not None
+    assert authentication.identify(word, modifies=False, call=call) is not None
 
 
 def test_a_user_ticket_is_not_a_node_ticket(authentication: Authentication) -> None:
     ticket, _ = authentication.issue("node@pam")
     with pytest.raises(AuthenticationError):
-        authentication.identify(Credentials(node_ticket=ticket), changes=False)
+        authentication.identify(Credentials(node_ticket=ticket), modifies=False)
 
 
 def test_after_a_change_of_keys_old_tickets_are_void_unless_the_old_key_is_kept(
@@ -196,7 +196,7 @@ def test_after_a_change_of_keys_old_tickets_are_void_unless_the_old_key_is_kept(
 
 def test_an_unknown_token_is_refused(authentication: Authentication) -> None:
     with pytest.raises(AuthenticationError) as caught:
-        authentication.identify(Credentials(token="root@pam!x=secret"), changes=True)
+        authentication.identify(Credentials(token="root@pam!x=secret"), modifies=True)
     assert "secret" not in str(caught.value)
 
 
@@ -206,7 +206,7 @@ def test_without_keys_no_ticket_is_issued_or_believed() -> None:
     with pytest.raises(AuthenticationError, match=r"authkey\.key' is missing"):
         bare.issue("root@pam")
     with pytest.raises(AuthenticationError, match="invalid PVE ticket"):
-        bare.identify(Credentials(ticket="PVE:root@pam:00000000::AAAA"), changes=False)
+        bare.identify(Credentials(ticket="PVE:root@pam:00000000::AAAA"), modifies=False)
 
 
 def test_root_may_do_everything_and_others_nothing_by_default() -> None:

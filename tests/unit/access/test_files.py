@@ -30,7 +30,7 @@ PATH = st.sampled_from(["/", "/vms", "/vms/100", "/storage/local", "/pool/a/b", 
 
 
 def one_propagation(grants: frozenset[Grant]) -> frozenset[Grant]:
-    return frozenset({(g.path, g.who, g.role): g for g in sorted(grants)}.values())
+    return frozenset({(g.path, g.grantee, g.role): g for g in sorted(grants)}.values())
 
 
 CONFIG = st.builds(
@@ -112,7 +112,7 @@ def test_user_cfg_has_the_known_lines() -> None:
 )
 def test_a_broken_line_is_kept_and_grants_nothing(line: str) -> None:
     config = UserConfig.parse(f"user:joe@pve:1:0:::::\n{line}\n")
-    assert config.others == (line,)
+    assert config.unparsed == (line,)
     assert config.render().endswith(f"{line}\n")
     assert not config.grants and not config.users["joe@pve"].tokens
 
@@ -128,7 +128,7 @@ def test_an_invalid_name_does_not_void_the_line_for_others() -> None:
 def test_a_second_line_for_one_name_does_not_replace_the_first() -> None:
     config = UserConfig.parse("user:joe@pve:0:0:::::\nuser:joe@pve:1:0:::::\n")
     assert not config.users["joe@pve"].enable
-    assert config.others == ("user:joe@pve:1:0:::::",)
+    assert config.unparsed == ("user:joe@pve:1:0:::::",)
 
 
 def test_unknown_trailing_fields_are_kept() -> None:
@@ -200,7 +200,7 @@ def test_domains_cfg_keeps_unknown_settings() -> None:
     changed = config.update("pve", {"default": "1", "comment": "Ours"})
     assert not changed.realms["office"].default and changed.realms["pve"].default
     assert "server1 ldap.example.org" in changed.render()
-    assert RealmConfig.parse("nonsense\n\tmore\n").others == ("nonsense", "\tmore")
+    assert RealmConfig.parse("nonsense\n\tmore\n").unparsed == ("nonsense", "\tmore")
     assert set(RealmConfig.parse("").realms) == {"pam", "pve"}
     with pytest.raises(Conflict):
         config.remove("pam")

@@ -37,7 +37,7 @@ def test_a_sync_leaves_the_groups_of_a_realm_whose_name_ends_alike() -> None:
     users = "group:old-corp:::\ngroup:ops-eu-corp:::\nacl:1:/:@ops-eu-corp:PVEAuditor:\n"
     config = sync(draft_of(users, "ldap: corp\n\nldap: eu-corp\n"), "anna")
     assert config.groups.keys() == {"admins-corp", "ops-eu-corp"}
-    assert [grant.who for grant in config.grants] == ["@ops-eu-corp"]
+    assert [grant.grantee for grant in config.grants] == ["@ops-eu-corp"]
 
 
 def test_a_sync_recognises_a_user_in_other_case_if_the_realm_ignores_case() -> None:

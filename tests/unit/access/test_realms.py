@@ -52,7 +52,7 @@ async def test_a_hanging_pam_module_blocks_only_a_few_threads(monkeypatch: pytes
         return module_answers.wait(30)
 
     monkeypatch.setattr("kvorum.access.realms._pam_authenticate", hang)
-    monkeypatch.setattr("kvorum.access.realms._PAM_AT_ONCE", 2)
+    monkeypatch.setattr("kvorum.access.realms._MAX_PARALLEL_PAM_CHECKS", 2)
     realm = PamRealm("other")
     try:
         with monkeypatch.context() as patch:

@@ -44,7 +44,7 @@ def test_old_tickets_are_invalid_and_cannot_be_renewed(
     assert authentication.ticket_user(other) == "root@pam"
     assert authentication.ticket_user(old) is None
     with pytest.raises(AuthenticationError):
-        authentication.identify(Credentials(ticket=old), changes=False)
+        authentication.identify(Credentials(ticket=old), modifies=False)
     assert not authentication.still_valid(Credentials(ticket=old), Identity("joe@pve"))
     assert authentication.ticket_user(authentication.issue("joe@pve")[0]) == "joe@pve"
 

@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.access import Throttle
 from kvorum.access.networks import network_of
-from kvorum.access.throttle import FAILURES_AS_ONE, LONGEST_DELAY_S, MAX_WAITING, delay_s
+from kvorum.access.throttle import LONGEST_DELAY_S, MAX_WAITING, USER_FAILURES_DIVISOR, delay_s
 from kvorum.core.errors import AuthenticationError
 
 
@@ -81,7 +81,7 @@ async def test_guessing_from_many_addresses_is_throttled_too(monkeypatch: pytest
 
     monkeypatch.setattr("kvorum.access.throttle.asyncio.sleep", sleep)
     throttle = Throttle(lambda: 1000.0)
-    for number in range(4 * FAILURES_AS_ONE):
+    for number in range(4 * USER_FAILURES_DIVISOR):
         await fail(throttle, address=f"192.0.2.{number}")
     await fail(throttle, address="192.0.2.254", user="joe@pve")
-    assert [slept[0], slept[FAILURES_AS_ONE], slept[-2], slept[-1]] == [0.0, 0.5, 2.0, 0.0]
+    assert [slept[0], slept[USER_FAILURES_DIVISOR], slept[-2], slept[-1]] == [0.0, 0.5, 2.0, 0.0]

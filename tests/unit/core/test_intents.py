@@ -45,8 +45,8 @@ def test_an_operation_under_way_is_not_unfinished_and_one_that_broke_off_is(tmp_
         assert copies.unfinished() == [] and copies.under_way == [Copy("a"), Copy("b")]
         assert [record for _, record in log_in(tmp_path).unfinished()] == [Copy("a"), Copy("b")]
         whole.remove()
-        assert not copies.left.is_set()
-    assert copies.left.is_set()
+        assert not copies.needs_recovery.is_set()
+    assert copies.needs_recovery.is_set()
     ((intent, record),) = copies.unfinished()
     assert (intent.path.name, record) == ("b.json", Copy("b"))
 
@@ -55,7 +55,7 @@ def test_an_operation_that_ends_without_a_record_leaves_nothing(tmp_path: Path) 
     copies = log_in(tmp_path)
     with copies.operation():
         pass
-    assert not copies.left.is_set() and copies.unfinished() == []
+    assert not copies.needs_recovery.is_set() and copies.unfinished() == []
 
 
 def test_a_failed_write_keeps_the_previous_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,7 +71,7 @@ def test_a_failed_write_keeps_the_previous_record(tmp_path: Path, monkeypatch: p
                 intent.write(Copy("c"))
         assert copies.under_way == [Copy("a")]
         copies.end(new)
-        assert not copies.left.is_set(), "nothing was recorded, so nothing is unfinished"
+        assert not copies.needs_recovery.is_set(), "nothing was recorded, so nothing is unfinished"
     assert [record for _, record in copies.unfinished()] == [Copy("a")]
 
 
@@ -107,18 +107,18 @@ async def test_each_operation_is_finished_and_a_failure_is_reported_once(
 
     with caplog.at_level(logging.ERROR):
         for _ in range(3):
-            copies.left.clear()
+            copies.needs_recovery.clear()
             await copies.finish(finish)
-            assert copies.left.is_set() and finished == ["c"]
+            assert copies.needs_recovery.is_set() and finished == ["c"]
     messages = [record.getMessage() for record in caplog.records]
     assert len(messages) == 3 and messages[0].startswith("no answer; the node tries again")
     told = list[str]()
     await copies.finish(finish, told.append)
     assert len(told) == 3, "who asks is told each time"
     stuck.clear()
-    copies.left.clear()
+    copies.needs_recovery.clear()
     await copies.finish(finish)
-    assert finished == ["c", "a", "b"] and not copies.left.is_set()
+    assert finished == ["c", "a", "b"] and not copies.needs_recovery.is_set()
     assert [path.name for path in copies.directory.iterdir()] == ["d.json"]
 
 

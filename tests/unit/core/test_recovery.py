@@ -128,7 +128,7 @@ async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it() -> None:
         await asyncio.Event().wait()
 
     kind, loop = Kind(KvorumError("no answer")), Recovery(memberships)
-    loop.register("joins", kind.finish, kind.left, alone_every_s=0.01)
+    loop.register("joins", kind.finish, kind.left, interval_without_quorum_s=0.01)
     task = asyncio.create_task(loop.run())
     await kind.until_called(2)
     task.cancel()

@@ -16,14 +16,14 @@ def open_files() -> int:
 async def test_a_script_ends_although_its_background_child_keeps_the_output_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scripts, "LAST_OUTPUT_S", 0.01)
+    monkeypatch.setattr(scripts, "OUTPUT_GRACE_S", 0.01)
     gate, mark = tmp_path / "gate", tmp_path / "mark"
     os.mkfifo(gate)
     descriptors = open_files()
     lines: list[str] = []
     script = f"(read word < {gate}; echo late; touch {mark}) & echo one; printf two"
     try:
-        await scripts.run("/bin/sh", "-c", script, say=lines.append, deadline_s=5)
+        await scripts.run("/bin/sh", "-c", script, on_output=lines.append, deadline_s=5)
     finally:
         await asyncio.to_thread(gate.write_text, "go\n")
     async with asyncio.timeout(5):  # the child may still print, and the pipe is closed after its end
@@ -42,4 +42,4 @@ async def test_a_script_ends_although_its_background_child_keeps_the_output_open
 )
 async def test_a_failure_has_its_reason(script: str, deadline_s: float, reason: str) -> None:
     with pytest.raises(scripts.ScriptFailed, match=reason):
-        await scripts.run("/bin/sh", "-c", script, say=print, deadline_s=deadline_s)
+        await scripts.run("/bin/sh", "-c", script, on_output=print, deadline_s=deadline_s)

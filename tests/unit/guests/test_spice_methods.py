@@ -60,7 +60,7 @@ class World:
 
     async def file(self, **more: object) -> dict[str, object]:
         asked = spice.SpiceParameters(node="n1", vmid=100, **more)  # type: ignore[arg-type]
-        return dict((await spice.spice(self.context(ANNA), asked)).shown)
+        return dict((await spice.spice(self.context(ANNA), asked)).data)
 
     async def opened(self, ticket: object, socket: WebSocket, vmid: int = 100) -> asyncio.Future[None]:
         """Opens a channel as the proxy does, without credentials."""

@@ -72,7 +72,7 @@ async def test_interfaces_are_shown_with_their_unknown_options(ctx: Context) -> 
     )
     assert bridge["options"] == ["bridge-stp off", "post-up echo kept"]
     assert rows["eno1"]["type"] == "eth" and "lo" not in rows
-    assert page.beside == {}
+    assert page.extra == {}
 
 
 async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file: Path) -> None:
@@ -89,7 +89,7 @@ async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file
     )
     rows, page = await shown(ctx)
     assert rows["vmbr1"]["cidr"] == "192.0.2.1/24" and rows["vmbr1"]["comments"] == "lab\n"
-    assert "+iface vmbr1 inet static\n" in str(page.beside["changes"])
+    assert "+iface vmbr1 inet static\n" in str(page.extra["changes"])
     with pytest.raises(ParameterError, match="'vmbr1' is already configured"):
         await network.create(ctx, Interface(node="n1", iface="vmbr1", type="bridge"))
 
@@ -159,7 +159,7 @@ async def test_pending_changes_are_reverted(ctx: Context, file: Path) -> None:
     assert "vmbr0" not in (await shown(ctx))[0]
     await network.revert(ctx, NodePath(node="n1"))
     rows, page = await shown(ctx)
-    assert "vmbr0" in rows and page.beside == {}
+    assert "vmbr0" in rows and page.extra == {}
     await network.revert(ctx, NodePath(node="n1"))
     with pytest.raises(ParameterError, match="is not configured"):
         await network.delete(ctx, InterfacePath(node="n1", iface="vmbr7"))
@@ -179,10 +179,10 @@ async def test_a_remote_caller_confirms_by_polling_the_task_or_explicitly(
     change = ctx.service(NetworkChange)
     monkeypatch.setattr(change, "record_confirmation", lambda: heard.append("heard") or True)
     work = await network.reload(ctx, Apply(node="n1"))
-    assert work.asked is not None
-    work.asked(Identity("root@pam", address="local"))
+    assert work.on_polled is not None
+    work.on_polled(Identity("root@pam", address="local"))
     assert heard == [], "a command on the node itself proves nothing"
-    work.asked(Identity("root@pam", address="192.0.2.9"))
+    work.on_polled(Identity("root@pam", address="192.0.2.9"))
     await network.confirm(ctx, NodePath(node="n1"))
     assert len(heard) == 2
     monkeypatch.setattr(change, "record_confirmation", lambda: False)

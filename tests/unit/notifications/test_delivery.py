@@ -291,8 +291,8 @@ async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_onc
         sent.append(each)
 
     class Slow(Deliveries):
-        async def _store(self, each: Waiting) -> None:
-            await super()._store(each)
+        async def _write_file(self, each: Waiting) -> None:
+            await super()._write_file(each)
             work.append(asyncio.create_task(self.run()))
             await asyncio.wait(work, timeout=0.2)  # time in which the file could be loaded and sent
 

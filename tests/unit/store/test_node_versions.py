@@ -54,7 +54,7 @@ class Cluster(MemoryStore):
             self.told.pop(node, None)
 
     def shown(self) -> dict[str, Advertised]:
-        return {one.node: one.told for one in node_versions(self).nodes}
+        return {one.node: one.advertised for one in node_versions(self).nodes}
 
 
 @pytest.fixture
@@ -144,4 +144,4 @@ async def test_a_node_without_cluster_or_quorum_writes_nothing(quorate: bool) ->
     async with asyncio.timeout(5):
         await update_version_files(alone)
     assert alone.version == 0
-    assert node_versions(alone).nodes[0].told == HERE
+    assert node_versions(alone).nodes[0].advertised == HERE

@@ -17,9 +17,9 @@ from kvorum.access.directory.settings import Directory
 from kvorum.core.errors import AuthenticationError, KvorumError
 
 TIMEOUT_S = 15
-PAGE = 500
+PAGE_SIZE = 500
 """The number of entries per page of search results. Active Directory sends at most 1,000."""
-MEMBERS = ("member", "uniqueMember")
+MEMBER_ATTRIBUTES = ("member", "uniqueMember")
 _log = logging.getLogger(__name__)
 
 Attributes = Mapping[str, list[bytes]]
@@ -76,17 +76,19 @@ def read(directory: Directory, connection: Any) -> tuple[list[FoundUser], list[F
     with _translate_errors():
         _bind(directory, connection)
         base = directory.base or _default_base(connection)
-        wanted = [directory.user_attribute, *directory.properties.values()]
+        attribute_names = [directory.user_attribute, *directory.properties.values()]
         users = []
-        for dn, found in _search(connection, base, directory.user_filter, wanted):
-            if name := _text(found, directory.user_attribute):
-                properties = {key: _text(found, value) for key, value in directory.properties.items()}
+        for dn, attributes in _search(connection, base, directory.user_filter, attribute_names):
+            if name := _text(attributes, directory.user_attribute):
+                properties = {key: _text(attributes, value) for key, value in directory.properties.items()}
                 users.append(FoundUser(name, normalized(dn), {k: v for k, v in properties.items() if v}))
         groups = []
-        wanted = [directory.group_attribute, *MEMBERS]
-        for dn, found in _search(connection, directory.group_base or base, directory.group_filter, wanted):
-            name = _text(found, directory.group_attribute) or _first_value(dn)
-            groups.append(FoundGroup(name, frozenset(map(normalized, _members(connection, dn, found)))))
+        attribute_names = [directory.group_attribute, *MEMBER_ATTRIBUTES]
+        for dn, attributes in _search(
+            connection, directory.group_base or base, directory.group_filter, attribute_names
+        ):
+            name = _text(attributes, directory.group_attribute) or _first_value(dn)
+            groups.append(FoundGroup(name, frozenset(map(normalized, _members(connection, dn, attributes)))))
         return users, groups
 
 
@@ -135,18 +137,18 @@ def _dn_of(directory: Directory, connection: Any, user: str) -> str:
     import ldap
     from ldap.filter import escape_filter_chars
 
-    condition = f"({directory.user_attribute}={escape_filter_chars(user)})"
+    search_filter = f"({directory.user_attribute}={escape_filter_chars(user)})"
     rows = connection.search_ext_s(
-        directory.base, ldap.SCOPE_SUBTREE, condition, ["1.1"], timeout=TIMEOUT_S, sizelimit=0
+        directory.base, ldap.SCOPE_SUBTREE, search_filter, ["1.1"], timeout=TIMEOUT_S, sizelimit=0
     )
-    found = [str(dn) for dn, _ in rows if dn]
-    if len(found) > 1:
+    dns = [str(dn) for dn, _ in rows if dn]
+    if len(dns) > 1:
         _log.warning(
-            "%d entries below %s match %s, so the login is refused", len(found), directory.base, condition
+            "%d entries below %s match %s, so the login is refused", len(dns), directory.base, search_filter
         )
-    if len(found) != 1:
+    if len(dns) != 1:
         raise AuthenticationError("authentication failure")
-    return found[0]
+    return dns[0]
 
 
 def _default_base(connection: Any) -> str:
@@ -160,23 +162,27 @@ def _default_base(connection: Any) -> str:
 
 
 def _search(
-    connection: Any, base: str, condition: str, attributes: list[str]
+    connection: Any, base: str, search_filter: str, attributes: list[str]
 ) -> Iterator[tuple[str, Attributes]]:
     """Yields the DN and the attributes of each matching entry below ``base``, using a paged search."""
     import ldap
     from ldap.controls.libldap import SimplePagedResultsControl
 
-    page = SimplePagedResultsControl(True, size=PAGE, cookie="")
+    page = SimplePagedResultsControl(True, size=PAGE_SIZE, cookie="")
     while True:
-        asked = connection.search_ext(base, ldap.SCOPE_SUBTREE, condition, attributes, serverctrls=[page])
-        _, rows, _, controls = connection.result3(asked, timeout=TIMEOUT_S)
-        yield from ((str(dn), found) for dn, found in rows if dn)  # rows without a DN are referrals
-        page.cookie = next((one.cookie for one in controls if one.controlType == page.controlType), "")
+        message_id = connection.search_ext(
+            base, ldap.SCOPE_SUBTREE, search_filter, attributes, serverctrls=[page]
+        )
+        _, rows, _, controls = connection.result3(message_id, timeout=TIMEOUT_S)
+        yield from ((str(dn), entry) for dn, entry in rows if dn)  # rows without a DN are referrals
+        page.cookie = next(
+            (control.cookie for control in controls if control.controlType == page.controlType), ""
+        )
         if not page.cookie:
             return
 
 
-def _members(connection: Any, dn: str, found: Attributes) -> Iterator[str]:
+def _members(connection: Any, dn: str, attributes: Attributes) -> Iterator[str]:
     """Yields the DNs of a group's members.
 
     For a large group, Active Directory puts only the first part of the member list into a search result. This
@@ -184,24 +190,24 @@ def _members(connection: Any, dn: str, found: Attributes) -> Iterator[str]:
     """
     import ldap
 
-    for name, values in found.items():
-        kind, _, part = name.partition(";range=")
-        if kind.casefold() not in map(str.casefold, MEMBERS):
+    for name, values in attributes.items():
+        attribute, _, value_range = name.partition(";range=")
+        if attribute.casefold() not in map(str.casefold, MEMBER_ATTRIBUTES):
             continue
         yield from (value.decode("utf-8", "replace") for value in values)
-        while part and not part.endswith("-*"):
-            start = int(part.partition("-")[2]) + 1
-            wanted = [f"{kind};range={start}-*"]
-            rows = connection.search_ext_s(dn, ldap.SCOPE_BASE, attrlist=wanted, timeout=TIMEOUT_S)
-            part = ""
-            for more, also in (rows[0][1] if rows else {}).items():
-                part = more.partition(";range=")[2]
-                yield from (value.decode("utf-8", "replace") for value in also)
+        while value_range and not value_range.endswith("-*"):
+            start = int(value_range.partition("-")[2]) + 1
+            next_range = [f"{attribute};range={start}-*"]
+            rows = connection.search_ext_s(dn, ldap.SCOPE_BASE, attrlist=next_range, timeout=TIMEOUT_S)
+            value_range = ""
+            for ranged_name, next_values in (rows[0][1] if rows else {}).items():
+                value_range = ranged_name.partition(";range=")[2]
+                yield from (value.decode("utf-8", "replace") for value in next_values)
 
 
-def _text(found: Attributes, name: str) -> str:
+def _text(attributes: Attributes, name: str) -> str:
     """Returns the first value of an attribute. Attribute names are case-insensitive."""
-    values = next((values for key, values in found.items() if key.casefold() == name.casefold()), [])
+    values = next((values for key, values in attributes.items() if key.casefold() == name.casefold()), [])
     return values[0].decode("utf-8", "replace").strip() if values else ""
 
 
@@ -213,6 +219,6 @@ def _first_value(dn: str) -> str:
 
 def _cause(error: Exception) -> str:
     """Returns the message of a python-ldap error: its ``desc`` and ``info``."""
-    told = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
-    parts = [str(told[key]).strip() for key in ("desc", "info") if told.get(key)]
+    details = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
+    parts = [str(details[key]).strip() for key in ("desc", "info") if details.get(key)]
     return ", ".join(dict.fromkeys(parts)) or type(error).__name__

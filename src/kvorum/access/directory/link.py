@@ -43,37 +43,37 @@ async def connected(directory: Directory) -> AsyncIterator[Any]:
 
     context = tls_context(directory) if directory.start_tls or directory.urls[0][:5] == "ldaps" else None
     url, reader, writer = await _connect_first(directory, None if directory.start_tls else context)
-    ours, theirs = socket.socketpair()
-    from_library, to_library = await asyncio.open_connection(sock=ours)
-    carrying = [
+    relay_end, library_end = socket.socketpair()
+    from_library, to_library = await asyncio.open_connection(sock=relay_end)
+    relays = [
         asyncio.create_task(_copy_stream(reader, to_library)),
         asyncio.create_task(_copy_stream(from_library, writer)),
     ]
     try:
-        connection = ldap.initialize("ldap://", fileno=theirs.detach())  # python-ldap closes this fd
+        connection = ldap.initialize("ldap://", fileno=library_end.detach())  # python-ldap closes this fd
         connection.set_option(ldap.OPT_REFERRALS, 0)
         if directory.start_tls and context is not None:
             await _encrypt(connection, writer, context, url)
         yield connection
     finally:
-        for task in carrying:
+        for task in relays:
             task.cancel()
-        await asyncio.gather(*carrying, return_exceptions=True)
-        for end in (to_library, writer):
-            end.transport.abort()
+        await asyncio.gather(*relays, return_exceptions=True)
+        for stream in (to_library, writer):
+            stream.transport.abort()
 
 
 def tls_context(directory: Directory) -> ssl.SSLContext:
     """Returns the directory's TLS context. Raises ``KvorumError`` if a certificate can't be read."""
-    place = Path(directory.certificates)
+    ca_path = Path(directory.certificates)
     try:
         if not directory.verify:
             context = ssl.create_default_context()
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        elif place.is_dir():
-            context = ssl.create_default_context(capath=str(place))
+        elif ca_path.is_dir():
+            context = ssl.create_default_context(capath=str(ca_path))
         else:
-            context = ssl.create_default_context(cafile=str(place))
+            context = ssl.create_default_context(cafile=str(ca_path))
         # The certificates of company CAs often fail the strict X.509 checks. The administrator may also trust
         # the server's own certificate instead of a CA.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -61,11 +61,11 @@ class DirectoryRealm(Realm):
         """Returns all users and groups. Raises ``KvorumError`` if they can't be read completely."""
         return await self._run(client.read)
 
-    async def _run(self, ask: Callable[..., T], *given: str) -> T:
+    async def _run(self, query: Callable[..., T], *arguments: str) -> T:
         directory, threads = Directory.of(self._entry, self._password), _threads(self.name)
         async with connected(directory) as connection:
             return await asyncio.get_running_loop().run_in_executor(
-                threads, ask, directory, connection, *given
+                threads, query, directory, connection, *arguments
             )
 
 

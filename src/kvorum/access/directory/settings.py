@@ -13,7 +13,7 @@ from kvorum.interface import split_list
 USER_CLASSES = "inetorgperson,posixaccount,person,user"
 GROUP_CLASSES = "groupOfNames,group,univentionGroup,ipausergroup"
 CERTIFICATES = "/etc/ssl/certs"
-SYNCED = ("comment", "email", "firstname", "keys", "lastname")
+SYNCED_PROPERTIES = ("comment", "email", "firstname", "keys", "lastname")
 """The properties of a user that can come from the directory."""
 
 
@@ -49,33 +49,35 @@ class Directory:
     @classmethod
     def of(cls, entry: RealmEntry, password: str = "") -> Directory:
         """Build the settings from a realm's entry. Raises ``KvorumError`` if a required option is missing."""
-        given = entry.options
+        options = entry.options
         is_ad = entry.type == "ad"
         for name in ("server1", "domain") if is_ad else ("server1", "base_dn", "user_attr"):
-            if not given.get(name):
+            if not options.get(name):
                 raise KvorumError(f"the realm has no '{name}'; set it with 'pveum realm modify'")
-        mode = given.get("mode") or ("ldaps" if _is_enabled(given, "secure") else "ldap")
+        mode = options.get("mode") or ("ldaps" if _is_enabled(options, "secure") else "ldap")
         scheme, port = ("ldaps", 636) if mode == "ldaps" else ("ldap", 389)
-        hosts = [host for name in ("server1", "server2") if (host := given.get(name))]
-        urls = [f"{scheme}://{_host(host)}:{given.get('port', port)}" for host in hosts]
+        hosts = [host for name in ("server1", "server2") if (host := options.get(name))]
+        urls = [f"{scheme}://{_host(host)}:{options.get('port', port)}" for host in hosts]
         return cls(
             urls=tuple(urls),
-            domain=given.get("domain", "") if is_ad else "",
-            base=given.get("base_dn", ""),
-            bind_dn=given.get("bind_dn", ""),
+            domain=options.get("domain", "") if is_ad else "",
+            base=options.get("base_dn", ""),
+            bind_dn=options.get("bind_dn", ""),
             password=password,
             start_tls=mode == "ldap+starttls",
-            verify=_is_enabled(given, "verify"),
-            certificates=given.get("capath", CERTIFICATES),
-            client_certificate=given.get("cert", ""),
-            client_key=given.get("certkey", ""),
-            minimum_tls=given.get("sslversion", ""),
-            user_attribute=given.get("user_attr") or ("sAMAccountName" if is_ad else "uid"),
-            user_filter=_filter(given.get("user_classes", USER_CLASSES), given.get("filter", "")),
-            group_base=given.get("group_dn", ""),
-            group_attribute=given.get("group_name_attr", "cn"),
-            group_filter=_filter(given.get("group_classes", GROUP_CLASSES), given.get("group_filter", "")),
-            properties=properties(given.get("sync_attributes", "")),
+            verify=_is_enabled(options, "verify"),
+            certificates=options.get("capath", CERTIFICATES),
+            client_certificate=options.get("cert", ""),
+            client_key=options.get("certkey", ""),
+            minimum_tls=options.get("sslversion", ""),
+            user_attribute=options.get("user_attr") or ("sAMAccountName" if is_ad else "uid"),
+            user_filter=_filter(options.get("user_classes", USER_CLASSES), options.get("filter", "")),
+            group_base=options.get("group_dn", ""),
+            group_attribute=options.get("group_name_attr", "cn"),
+            group_filter=_filter(
+                options.get("group_classes", GROUP_CLASSES), options.get("group_filter", "")
+            ),
+            properties=properties(options.get("sync_attributes", "")),
         )
 
 
@@ -85,12 +87,12 @@ def properties(text: str) -> dict[str, str]:
     Raises ``KvorumError`` if the text is invalid or names a property that can't be synced.
     """
     try:
-        found = {key.strip(): value.strip() for key, value in property_string.parse(text).items()}
+        attributes = {key.strip(): value.strip() for key, value in property_string.parse(text).items()}
     except ValueError as error:
         raise KvorumError(f"sync_attributes: {error}") from None
-    for name in found.keys() - set(SYNCED):
-        raise KvorumError(f"sync_attributes: '{name}' can't be synced, only {', '.join(SYNCED)}")
-    return found
+    for name in attributes.keys() - set(SYNCED_PROPERTIES):
+        raise KvorumError(f"sync_attributes: '{name}' can't be synced, only {', '.join(SYNCED_PROPERTIES)}")
+    return attributes
 
 
 def _is_enabled(options: Mapping[str, str], name: str) -> bool:
@@ -101,11 +103,11 @@ def _host(text: str) -> str:
     return f"[{text}]" if ":" in text and not text.startswith("[") else text
 
 
-def _filter(classes: str, more: str) -> str:
+def _filter(classes: str, extra_filter: str) -> str:
     """Returns an LDAP filter (RFC 4515) for entries that have one of the object ``classes``.
 
-    ``more`` is an optional second filter that the entries must match too.
+    ``extra_filter`` is an optional second filter that the entries must match too.
     """
-    either = "".join(f"(objectClass={name})" for name in split_list(classes))
-    also = more if not more or more.startswith("(") else f"({more})"
-    return f"(&(|{either}){also})"
+    any_class = "".join(f"(objectClass={name})" for name in split_list(classes))
+    extra = extra_filter if not extra_filter or extra_filter.startswith("(") else f"({extra_filter})"
+    return f"(&(|{any_class}){extra})"

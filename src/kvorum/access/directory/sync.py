@@ -12,7 +12,7 @@ from typing import Any
 from kvorum.access import edits
 from kvorum.access.changes import Draft, forget_user
 from kvorum.access.directory.client import FoundGroup, FoundUser
-from kvorum.access.directory.settings import SYNCED
+from kvorum.access.directory.settings import SYNCED_PROPERTIES
 from kvorum.access.files import names
 from kvorum.access.files.user_cfg import Group, User, UserConfig
 from kvorum.core import property_string
@@ -37,13 +37,13 @@ class SyncOptions:
     """
 
     @classmethod
-    def of(cls, given: Mapping[str, str], defaults: str) -> SyncOptions:
+    def of(cls, requested: Mapping[str, str], defaults: str) -> SyncOptions:
         """Returns the options of a request, with the realm's ``sync-defaults-options`` as defaults."""
         try:
-            merged = {**property_string.parse(defaults), **given}
+            merged = {**property_string.parse(defaults), **requested}
             enable_new = property_string.boolean(merged.get("enable-new", "1"))
-            old = {"entry;properties": merged.get("full", "0"), "acl": merged.get("purge", "0")}
-            removed = ";".join(what for what, on in old.items() if property_string.boolean(on))
+            legacy = {"entry;properties": merged.get("full", "0"), "acl": merged.get("purge", "0")}
+            removed = ";".join(kinds for kinds, flag in legacy.items() if property_string.boolean(flag))
         except ValueError as error:
             raise ParameterError({"sync-defaults-options": str(error)}) from None
         vanished = frozenset(merged.get("remove-vanished", removed or "none").split(";")) - {"none", ""}
@@ -58,33 +58,33 @@ class SyncOptions:
 def synchronize(
     draft: Draft,
     realm: str,
-    found: tuple[Sequence[FoundUser], Sequence[FoundGroup]],
+    entries: tuple[Sequence[FoundUser], Sequence[FoundGroup]],
     options: SyncOptions,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> None:
-    """Update ``draft`` to match the users and groups that were ``found`` in the directory.
+    """Update ``draft`` to match ``entries``, the users and groups of the directory.
 
-    ``say`` is called with a log line for each change.
+    ``log`` is called with a log line for each change.
 
     If the search found no users or no groups at all, the base DN or the filter is probably wrong. With
     ``remove-vanished``, such a sync would delete all of the realm's users or groups, or their permissions. So
     this function raises ``KvorumError`` instead.
     """
-    users, groups = found
+    users, groups = entries
     spellings = _spellings(draft, realm)
-    known = {}
+    users_by_id = {}
     for user in users:
         try:
             name = names.user_id(f"{user.name}@{realm}")
         except ValueError as error:
-            say(f"skipped: {error}")
+            log(f"skipped: {error}")
             continue
-        known[name if name in draft.users.users else spellings.get(name.casefold(), name)] = user
+        users_by_id[name if name in draft.users.users else spellings.get(name.casefold(), name)] = user
     if options.users:
-        _users(draft, realm, known, options, say)
+        _sync_users(draft, realm, users_by_id, options, log)
     if options.groups:
-        members = {user.dn: name for name, user in known.items() if names.fits_in_list(name)}
-        _groups(draft, realm, members, groups, options, say)
+        members = {user.dn: name for name, user in users_by_id.items() if names.fits_in_list(name)}
+        _sync_groups(draft, realm, members, groups, options, log)
 
 
 def _spellings(draft: Draft, realm: str) -> dict[str, str]:
@@ -94,95 +94,107 @@ def _spellings(draft: Draft, realm: str) -> dict[str, str]:
     return {name.casefold(): name for name in draft.users.users if name.endswith(f"@{realm}")}
 
 
-def _users(
-    draft: Draft, realm: str, known: Mapping[str, FoundUser], options: SyncOptions, say: Callable[[str], None]
+def _sync_users(
+    draft: Draft,
+    realm: str,
+    directory_users: Mapping[str, FoundUser],
+    options: SyncOptions,
+    log: Callable[[str], None],
 ) -> None:
-    present = {name for name in draft.users.users if name.endswith(f"@{realm}")}
-    _require_some("users", known, present, options)
+    existing = {name for name in draft.users.users if name.endswith(f"@{realm}")}
+    _refuse_empty_result("users", directory_users, existing, options)
     changed = dict(draft.users.users)
-    for name, found in sorted(known.items()):
-        properties = _valid(name, found.properties, say)
+    for name, entry in sorted(directory_users.items()):
+        properties = _valid_properties(name, entry.properties, log)
         old = changed.get(name)
         if old is None:
             changed[name] = replace(User(enable=options.enable_new), **properties)
-            say(f"new user '{name}'")
+            log(f"new user '{name}'")
             continue
-        cleared: dict[str, Any] = dict.fromkeys(SYNCED, "") if "properties" in options.vanished else {}
+        cleared: dict[str, Any] = (
+            dict.fromkeys(SYNCED_PROPERTIES, "") if "properties" in options.vanished else {}
+        )
         if (new := replace(old, **{**cleared, **properties})) != old:
             changed[name] = new
-            say(f"changed user '{name}'")
+            log(f"changed user '{name}'")
     if changed != draft.users.users:
         draft.users = replace(draft.users, users=changed)
-    for name in sorted(present - known.keys()):
+    for name in sorted(existing - directory_users.keys()):
         if "entry" in options.vanished:
             forget_user(draft, name)
-            say(f"removed user '{name}'")
+            log(f"removed user '{name}'")
         elif "acl" in options.vanished:
-            draft.users = _without_rights(draft.users, name, say)
+            draft.users = _without_rights(draft.users, name, log)
 
 
-def _groups(
+def _sync_groups(
     draft: Draft,
     realm: str,
     members: Mapping[str, str],
-    found: Iterable[FoundGroup],
+    groups: Iterable[FoundGroup],
     options: SyncOptions,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> None:
-    wanted = {}
-    for group in found:
+    directory_groups = {}
+    for group in groups:
         try:
-            wanted[names.group(f"{group.name}-{realm}")] = group
+            directory_groups[names.group(f"{group.name}-{realm}")] = group
         except ValueError as error:
-            say(f"skipped: {error}")
+            log(f"skipped: {error}")
     # When syncing the realm 'corp', skip the groups of a realm like 'eu-corp'. They also end with '-corp'.
-    foreign = tuple(f"-{other}" for other in draft.realms.realms if other.endswith(f"-{realm}"))
-    present = {
-        name for name in draft.users.groups if name.endswith(f"-{realm}") and not name.endswith(foreign)
+    foreign_suffixes = tuple(f"-{other}" for other in draft.realms.realms if other.endswith(f"-{realm}"))
+    existing = {
+        name
+        for name in draft.users.groups
+        if name.endswith(f"-{realm}") and not name.endswith(foreign_suffixes)
     }
-    _require_some("groups", wanted, present, options)
+    _refuse_empty_result("groups", directory_groups, existing, options)
     changed = dict(draft.users.groups)
-    for name, group in sorted(wanted.items()):
+    for name, group in sorted(directory_groups.items()):
         old = changed.get(name)
-        theirs = {members[dn] for dn in group.members if dn in members} & draft.users.users.keys()
-        others = {user for user in old.users if not user.endswith(f"@{realm}")} if old else set()
-        new = replace(old or Group(), users=frozenset(theirs | others))
+        synced_members = {members[dn] for dn in group.members if dn in members} & draft.users.users.keys()
+        other_members = {user for user in old.users if not user.endswith(f"@{realm}")} if old else set()
+        new = replace(old or Group(), users=frozenset(synced_members | other_members))
         if new != old:
             changed[name] = new
-            say(f"{'new' if old is None else 'changed'} group '{name}' with {len(new.users)} users")
+            log(f"{'new' if old is None else 'changed'} group '{name}' with {len(new.users)} users")
     if changed != draft.users.groups:
         draft.users = replace(draft.users, groups=changed)
-    for name in sorted(present - wanted.keys()):
+    for name in sorted(existing - directory_groups.keys()):
         if "entry" in options.vanished:
             draft.users = edits.remove_group(draft.users, name)
-            say(f"removed group '{name}'")
+            log(f"removed group '{name}'")
         elif "acl" in options.vanished:
-            draft.users = _without_rights(draft.users, f"@{name}", say)
+            draft.users = _without_rights(draft.users, f"@{name}", log)
 
 
-def _require_some(what: str, found: Mapping[str, object], present: set[str], options: SyncOptions) -> None:
-    if present and not found and options.vanished & {"entry", "acl"}:
+def _refuse_empty_result(
+    kind: str, entries: Mapping[str, object], existing: set[str], options: SyncOptions
+) -> None:
+    if existing and not entries and options.vanished & {"entry", "acl"}:
         raise KvorumError(
-            f"the directory has no {what} that match these settings, so all {len(present)} would lose "
+            f"the directory has no {kind} that match these settings, so all {len(existing)} would lose "
             "their entry or permissions; correct the base or the filter, or sync without "
             "'remove-vanished'"
         )
 
 
-def _valid(name: str, properties: Mapping[str, str], say: Callable[[str], None]) -> dict[str, Any]:
+def _valid_properties(name: str, properties: Mapping[str, str], log: Callable[[str], None]) -> dict[str, Any]:
     """Returns a user's properties, without the email address if it is invalid."""
     valid: dict[str, Any] = dict(properties)
     try:
         names.email(valid.get("email", ""))
     except ValueError as error:
-        say(f"user '{name}': {error}")
+        log(f"user '{name}': {error}")
         del valid["email"]
     return valid
 
 
-def _without_rights(config: UserConfig, who: str, say: Callable[[str], None]) -> UserConfig:
-    grants = frozenset(g for g in config.grants if g.who != who and not g.who.startswith(f"{who}!"))
+def _without_rights(config: UserConfig, grantee: str, log: Callable[[str], None]) -> UserConfig:
+    grants = frozenset(
+        g for g in config.grants if g.grantee != grantee and not g.grantee.startswith(f"{grantee}!")
+    )
     if grants == config.grants:
         return config
-    say(f"removed the permissions of '{who}'")
+    log(f"removed the permissions of '{grantee}'")
     return replace(config, grants=grants)

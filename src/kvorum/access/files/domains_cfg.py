@@ -64,9 +64,9 @@ class RealmEntry:
 
     def shown(self) -> dict[str, object]:
         """Returns the options as the API shows them, with the port as a number and the flags as booleans."""
-        found: dict[str, object] = dict(self.options)
-        found |= {name: self.flag(name) for name in FLAGS if name in found}
-        return found | ({"port": int(port)} if (port := self.options.get("port", "")).isdecimal() else {})
+        options: dict[str, object] = dict(self.options)
+        options |= {name: self.flag(name) for name in FLAGS if name in options}
+        return options | ({"port": int(port)} if (port := self.options.get("port", "")).isdecimal() else {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,18 +87,18 @@ class RealmConfig:
         return cls({**realms, **{name: RealmEntry(name) for name in BUILT_IN if name not in realms}}, file)
 
     @property
-    def others(self) -> tuple[str, ...]:
+    def unparsed(self) -> tuple[str, ...]:
         """The lines that don't describe a realm."""
-        counting = {section.line for section in _effective_sections(self.file).values()}
-        left = [
-            line for section in self.file.sections if section.line not in counting for line in section.body
+        effective = {section.line for section in _effective_sections(self.file).values()}
+        ignored = [
+            line for section in self.file.sections if section.line not in effective for line in section.body
         ]
-        return tuple(line.rstrip("\r\n") for line in (*self.file.top, *left) if stripped(line))
+        return tuple(line.rstrip("\r\n") for line in (*self.file.top, *ignored) if stripped(line))
 
     def render(self) -> str:
         """Returns the text of the file."""
-        file, known = self.file, _effective_sections(self.file)
-        for name, section in known.items():
+        file, sections = self.file, _effective_sections(self.file)
+        for name, section in sections.items():
             options = self.realms[name].options if name in self.realms else None
             if options is None:
                 file = file.without(section)
@@ -108,7 +108,7 @@ class RealmConfig:
                     section, section.changed(settings, section.options.keys() - options.keys())
                 )
         for name, realm in self.realms.items():
-            if name not in known and (name not in BUILT_IN or realm.options):
+            if name not in sections and (name not in BUILT_IN or realm.options):
                 file = file.with_section(realm.type, name, realm.options)
         return file.render()
 
@@ -129,7 +129,7 @@ class RealmConfig:
         options = {key: value for key, value in entry.options.items() if key not in delete} | dict(changes)
         realms = dict(self.realms)
         if changes.get("default") == "1":
-            realms = {n: _not_default(realm) for n, realm in realms.items()}
+            realms = {n: _without_default(realm) for n, realm in realms.items()}
         realms[name] = replace(entry, options=options)
         return replace(self, realms=realms)
 
@@ -144,7 +144,7 @@ class RealmConfig:
         return replace(self, realms={n: realm for n, realm in self.realms.items() if n != name})
 
 
-def _not_default(realm: RealmEntry) -> RealmEntry:
+def _without_default(realm: RealmEntry) -> RealmEntry:
     return replace(realm, options={key: value for key, value in realm.options.items() if key != "default"})
 
 
@@ -154,8 +154,8 @@ def _effective_sections(file: SectionFile) -> dict[str, Section]:
     If a name occurs twice, the first section wins. A section with an invalid name is ignored. So is a section
     that tries to change the type of a built-in realm, such as ``ldap: pam``.
     """
-    found: dict[str, Section] = {}
+    sections: dict[str, Section] = {}
     for section in file.sections:
         if _NAME.fullmatch(section.id) and BUILT_IN.keys().isdisjoint({section.id} - {section.type}):
-            found.setdefault(section.id, section)
-    return found
+            sections.setdefault(section.id, section)
+    return sections

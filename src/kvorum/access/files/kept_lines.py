@@ -29,44 +29,44 @@ class KeptLine(Generic[K]):
 
 
 def merged(
-    kept: Sequence[KeptLine[K]],
+    source: Sequence[KeptLine[K]],
     records: Mapping[K, str],
-    write: Callable[[Iterable[K]], Iterable[str]],
-    kind: Callable[[K], str],
+    render_lines: Callable[[Iterable[K]], Iterable[str]],
+    kind_of: Callable[[K], str],
 ) -> str:
-    """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``kept``.
+    """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``source``.
 
-    ``records`` maps each record's key to its rendered text. ``write`` takes some of these keys and returns
-    the lines for their records. ``kind`` takes a key and returns the record's kind, such as "user". A new
-    record is added after the last line of the same kind.
+    ``records`` maps each record's key to its rendered text. ``render_lines`` takes some of these keys and
+    returns the lines for their records. ``kind_of`` takes a key and returns the record's kind, such as
+    "user". A new record is added after the last line of the same kind.
     """
     groups: list[list[str]] = []
-    last: dict[str, int] = {}
-    done: set[K] = set()
-    for line in kept:
+    last_group: dict[str, int] = {}
+    seen: set[K] = set()
+    for line in source:
         if all(records.get(key) == text for key, text in line.records.items()):
             groups.append([line.raw])
         else:
-            left = [key for key in line.records if key in records]
-            groups.append([f"{text}{line_ending(line.raw)}" for text in write(left)])
-        done.update(line.records)
-        last.update({kind(key): len(groups) - 1 for key in line.records})
+            remaining = [key for key in line.records if key in records]
+            groups.append([f"{text}{line_ending(line.raw)}" for text in render_lines(remaining)])
+        seen.update(line.records)
+        last_group.update({kind_of(key): len(groups) - 1 for key in line.records})
     new: dict[str, list[K]] = {}
     for key in records:
-        if key not in done:
-            new.setdefault(kind(key), []).append(key)
-    end = line_ending(kept[0].raw) if kept else "\n"
-    for name, keys in new.items():
-        if name not in last:
-            groups.append([end] if groups else [])
-            last[name] = len(groups) - 1
-        group = groups[last[name]]
+        if key not in seen:
+            new.setdefault(kind_of(key), []).append(key)
+    newline = line_ending(source[0].raw) if source else "\n"
+    for kind, keys in new.items():
+        if kind not in last_group:
+            groups.append([newline] if groups else [])
+            last_group[kind] = len(groups) - 1
+        group = groups[last_group[kind]]
         if group and not group[-1].endswith("\n"):
-            group[-1] += end
-        group += [f"{text}{end}" for text in write(keys)]
-    return "".join(_with_line_endings([line for group in groups for line in group], end))
+            group[-1] += newline
+        group += [f"{text}{newline}" for text in render_lines(keys)]
+    return "".join(_with_line_endings([line for group in groups for line in group], newline))
 
 
-def _with_line_endings(lines: list[str], end: str) -> list[str]:
-    """Append the line ending ``end`` to each line that lacks one. The last line is left unchanged."""
-    return [line if line.endswith("\n") else line + end for line in lines[:-1]] + lines[-1:]
+def _with_line_endings(lines: list[str], newline: str) -> list[str]:
+    """Append the line ending ``newline`` to each line that lacks one. The last line is left unchanged."""
+    return [line if line.endswith("\n") else line + newline for line in lines[:-1]] + lines[-1:]

@@ -46,8 +46,8 @@ def user_id(text: str) -> str:
 
 def token_id(text: str) -> str:
     """Validate the full id of a token, ``name@realm!token``."""
-    user, mark, token = text.partition("!")
-    if not mark:
+    user, separator, token = text.partition("!")
+    if not separator:
         raise ValueError(f"value '{text}' does not look like a token: write name@realm!token")
     user_id(user)
     token_name(token)
@@ -90,8 +90,8 @@ def acl_path(text: str) -> str:
     """Validate an ACL path, and return it without extra slashes, such as ``/vms/100``."""
     path = "/" + "/".join(part for part in text.split("/") if part)
     parts = path.split("/")[1:]
-    known = path == "/" or parts[0] in AREAS
-    if not _PATH.fullmatch(path) or not known or any(part in (".", "..") for part in parts):
+    is_known_area = path == "/" or parts[0] in AREAS
+    if not _PATH.fullmatch(path) or not is_known_area or any(part in (".", "..") for part in parts):
         raise ValueError(
             f"invalid ACL path '{text}': use / or a path below {', '.join('/' + a for a in AREAS)}"
         )

@@ -23,7 +23,7 @@ from kvorum.core.plain_text import lines, stripped
 SHADOW = "priv/shadow.cfg"
 TOKENS = "priv/token.cfg"
 
-_HASHED = "$sha256$"
+_HASH_PREFIX = "$sha256$"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,43 +31,45 @@ class _SecretFile:
     """The base class of the files that map names to hashed secrets."""
 
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
-    others: tuple[str, ...] = field(default=(), repr=False)
+    unparsed: tuple[str, ...] = field(default=(), repr=False)
     source: tuple[KeptLine[str], ...] = field(default=(), compare=False, repr=False)
     """The lines as they were read, kept so that rendering can preserve the unchanged ones."""
 
-    def put(self, name: str, kept: str) -> Self:
-        """Returns a copy in which ``name`` has the hashed secret ``kept``."""
-        return replace(self, secrets={**self.secrets, name: kept})
+    def put(self, name: str, secret_hash: str) -> Self:
+        """Returns a copy in which ``name`` has this hashed secret."""
+        return replace(self, secrets={**self.secrets, name: secret_hash})
 
     def without(self, *names: str) -> Self:
         """Returns a copy without these entries."""
-        return replace(self, secrets={n: kept for n, kept in self.secrets.items() if n not in names})
+        return replace(
+            self, secrets={n: secret_hash for n, secret_hash in self.secrets.items() if n not in names}
+        )
 
     @classmethod
-    def _read(cls, text: str, record: Callable[[str], tuple[str, str] | None]) -> Self:
+    def _read(cls, text: str, parse_line: Callable[[str], tuple[str, str] | None]) -> Self:
         """Parse a file.
 
-        ``record`` splits a line into name and secret, or returns ``None`` if the line is invalid.
+        ``parse_line`` splits a line into name and secret, or returns ``None`` if the line is invalid.
         """
         secrets: dict[str, str] = {}
-        others: list[str] = []
+        unparsed: list[str] = []
         source: list[KeptLine[str]] = []
         for raw in lines(text):
-            found = record(stripped(raw))
-            if found is not None and found[0] not in secrets:
-                secrets[found[0]] = found[1]
-                source.append(KeptLine(raw, {found[0]: found[1]}))
+            entry = parse_line(stripped(raw))
+            if entry is not None and entry[0] not in secrets:
+                secrets[entry[0]] = entry[1]
+                source.append(KeptLine(raw, {entry[0]: entry[1]}))
             else:
-                others += [raw.rstrip("\r\n")] if stripped(raw) else []
-                # A repeated line for a name is removed or changed together with the first one.
-                source.append(KeptLine(raw, {found[0]: secrets[found[0]]} if found else {}))
-        return cls(secrets, tuple(others), tuple(source))
+                unparsed += [raw.rstrip("\r\n")] if stripped(raw) else []
+                # If a name has several lines, an edit removes or changes all of them.
+                source.append(KeptLine(raw, {entry[0]: secrets[entry[0]]} if entry else {}))
+        return cls(secrets, tuple(unparsed), tuple(source))
 
-    def _render(self, write: Callable[[str], str]) -> str:
-        """Returns the text of the file. ``write`` returns the line for a name."""
+    def _render(self, render_line: Callable[[str], str]) -> str:
+        """Returns the text of the file. ``render_line`` returns the line for a name."""
         if self.source:
-            return merged(self.source, self.secrets, lambda names: map(write, names), lambda name: "")
-        return "".join(f"{line}\n" for line in [*map(write, sorted(self.secrets)), *self.others])
+            return merged(self.source, self.secrets, lambda names: map(render_line, names), lambda name: "")
+        return "".join(f"{line}\n" for line in [*map(render_line, sorted(self.secrets)), *self.unparsed])
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,12 +80,12 @@ class Shadow(_SecretFile):
     def parse(cls, text: str) -> Shadow:
         """Parse the text of the file. This never fails."""
 
-        def record(line: str) -> tuple[str, str] | None:
+        def parse_line(line: str) -> tuple[str, str] | None:
             name, _, rest = line.partition(":")
-            kept, _, more = rest.partition(":")
-            return (name, kept) if name and kept and not more else None
+            password_hash, _, extra = rest.partition(":")
+            return (name, password_hash) if name and password_hash and not extra else None
 
-        return cls._read(text, record)
+        return cls._read(text, parse_line)
 
     def render(self) -> str:
         """Returns the text of the file."""
@@ -98,11 +100,11 @@ class TokenSecrets(_SecretFile):
     def parse(cls, text: str) -> TokenSecrets:
         """Parse the text of the file. This never fails."""
 
-        def record(line: str) -> tuple[str, str] | None:
+        def parse_line(line: str) -> tuple[str, str] | None:
             words = line.split()
             return (words[0], words[1]) if len(words) == 2 and "!" in words[0] else None
 
-        return cls._read(text, record)
+        return cls._read(text, parse_line)
 
     def render(self) -> str:
         """Returns the text of the file."""
@@ -110,13 +112,13 @@ class TokenSecrets(_SecretFile):
 
     def verify_secret(self, name: str, secret: str) -> bool:
         """Returns whether this is the token's secret. Compares in constant time."""
-        kept = self.secrets.get(name, "")
-        if not kept or not secret:
+        stored = self.secrets.get(name, "")
+        if not stored or not secret:
             return False
-        shown = hashed(secret) if kept.startswith(_HASHED) else secret
-        return hmac.compare_digest(kept.encode("utf-8", "replace"), shown.encode("utf-8", "replace"))
+        candidate = hashed(secret) if stored.startswith(_HASH_PREFIX) else secret
+        return hmac.compare_digest(stored.encode("utf-8", "replace"), candidate.encode("utf-8", "replace"))
 
 
 def hashed(secret: str) -> str:
     """Returns the hash of a token's secret, in the form that token.cfg stores."""
-    return _HASHED + hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+    return _HASH_PREFIX + hashlib.sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()

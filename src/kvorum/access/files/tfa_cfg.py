@@ -33,7 +33,7 @@ class TotpFactor:
     enable: bool = True
     last_count: int = 0
     """The TOTP time step of the last accepted code. Only codes of later steps are accepted from now on."""
-    more: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    extra: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class SecurityKey:
     """The key's signature counter at its last use. Many keys always send 0."""
     answered: tuple[str, ...] = ()
     """The last challenges that the key has answered. They are not accepted again."""
-    more: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    extra: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Recovery:
 
     created: int
     entries: tuple[str | None, ...] = field(repr=False)
-    more: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    extra: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class UserFactors:
     The lock ends when the user logs in with a recovery key, or when an administrator unlocks the user.
     Security keys work despite the lock.
     """
-    more: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    extra: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
     def is_required(self) -> bool:
@@ -86,8 +86,8 @@ class UserFactors:
 
         This is true even if the user has only U2F or Yubico factors, which this version can't check.
         """
-        foreign = any(self.more.get(kind) for kind in ("u2f", "yubico"))
-        return foreign or self.recovery_left > 0 or any(factor.enable for factor in self.entries)
+        has_unsupported = any(self.extra.get(kind) for kind in ("u2f", "yubico"))
+        return has_unsupported or self.recovery_left > 0 or any(factor.enable for factor in self.entries)
 
     @property
     def entries(self) -> tuple[TotpFactor | SecurityKey, ...]:
@@ -105,7 +105,7 @@ class TfaConfig:
     """The whole content of tfa.cfg. It is immutable."""
 
     users: Mapping[str, UserFactors] = field(default_factory=dict)
-    more: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    extra: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @classmethod
     def parse(cls, text: str) -> TfaConfig:
@@ -118,15 +118,15 @@ class TfaConfig:
             return cls()
         try:
             raw = dict(msgspec.json.decode(text, type=dict[str, Any]))
-            users = {name: _user(dict(entry)) for name, entry in dict(raw.pop("users", {})).items()}
+            users = {name: _parse_user(dict(entry)) for name, entry in dict(raw.pop("users", {})).items()}
         except (msgspec.DecodeError, KeyError, TypeError, ValueError):
             raise KvorumError(f"can't read '{FILE}'; correct it, or restore it from its history") from None
         return cls(users, raw)
 
     def render(self) -> str:
         """Returns the text of the file."""
-        users = {name: _plain(factors) for name, factors in sorted(self.users.items())}
-        return msgspec.json.encode({**self.more, "users": users}).decode() + "\n"
+        users = {name: _factors_as_dict(factors) for name, factors in sorted(self.users.items())}
+        return msgspec.json.encode({**self.extra, "users": users}).decode() + "\n"
 
     def of(self, user: str) -> UserFactors:
         """Returns the factors of a user."""
@@ -140,15 +140,19 @@ class TfaConfig:
         return replace(self, users=users)
 
 
-def _user(raw: dict[str, Any]) -> UserFactors:
-    totp = tuple(_totp(dict(entry)) for entry in raw.pop("totp", []))
-    webauthn = tuple(_security_key(dict(entry)) for entry in raw.pop("webauthn", []))
-    recovery = _recovery(dict(found)) if isinstance(found := raw.pop("recovery", None), dict) else None
+def _parse_user(raw: dict[str, Any]) -> UserFactors:
+    totp = tuple(_parse_totp(dict(entry)) for entry in raw.pop("totp", []))
+    webauthn = tuple(_parse_security_key(dict(entry)) for entry in raw.pop("webauthn", []))
+    recovery = (
+        _parse_recovery(dict(raw_recovery))
+        if isinstance(raw_recovery := raw.pop("recovery", None), dict)
+        else None
+    )
     locked = bool(raw.pop("totp-locked", False))
     return UserFactors(totp, webauthn, recovery, locked, raw)
 
 
-def _totp(raw: dict[str, Any]) -> TotpFactor:
+def _parse_totp(raw: dict[str, Any]) -> TotpFactor:
     return TotpFactor(
         id=str(raw.pop("id")),
         description=str(raw.pop("description", "")),
@@ -156,36 +160,36 @@ def _totp(raw: dict[str, Any]) -> TotpFactor:
         uri=str(raw.pop("entry")),
         enable=bool(raw.pop("enable", True)),
         last_count=int(raw.pop("last_count", 0)),
-        more=raw,
+        extra=raw,
     )
 
 
-def _security_key(raw: dict[str, Any]) -> SecurityKey:
+def _parse_security_key(raw: dict[str, Any]) -> SecurityKey:
     entry = raw.get("entry")
-    ours = dict(raw.pop("entry")) if isinstance(entry, dict) and "credential" in entry else {}
+    own_entry = dict(raw.pop("entry")) if isinstance(entry, dict) and "credential" in entry else {}
     return SecurityKey(
         id=str(raw.pop("id")),
         description=str(raw.pop("description", "")),
         created=int(raw.pop("created", 0)),
-        credential=str(ours.get("credential", "")),
+        credential=str(own_entry.get("credential", "")),
         enable=bool(raw.pop("enable", True)),
-        counter=int(ours.get("counter", 0)),
-        answered=tuple(map(str, ours.get("answered", ()))),
-        more=raw,
+        counter=int(own_entry.get("counter", 0)),
+        answered=tuple(map(str, own_entry.get("answered", ()))),
+        extra=raw,
     )
 
 
-def _recovery(raw: dict[str, Any]) -> Recovery:
+def _parse_recovery(raw: dict[str, Any]) -> Recovery:
     entries = tuple(entry if entry is None else str(entry) for entry in raw.pop("entries"))
     return Recovery(int(raw.pop("created", 0)), entries, raw)
 
 
-def _plain(factors: UserFactors) -> dict[str, Any]:
-    found: dict[str, Any] = dict(factors.more)
+def _factors_as_dict(factors: UserFactors) -> dict[str, Any]:
+    raw: dict[str, Any] = dict(factors.extra)
     if factors.totp:
-        found["totp"] = [
+        raw["totp"] = [
             {
-                **f.more,
+                **f.extra,
                 "id": f.id,
                 "description": f.description,
                 "created": f.created,
@@ -196,19 +200,19 @@ def _plain(factors: UserFactors) -> dict[str, Any]:
             for f in factors.totp
         ]
     if factors.webauthn:
-        found["webauthn"] = [_plain_key(key) for key in factors.webauthn]
+        raw["webauthn"] = [_key_as_dict(key) for key in factors.webauthn]
     if factors.recovery is not None:
-        kept = factors.recovery
-        found["recovery"] = {**kept.more, "created": kept.created, "entries": list(kept.entries)}
+        recovery = factors.recovery
+        raw["recovery"] = {**recovery.extra, "created": recovery.created, "entries": list(recovery.entries)}
     if factors.locked:
-        found["totp-locked"] = True
-    return found
+        raw["totp-locked"] = True
+    return raw
 
 
-def _plain_key(key: SecurityKey) -> dict[str, Any]:
+def _key_as_dict(key: SecurityKey) -> dict[str, Any]:
     entry = {"credential": key.credential, "counter": key.counter, "answered": list(key.answered)}
     return {
-        **key.more,
+        **key.extra,
         "id": key.id,
         "description": key.description,
         "created": key.created,

@@ -12,7 +12,7 @@ Text fields use percent-encoding for colons, percent signs and all characters ot
 An edit rewrites only the lines that it affects. Content that this version does not understand is preserved:
 
 - A line has no effect if it is invalid, is of an unknown kind, or repeats a name. Such a line is kept in
-  ``UserConfig.others`` and reported in ``UserConfig.problems``.
+  ``UserConfig.unparsed`` and reported in ``UserConfig.problems``.
 - Extra fields at the end of a line are kept.
 - An invalid name in a list is ignored, and the other names still count. Pools are the exception: an invalid
   member makes the whole line invalid.
@@ -52,7 +52,7 @@ class Token:
     Without privilege separation, the token has all permissions of its user.
     """
     comment: str = ""
-    more: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class User:
     comment: str = ""
     keys: str = ""
     tokens: Mapping[str, Token] = field(default_factory=dict)
-    more: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class Group:
 
     users: frozenset[str] = frozenset()
     comment: str = ""
-    more: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Pool:
     comment: str = ""
     vms: frozenset[int] = frozenset()
     storages: frozenset[str] = frozenset()
-    more: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,15 +95,15 @@ class Role:
     """A named set of privileges. Unknown privileges are preserved and grant nothing."""
 
     privileges: frozenset[str] = frozenset()
-    more: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Grant:
-    """One entry of the access control list. ``who`` is a user, a token or ``@group``."""
+    """One entry of the access control list. ``grantee`` is a user, a token or ``@group``."""
 
     path: str
-    who: str
+    grantee: str
     role: str
     propagate: bool = True
 
@@ -122,7 +122,7 @@ class UserConfig:
     roles: Mapping[str, Role] = field(default_factory=dict)
     """The roles that administrators have created. The built-in roles are defined in ``rights.roles``."""
     grants: frozenset[Grant] = frozenset()
-    others: tuple[str, ...] = ()
+    unparsed: tuple[str, ...] = ()
     """The original text of the lines that the parser did not understand."""
     problems: tuple[Problem, ...] = field(default=(), compare=False)
     """An explanation for each line that the parser did not understand. Comment lines are not reported."""
@@ -139,36 +139,38 @@ class UserConfig:
         records = self._records()
         grants = [("acl", grant) for grant in sorted(self.grants)]
 
-        def write(keys: Iterable[_Key]) -> list[str]:
-            chosen = list(keys)
-            return [records[key] for key in chosen if key[0] != "acl"] + _grant_lines(
-                key[1] for key in chosen if isinstance(key[1], Grant)
+        def render_lines(keys: Iterable[_Key]) -> list[str]:
+            key_list = list(keys)
+            return [records[key] for key in key_list if key[0] != "acl"] + _grant_lines(
+                key[1] for key in key_list if isinstance(key[1], Grant)
             )
 
         if self.source:
             if self.users.get(ROOT) == User() and not any(("user", ROOT) in k.records for k in self.source):
                 del records["user", ROOT]
-            return merged(self.source, {**records, **dict.fromkeys(grants, "")}, write, lambda key: key[0])
+            return merged(
+                self.source, {**records, **dict.fromkeys(grants, "")}, render_lines, lambda key: key[0]
+            )
         kinds = (("user", "token"), ("group",), ("pool",), ("role",))
         blocks = [[line for key, line in records.items() if key[0] in kind] for kind in kinds]
-        blocks += [write(grants), list(self.others)]
+        blocks += [render_lines(grants), list(self.unparsed)]
         return "\n".join("".join(f"{line}\n" for line in block) for block in blocks if block)
 
     def _records(self) -> dict[_Key, str]:
         """Returns the rendered line of each user, token, group, pool and role, by key."""
-        found: dict[_Key, str] = {}
+        records: dict[_Key, str] = {}
         for name, user in sorted(self.users.items()):
-            found["user", name] = _user_line(name, user)
+            records["user", name] = _user_line(name, user)
         for name, user in sorted(self.users.items()):
-            for token, held in sorted(user.tokens.items()):
-                found["token", f"{name}!{token}"] = _token_line(name, token, held)
+            for token_name, token in sorted(user.tokens.items()):
+                records["token", f"{name}!{token_name}"] = _token_line(name, token_name, token)
         for name, group in sorted(self.groups.items()):
-            found["group", name] = _group_line(name, group)
+            records["group", name] = _group_line(name, group)
         for name, pool in sorted(self.pools.items()):
-            found["pool", name] = _pool_line(name, pool)
+            records["pool", name] = _pool_line(name, pool)
         for name, role in sorted(self.roles.items()):
-            found["role", name] = _role_line(name, role)
-        return found
+            records["role", name] = _role_line(name, role)
+        return records
 
     def groups_of(self, user: str) -> frozenset[str]:
         """Returns the groups of a user."""
@@ -181,37 +183,37 @@ def _line(kind: str, *fields: object) -> str:
 
 def _user_line(name: str, user: User) -> str:
     texts = (user.firstname, user.lastname, user.email, user.comment, user.keys)
-    return _line("user", name, user.enable, user.expire, *map(_encode, texts), *user.more)
+    return _line("user", name, user.enable, user.expire, *map(_encode, texts), *user.extra)
 
 
 def _token_line(user: str, name: str, token: Token) -> str:
-    return _line("token", f"{user}!{name}", token.expire, token.privsep, _encode(token.comment), *token.more)
+    return _line("token", f"{user}!{name}", token.expire, token.privsep, _encode(token.comment), *token.extra)
 
 
 def _group_line(name: str, group: Group) -> str:
-    return _line("group", name, ",".join(sorted(group.users)), _encode(group.comment), *group.more)
+    return _line("group", name, ",".join(sorted(group.users)), _encode(group.comment), *group.extra)
 
 
 def _pool_line(name: str, pool: Pool) -> str:
     vms, storages = ",".join(map(str, sorted(pool.vms))), ",".join(sorted(pool.storages))
-    return _line("pool", name, _encode(pool.comment), vms, storages, *pool.more)
+    return _line("pool", name, _encode(pool.comment), vms, storages, *pool.extra)
 
 
 def _role_line(name: str, role: Role) -> str:
-    return _line("role", name, ",".join(sorted(role.privileges)), *role.more)
+    return _line("role", name, ",".join(sorted(role.privileges)), *role.extra)
 
 
 def _grant_lines(grants: Iterable[Grant]) -> list[str]:
     """Returns the ``acl:`` lines, sorted by path. Users with the same roles on a path share a line."""
     roles: dict[tuple[str, str, bool], list[str]] = {}
     for grant in sorted(grants):
-        roles.setdefault((grant.path, grant.who, grant.propagate), []).append(grant.role)
+        roles.setdefault((grant.path, grant.grantee, grant.propagate), []).append(grant.role)
     lines: dict[tuple[str, str, bool], list[str]] = {}
-    for (path, who, propagate), held in roles.items():
-        lines.setdefault((path, ",".join(held), propagate), []).append(who)
+    for (path, grantee, propagate), role_names in roles.items():
+        lines.setdefault((path, ",".join(role_names), propagate), []).append(grantee)
     return [
-        _line("acl", propagate, path, ",".join(whos), held)
-        for (path, held, propagate), whos in sorted(lines.items())
+        _line("acl", propagate, path, ",".join(grantees), role_names)
+        for (path, role_names, propagate), grantees in sorted(lines.items())
     ]
 
 
@@ -223,11 +225,11 @@ def _percent(character: str) -> str:
     return "".join(f"%{byte:02X}" for byte in character.encode("utf-8", "replace"))
 
 
-class _Broken(ValueError):
+class _InvalidLine(ValueError):
     """Raised for a line that can't be parsed. The message says why."""
 
 
-class _Again(_Broken):
+class _DuplicateLine(_InvalidLine):
     """Raised for a duplicate line, such as a second line for the same user.
 
     The duplicate is ignored. If the user or other record is later edited or removed, the change applies to
@@ -249,37 +251,39 @@ class _Reader:
         self._grants: set[Grant] = set()
 
     def read(self, text: str) -> UserConfig:
-        found: list[tuple[str, tuple[_Key, ...]]] = []
-        others: list[str] = []
+        parsed_lines: list[tuple[str, tuple[_Key, ...]]] = []
+        unparsed: list[str] = []
         problems: list[Problem] = []
         for number, raw in enumerate(lines(with_newlines(text)), 1):
             keys: tuple[_Key, ...] = ()
-            if said := stripped(raw):
+            if content := stripped(raw):
                 try:
-                    keys = self._take(said)
+                    keys = self._take(content)
                 except ValueError as error:
-                    others.append(raw.rstrip("\r\n"))
-                    keys = error.keys if isinstance(error, _Again) else ()
-                    if not said.startswith("#"):
-                        said = said if said.startswith("acl") else ":".join(said.split(":")[:2])
+                    unparsed.append(raw.rstrip("\r\n"))
+                    keys = error.keys if isinstance(error, _DuplicateLine) else ()
+                    if not content.startswith("#"):
+                        content = content if content.startswith("acl") else ":".join(content.split(":")[:2])
                         problems.append(
-                            Problem(number, f"'{visible(said)}' is ignored: {visible(str(error))}")
+                            Problem(number, f"'{visible(content)}' is ignored: {visible(str(error))}")
                         )
-            found.append((raw, keys))
+            parsed_lines.append((raw, keys))
         self._users.setdefault(ROOT, User())
         users = {name: replace(user, tokens=self._tokens.get(name, {})) for name, user in self._users.items()}
         grants = frozenset(self._grants)
         config = UserConfig(users, self._groups, self._pools, self._roles, grants, problems=tuple(problems))
         records = config._records()
         records.update({("acl", grant): "" for grant in grants})
-        for number, (raw, keys) in enumerate(found, 1):
+        for number, (raw, keys) in enumerate(parsed_lines, 1):
             if keys and not records.keys() & keys:
-                others.append(raw.rstrip("\r\n"))
+                unparsed.append(raw.rstrip("\r\n"))
                 problems.append(
                     Problem(number, f"'{visible(stripped(raw))}' is ignored: its user does not exist")
                 )
-        source = tuple(KeptLine(raw, {k: records[k] for k in keys if k in records}) for raw, keys in found)
-        return replace(config, others=tuple(others), problems=tuple(problems), source=source)
+        source = tuple(
+            KeptLine(raw, {k: records[k] for k in keys if k in records}) for raw, keys in parsed_lines
+        )
+        return replace(config, unparsed=tuple(unparsed), problems=tuple(problems), source=source)
 
     def _take(self, line: str) -> tuple[_Key, ...]:
         """Parse one line and return the keys of its records. Raises ``ValueError`` if it is invalid."""
@@ -291,13 +295,13 @@ class _Reader:
             case "user":
                 name = f.name(names.user_id)
                 user = User(f.flag(True), f.number(), f.text(), f.text(), f.text(), f.text(), f.text(),
-                            more=f.rest())  # fmt: skip
+                            extra=f.rest())  # fmt: skip
                 return _add_record("user", self._users, name, user)
             case "token":
                 name = f.name(names.token_id)
                 user_name, _, token = name.partition("!")
-                held = self._tokens.setdefault(user_name, {})
-                _add_record("token", held, token, Token(f.number(), f.flag(True), f.text(), f.rest()), name)
+                tokens = self._tokens.setdefault(user_name, {})
+                _add_record("token", tokens, token, Token(f.number(), f.flag(True), f.text(), f.rest()), name)
                 return (("token", name),)
             case "group":
                 return _add_record(
@@ -314,21 +318,21 @@ class _Reader:
                 )
             case "acl":
                 return self._acl(f)
-        raise _Broken("a line must start with user, token, group, pool, role or acl")
+        raise _InvalidLine("a line must start with user, token, group, pool, role or acl")
 
     def _acl(self, f: _Fields) -> tuple[_Key, ...]:
         propagate, path = f.flag(True), names.acl_path(f.name(str))
-        whos, roles = f.words(), f.words()
-        if not whos or not roles or any(map(stripped, f.rest())):
-            raise _Broken("write acl:PROPAGATE:PATH:WHO:ROLE:")
-        found = {Grant(path, who, role, propagate) for who in whos for role in roles}
-        other = {Grant(g.path, g.who, g.role, not propagate) for g in found} & self._grants
-        if other:
-            raise _Again(
-                "an earlier line has the same entry with another PROPAGATE", [("acl", g) for g in other]
+        grantees, roles = f.words(), f.words()
+        if not grantees or not roles or any(map(stripped, f.rest())):
+            raise _InvalidLine("write acl:PROPAGATE:PATH:WHO:ROLE:")
+        grants = {Grant(path, grantee, role, propagate) for grantee in grantees for role in roles}
+        conflicts = {Grant(g.path, g.grantee, g.role, not propagate) for g in grants} & self._grants
+        if conflicts:
+            raise _DuplicateLine(
+                "an earlier line has the same entry with another PROPAGATE", [("acl", g) for g in conflicts]
             )
-        self._grants |= found
-        return tuple(("acl", grant) for grant in sorted(found))
+        self._grants |= grants
+        return tuple(("acl", grant) for grant in sorted(grants))
 
 
 class _Fields:
@@ -345,9 +349,9 @@ class _Fields:
     def name(self, check: type[str] | object) -> str:
         text = stripped(self._take())
         if not text or not callable(check):
-            raise _Broken("the name is missing")
+            raise _InvalidLine("the name is missing")
         if visible(text) != text:
-            raise _Broken("its name contains an invisible character")
+            raise _InvalidLine("its name contains an invisible character")
         return str(check(text))
 
     def text(self) -> str:
@@ -369,13 +373,13 @@ class _Fields:
     def number(self) -> int:
         text = stripped(self._take())
         if text and not re.fullmatch(r"[0-9]{1,15}", text):
-            raise _Broken(f"'{text}' is not a number")
+            raise _InvalidLine(f"'{text}' is not a number")
         return int(text or "0")
 
     def flag(self, default: bool) -> bool:
         text = stripped(self._take())
         if text not in ("", "0", "1"):
-            raise _Broken(f"'{text}' is neither 0 nor 1")
+            raise _InvalidLine(f"'{text}' is neither 0 nor 1")
         return default if not text else text == "1"
 
     def rest(self) -> tuple[str, ...]:
@@ -385,6 +389,6 @@ class _Fields:
 def _add_record(kind: str, table: dict[str, T], name: str, value: T, key: str = "") -> tuple[_Key, ...]:
     keys = ((kind, key or name),)
     if name in table:
-        raise _Again(f"an earlier line has the same {kind}", keys)
+        raise _DuplicateLine(f"an earlier line has the same {kind}", keys)
     table[name] = value
     return keys

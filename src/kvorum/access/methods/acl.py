@@ -58,17 +58,17 @@ class AclRow(TypedDict):
 
 
 def _row(grant: Grant) -> AclRow:
-    kind = "group" if grant.who.startswith("@") else "token" if "!" in grant.who else "user"
-    who = grant.who.removeprefix("@")
-    return AclRow(path=grant.path, type=kind, ugid=who, roleid=grant.role, propagate=grant.propagate)
+    kind = "group" if grant.grantee.startswith("@") else "token" if "!" in grant.grantee else "user"
+    grantee = grant.grantee.removeprefix("@")
+    return AclRow(path=grant.path, type=kind, ugid=grantee, roleid=grant.role, propagate=grant.propagate)
 
 
 @method("GET", "/access/acl", permission=LoggedIn(), commands=(Command("pveum acl list"),))
 async def read_acl(ctx: Context, p: NoParameters) -> list[AclRow]:
     """Get the access control list (ACL), limited to the entries that the caller may audit or change."""
-    whole = ctx.allowed("/access", "Sys.Audit") or ctx.allowed("/access", "Permissions.Modify")
+    sees_all = ctx.allowed("/access", "Sys.Audit") or ctx.allowed("/access", "Permissions.Modify")
     grants = sorted(read_users(ctx.store).grants)
-    return [_row(g) for g in grants if whole or ctx.allowed(g.path, "Permissions.Modify")]
+    return [_row(g) for g in grants if sees_all or ctx.allowed(g.path, "Permissions.Modify")]
 
 
 @method(
@@ -83,44 +83,44 @@ async def read_acl(ctx: Context, p: NoParameters) -> list[AclRow]:
 )
 async def update_acl(ctx: Context, p: AclChange) -> None:
     """Update Access Control List (add or remove permissions)."""
-    path, whos, roles = _checked(p)
+    path, grantees, roles = _parse_change(p)
 
     def edit(draft: Draft) -> None:
         _require_no_more_than_own(ctx, draft.users, path, roles, p)
         if p.delete:
-            draft.users = edits.revoke_roles(draft.users, path, whos, roles)
+            draft.users = edits.revoke_roles(draft.users, path, grantees, roles)
         else:
-            draft.users = edits.grant_roles(draft.users, path, whos, roles, propagate=p.propagate)
+            draft.users = edits.grant_roles(draft.users, path, grantees, roles, propagate=p.propagate)
 
     await change(ctx.store, edit, who=ctx.identity.name)
 
 
-def _checked(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
+def _parse_change(p: AclChange) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
     """Validate the parameters, and return the path, the grantees and the roles.
 
     A grantee is a user, a token or ``@group``. Raises ``ParameterError`` for invalid values.
     """
-    wrong: dict[str, str] = {}
+    errors: dict[str, str] = {}
     path = p.path
     try:
         path = names.acl_path(path)
     except ValueError as error:
-        wrong["path"] = str(error)
-    whos: list[str] = []
+        errors["path"] = str(error)
+    grantees: list[str] = []
     for parameter, check in (("users", names.user_id), ("groups", names.group), ("tokens", names.token_id)):
         for name in names.unique_values(getattr(p, parameter)):
             try:
-                whos.append("@" * (parameter == "groups") + check(name))
+                grantees.append("@" * (parameter == "groups") + check(name))
             except ValueError as error:
-                wrong[parameter] = str(error)
+                errors[parameter] = str(error)
     roles = names.unique_values(p.roles)
     if not roles:
-        wrong["roles"] = "set at least one role"
-    if not whos and not wrong:
-        wrong["users"] = "set at least one user, group or token"
-    if wrong:
-        raise ParameterError(wrong)
-    return path, tuple(whos), roles
+        errors["roles"] = "set at least one role"
+    if not grantees and not errors:
+        errors["users"] = "set at least one user, group or token"
+    if errors:
+        raise ParameterError(errors)
+    return path, tuple(grantees), roles
 
 
 def _require_no_more_than_own(
@@ -137,20 +137,24 @@ def _require_no_more_than_own(
     """
     if ctx.allowed(path, "Permissions.Modify"):
         return
-    known = all_roles(config)
+    role_privileges = all_roles(config)
     for role in roles:
-        privileges = known.get(role, frozenset())
-        beyond = sorted(name for name in privileges if not ctx.allowed(path, name))
-        if beyond or not privileges:
-            lacking = ", ".join(beyond) or "Permissions.Modify"
+        privileges = role_privileges.get(role, frozenset())
+        excess = sorted(name for name in privileges if not ctx.allowed(path, name))
+        if excess or not privileges:
+            missing = ", ".join(excess) or "Permissions.Modify"
             raise PermissionDenied(
-                f"Permission check failed ({path}, {lacking}: role '{role}' has more privileges than you)"
+                f"Permission check failed ({path}, {missing}: role '{role}' has more privileges than you)"
             )
-    if p.propagate and not p.delete and not all(_propagates(ctx, path, known[role]) for role in roles):
+    if (
+        p.propagate
+        and not p.delete
+        and not all(_propagates(ctx, path, role_privileges[role]) for role in roles)
+    ):
         raise PermissionDenied(f"Permission check failed ({path}: your own permissions do not propagate)")
 
 
 def _propagates(ctx: Context, path: str, privileges: frozenset[str]) -> bool:
     assert isinstance(ctx.authority, AccessAuthority), "the daemons' authority is the one of ``access``"
-    held = ctx.authority.permissions(ctx.identity, path)
-    return all(held.get(name, False) for name in privileges)
+    own_privileges = ctx.authority.permissions(ctx.identity, path)
+    return all(own_privileges.get(name, False) for name in privileges)

@@ -73,10 +73,10 @@ class ChangedRealm(RealmSettings):
 @method("GET", "/access/domains", permission=Anyone(), commands=(Command("pveum realm list"),))
 async def list_realms(ctx: Context, p: NoParameters) -> list[Domain]:
     """Authentication domain index."""
-    here = {realm.name: realm for realm in ctx.service(Realms)}
+    built_in = {realm.name: realm for realm in ctx.service(Realms)}
     rows = []
     for name, entry in read_realms(ctx.store).realms.items():
-        realm = here.get(name)
+        realm = built_in.get(name)
         comment = entry.comment or (realm.comment if realm else BUILT_IN.get(name, name))
         row = Domain(realm=name, type=entry.type, comment=comment)
         rows.append({**row, "default": True} if entry.default else row)
@@ -96,18 +96,18 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
         raise ParameterError(
             {"type": f"the realm '{p.type}' is built in; there can't be a second one of this type"}
         )
-    given = p.given(p.type)
+    settings = p.given(p.type)
     if p.username_claim is not None:
         if p.type != "openid":
             raise ParameterError({"username-claim": f"a realm of type '{p.type}' does not have this setting"})
-        given["username-claim"] = p.username_claim
-    if missing := [name for name in REQUIRED[p.type] if name not in given]:
+        settings["username-claim"] = p.username_claim
+    if missing := [name for name in REQUIRED[p.type] if name not in settings]:
         raise ParameterError(dict.fromkeys(missing, f"is required for a realm of type '{p.type}'"))
     if p.type in DIRECTORIES:
-        if not given.keys() & {"mode", "secure"}:
-            given["mode"] = "ldaps"
-        given.setdefault("verify", "1")
-    entry = RealmEntry(p.type, given)
+        if not settings.keys() & {"mode", "secure"}:
+            settings["mode"] = "ldaps"
+        settings.setdefault("verify", "1")
+    entry = RealmEntry(p.type, settings)
     await _check(p, entry, p.secret or "")
 
     def edit(draft: Draft) -> None:
@@ -115,8 +115,8 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
             raise Conflict(f"domain '{p.realm}' already exists")
         draft.realms = draft.realms.add(p.realm, entry)
 
-    secret = put_secret(p.realm, p.secret) if p.secret else []
-    await change(ctx.store, edit, who=ctx.identity.name, also=lambda: secret)
+    secret_operations = put_secret(p.realm, p.secret) if p.secret else []
+    await change(ctx.store, edit, who=ctx.identity.name, extra_operations=lambda: secret_operations)
 
 
 async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
@@ -143,10 +143,10 @@ async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
     """Get auth server configuration."""
     entry = read_realms(ctx.store).get(p.realm)
     file = ctx.store.read(domains_cfg.FILE)
-    shown: dict[str, object] = {"type": entry.type, **entry.shown()}
+    result: dict[str, object] = {"type": entry.type, **entry.shown()}
     for name in SECRETS:  # a hand-edited domains.cfg may contain secrets
-        shown.pop(name, None)
-    return {**shown, "digest": file.digest} if file is not None else shown
+        result.pop(name, None)
+    return {**result, "digest": file.digest} if file is not None else result
 
 
 @method(
@@ -161,7 +161,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     entry = read_realms(ctx.store).get(p.realm)
     if entry.type not in SETTINGS:
         raise KvorumError(f"realms of type '{entry.type}' are not supported; '{p.realm}' can only be removed")
-    deleted, given = names.unique_values(p.delete), p.given(entry.type)
+    deleted, settings = names.unique_values(p.delete), p.given(entry.type)
     for name in deleted:
         if name not in SETTINGS[entry.type] and name not in SECRETS:
             raise ParameterError({"delete": f"a realm of type '{entry.type}' has no setting '{name}'"})
@@ -171,22 +171,29 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
             raise ParameterError(
                 {"delete": f"'{name}' can't be changed, because it determines user names; add a new realm"}
             )
-        if name in given:
+        if name in settings:
             raise ParameterError({name: f"can't delete '{name}' and set it at the same time"})
-    forgotten = bool(SECRETS.keys() & set(deleted))
-    password = p.secret or ("" if forgotten else secret_of(ctx.store, p.realm))
-    left = {key: value for key, value in entry.options.items() if key not in deleted}
-    await _check(p, RealmEntry(entry.type, {**left, **given}), password)
+    drops_secret = bool(SECRETS.keys() & set(deleted))
+    password = p.secret or ("" if drops_secret else secret_of(ctx.store, p.realm))
+    remaining = {key: value for key, value in entry.options.items() if key not in deleted}
+    await _check(p, RealmEntry(entry.type, {**remaining, **settings}), password)
 
     def edit(draft: Draft) -> None:
-        draft.realms = draft.realms.update(p.realm, given, deleted)
+        draft.realms = draft.realms.update(p.realm, settings, deleted)
 
-    def secret() -> Sequence[Operation]:
+    def secret_operations() -> Sequence[Operation]:
         if p.secret:
             return put_secret(p.realm, p.secret)
-        return drop_secret(ctx.store, p.realm) if forgotten else ()
+        return drop_secret(ctx.store, p.realm) if drops_secret else ()
 
-    await change(ctx.store, edit, who=ctx.identity.name, digest=p.digest, path=domains_cfg.FILE, also=secret)
+    await change(
+        ctx.store,
+        edit,
+        who=ctx.identity.name,
+        digest=p.digest,
+        path=domains_cfg.FILE,
+        extra_operations=secret_operations,
+    )
 
 
 @method(
@@ -202,7 +209,9 @@ async def delete_realm(ctx: Context, p: RealmPath) -> None:
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.remove(p.realm)
 
-    await change(ctx.store, edit, who=ctx.identity.name, also=lambda: drop_secret(ctx.store, p.realm))
+    await change(
+        ctx.store, edit, who=ctx.identity.name, extra_operations=lambda: drop_secret(ctx.store, p.realm)
+    )
 
 
 class Sync(RealmPath):
@@ -252,14 +261,14 @@ async def sync(ctx: Context, p: Sync) -> Work:
     options = SyncOptions.of(p.given(), defaults)
 
     async def work(log: TaskLog) -> None:
-        found = await realm.read()
-        log.line(f"the directory has {len(found[0])} users and {len(found[1])} groups")
+        entries = await realm.read()
+        log.line(f"the directory has {len(entries[0])} users and {len(entries[1])} groups")
         lines: list[str] = []
 
         def edit(draft: Draft) -> set[str]:
             lines.clear()  # the edit is repeated if someone else has changed the files in the meantime
             before = draft.users, draft.tokens, draft.factors
-            synchronize(draft, p.realm, found, options, lines.append)
+            synchronize(draft, p.realm, entries, options, lines.append)
             if p.dry_run:
                 draft.users, draft.tokens, draft.factors = before
             return before[0].users.keys() - draft.users.users.keys()

@@ -13,7 +13,7 @@ from kvorum.access.methods.users import Text
 from kvorum.interface import Command, Context, LoggedIn, NoParameters, Parameters, Privilege, method
 
 _ALLOCATE = Privilege("/access/groups", "Group.Allocate")
-_SEEN_WITH = ("User.Modify", "Sys.Audit", "Group.Allocate")
+_VIEW_PRIVILEGES = ("User.Modify", "Sys.Audit", "Group.Allocate")
 
 
 class GroupPath(Parameters):
@@ -37,7 +37,7 @@ async def list_groups(ctx: Context, p: NoParameters) -> list[GroupRow]:
     """List the groups that the caller may manage or audit."""
     rows = []
     for name, group in sorted(read_users(ctx.store).groups.items()):
-        if any(ctx.allowed(f"/access/groups/{name}", privilege) for privilege in _SEEN_WITH):
+        if any(ctx.allowed(f"/access/groups/{name}", privilege) for privilege in _VIEW_PRIVILEGES):
             row = GroupRow(groupid=name, users=",".join(sorted(group.users)))
             rows.append({**row, "comment": group.comment} if group.comment else row)
     return rows
@@ -67,8 +67,8 @@ async def create_group(ctx: Context, p: GroupSettings) -> None:
 async def read_group(ctx: Context, p: GroupPath) -> dict[str, object]:
     """Get group configuration."""
     group = edits.require_group(read_users(ctx.store), p.groupid)
-    shown: dict[str, object] = {"members": sorted(group.users)}
-    return {**shown, "comment": group.comment} if group.comment else shown
+    result: dict[str, object] = {"members": sorted(group.users)}
+    return {**result, "comment": group.comment} if group.comment else result
 
 
 @method(

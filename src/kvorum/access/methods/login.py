@@ -41,7 +41,7 @@ from kvorum.interface import (
 )
 from kvorum.store import ClusterLog, Severity
 
-_TICKET = "PVE:"
+_TICKET_PREFIX = "PVE:"
 """The prefix that tells a ticket from a password.
 
 To renew a ticket, a client logs in with the ticket in place of the password.
@@ -161,11 +161,13 @@ async def login(ctx: Context, p: Login) -> Ticket:
     user = canonical_user_id(ctx.store, user, frozenset(ctx.service(AccessAuthority).config.users))
     async with ctx.service(Throttle).attempt(ctx.identity.address, user):
         try:
-            challenge = await _check(ctx, user, p)
+            challenge = await _check_credentials(ctx, user, p)
         except AuthenticationError:
             note_failure(ctx, user)
             raise
-    if challenge is None and not p.password.startswith(_TICKET):  # the renewal of a ticket is not a login
+    if challenge is None and not p.password.startswith(
+        _TICKET_PREFIX
+    ):  # the renewal of a ticket is not a login
         note_success(ctx, user)
     if challenge is None and p.path is not None and p.privs is not None:
         _require_all(ctx, Identity(user=user), p.path, p.privs)
@@ -196,22 +198,22 @@ def note_failure(ctx: Context, user: str) -> None:
     """Record a failed login in the cluster log and in the journal, where fail2ban can read it."""
     address = ctx.identity.address or "localhost"
     text = f"authentication failure; rhost={address} user={user} msg=authentication failure"
-    _note(ctx, user, text, Severity.WARNING)
+    _write_cluster_log(ctx, user, text, Severity.WARNING)
     log.warning("%s", text)
 
 
 def note_success(ctx: Context, user: str) -> None:
     """Record a successful login in the cluster log."""
-    _note(ctx, user, f"successful auth for user '{user}'", Severity.INFO)
+    _write_cluster_log(ctx, user, f"successful auth for user '{user}'", Severity.INFO)
 
 
-def _note(ctx: Context, user: str, text: str, severity: Severity) -> None:
-    told = ctx.services.find(ClusterLog)
-    if told is not None:
-        told.note(user, text, severity)
+def _write_cluster_log(ctx: Context, user: str, text: str, severity: Severity) -> None:
+    cluster_log = ctx.services.find(ClusterLog)
+    if cluster_log is not None:
+        cluster_log.note(user, text, severity)
 
 
-async def _check(ctx: Context, user: str, p: Login) -> str | None:
+async def _check_credentials(ctx: Context, user: str, p: Login) -> str | None:
     """Check a login's credentials.
 
     Returns a challenge if the user still has to give a second factor, and ``None`` if the login is complete.
@@ -222,13 +224,13 @@ async def _check(ctx: Context, user: str, p: Login) -> str | None:
     authentication, factor = ctx.service(Authentication), ctx.service(SecondFactor)
     if p.tfa_challenge:
         kind, colon, answer = p.password.partition(":")
-        asked = authentication.challenge_of(p.tfa_challenge, user)
-        if asked is None or not colon:
+        issued_challenge = authentication.challenge_of(p.tfa_challenge, user)
+        if issued_challenge is None or not colon:
             raise AuthenticationError(FAILURE)
         _require_active(ctx, user)
-        await factor.check(user, kind, answer, asked)
+        await factor.check(user, kind, answer, issued_challenge)
         return None
-    if p.password.startswith(_TICKET):
+    if p.password.startswith(_TICKET_PREFIX):
         if authentication.ticket_user(p.password) == user:
             _require_active(ctx, user)
             return None
@@ -333,14 +335,14 @@ async def permissions(ctx: Context, p: PermissionsOf) -> dict[str, dict[str, int
     name = p.userid or ctx.identity.name
     if p.tokenid and "!" not in name:
         name = f"{name}!{p.tokenid}"
-    own = name == ctx.identity.name or name.partition("!")[0] == ctx.identity.name
-    if not own:
+    is_own = name == ctx.identity.name or name.partition("!")[0] == ctx.identity.name
+    if not is_own:
         ctx.require("/access", "Sys.Audit")
     user, _, token = name.partition("!")
     identity = Identity(user=user, token=token or None)
     if ctx.authority.groups(user) is None:
         raise KvorumError(f"no such user ('{user}')")
-    authority = _evaluation(ctx.authority)
+    authority = _access_authority(ctx.authority)
     if p.path:
         try:
             paths = {names.acl_path(p.path)}
@@ -349,11 +351,14 @@ async def permissions(ctx: Context, p: PermissionsOf) -> dict[str, dict[str, int
     else:
         paths = {path for path, _ in AREAS.values()} | authority.named_paths(identity)
         paths |= {"/access/groups", "/pool"}
-    found = {path: authority.permissions(identity, path) for path in sorted(paths)}
-    shown = {path: {n: int(on) for n, on in sorted(held.items())} for path, held in found.items()}
-    return {path: held for path, held in shown.items() if held or p.path}
+    effective = {path: authority.permissions(identity, path) for path in sorted(paths)}
+    result = {
+        path: {n: int(propagates) for n, propagates in sorted(privileges.items())}
+        for path, privileges in effective.items()
+    }
+    return {path: privileges for path, privileges in result.items() if privileges or p.path}
 
 
-def _evaluation(authority: Authority) -> AccessAuthority:
+def _access_authority(authority: Authority) -> AccessAuthority:
     assert isinstance(authority, AccessAuthority), "the daemons' authority is the one of ``access``"
     return authority

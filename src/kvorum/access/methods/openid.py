@@ -61,8 +61,8 @@ async def index(ctx: Context, p: NoParameters) -> list[Subdirectory]:
 @method("POST", "/access/openid/auth-url", permission=Anyone(), protected=True)
 async def auth_url(ctx: Context, p: LoginPlace) -> str:
     """Get the URL of the provider's login page."""
-    place = urlsplit(p.redirect_url)
-    if place.scheme not in ("http", "https") or not place.hostname:
+    url = urlsplit(p.redirect_url)
+    if url.scheme not in ("http", "https") or not url.hostname:
         raise ParameterError({"redirect-url": "must be the address of the web page, such as https://…"})
     attempt = Attempt.new(p.realm, p.redirect_url)
     provider = await _provider(ctx, p.realm)
@@ -73,15 +73,15 @@ async def auth_url(ctx: Context, p: LoginPlace) -> str:
 async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
     """Log in with the provider's authorization code. Users who have a second factor must give it, too."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, f"openid {ctx.identity.address}"):
-        who = "openid"
+        logged_name = "openid"
         try:
             attempt = ctx.service(Authentication).unseal_openid(p.state)
-            who = f"@{attempt.realm}"
+            logged_name = f"@{attempt.realm}"
             if attempt.redirect_url != p.redirect_url:
                 raise AuthenticationError("the login was started on another page; log in again")
             provider = await _provider(ctx, attempt.realm)
             claims = await provider.claims(attempt, p.code)
-            who = user = user_of(attempt.realm, provider.entry, claims)
+            logged_name = user = user_of(attempt.realm, provider.entry, claims)
             await change(
                 ctx.store,
                 lambda draft: provision_user(draft, attempt.realm, provider.entry, user, claims),
@@ -90,7 +90,7 @@ async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
             if not ctx.service(AccessAuthority).active(user):
                 raise AuthenticationError(FAILURE)
         except AuthenticationError:
-            note_failure(ctx, who)
+            note_failure(ctx, logged_name)
             raise
     challenge = ctx.service(SecondFactor).challenge(user)
     if challenge is None:

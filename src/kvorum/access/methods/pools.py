@@ -136,10 +136,14 @@ def _require_rights_on_members(
     pool, the caller also needs Pool.Allocate on that pool.
     """
     require_pool(draft.users, pool)
-    wanted = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]
-    wanted += [(f"/storage/{storage}", "Datastore.Allocate") for storage in storages]
-    for path, instead in wanted:
-        ctx.require(path, "Permissions.Modify", instead)
-    taken_from = {other for other, held in draft.users.pools.items() if other != pool and held.vms & set(vms)}
-    for other in sorted(taken_from):
-        ctx.require(f"/pool/{other}", "Pool.Allocate")
+    required = [(f"/vms/{vmid}", "VM.Allocate") for vmid in vms]
+    required += [(f"/storage/{storage}", "Datastore.Allocate") for storage in storages]
+    for path, alternative in required:
+        ctx.require(path, "Permissions.Modify", alternative)
+    source_pools = {
+        other_name
+        for other_name, other_pool in draft.users.pools.items()
+        if other_name != pool and other_pool.vms & set(vms)
+    }
+    for other_name in sorted(source_pools):
+        ctx.require(f"/pool/{other_name}", "Pool.Allocate")

@@ -184,12 +184,12 @@ class RealmSettings(RealmPath):
         """The realm's secret: ``password`` for LDAP and AD, ``client-key`` for OpenID Connect."""
         return self.password or self.client_key
 
-    def given(self, kind: str) -> dict[str, str]:
+    def given(self, realm_type: str) -> dict[str, str]:
         """Returns the settings in this request, in the format of domains.cfg and without secrets.
 
-        ``kind`` is the realm's type. Raises ``ParameterError`` for settings that this type does not support.
+        Raises ``ParameterError`` for settings that a realm of type ``realm_type`` does not support.
         """
-        found, wrong = {}, {}
+        settings, errors = {}, {}
         for name, field in type(self).model_fields.items():
             key, value = field.alias or name, getattr(self, name)
             if (
@@ -198,14 +198,14 @@ class RealmSettings(RealmPath):
                 or key in ("realm", "check-connection")
             ):
                 continue
-            if key in SECRETS and kind in SECRETS[key]:
+            if key in SECRETS and realm_type in SECRETS[key]:
                 continue
-            if key not in SETTINGS[kind]:
-                wrong[key] = f"a realm of type '{kind}' does not have this setting"
+            if key not in SETTINGS[realm_type]:
+                errors[key] = f"a realm of type '{realm_type}' does not have this setting"
             elif "\n" in str(value):
-                wrong[key] = "must be a single line"
+                errors[key] = "must be a single line"
             else:
-                found[key] = str(int(value)) if isinstance(value, bool) else str(value)
-        if wrong:
-            raise ParameterError(wrong)
-        return found
+                settings[key] = str(int(value)) if isinstance(value, bool) else str(value)
+        if errors:
+            raise ParameterError(errors)
+        return settings

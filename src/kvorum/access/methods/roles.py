@@ -58,8 +58,8 @@ async def list_roles(ctx: Context, p: NoParameters) -> list[RoleRow]:
     """Role index."""
     roles = all_roles(read_users(ctx.store))
     return [
-        RoleRow(roleid=name, privs=",".join(sorted(held)), special=name in BUILT_IN)
-        for name, held in sorted(roles.items())
+        RoleRow(roleid=name, privs=",".join(sorted(privileges)), special=name in BUILT_IN)
+        for name, privileges in sorted(roles.items())
     ]
 
 
@@ -82,10 +82,10 @@ async def create_role(ctx: Context, p: NewRole) -> None:
 @method("GET", "/access/roles/{roleid}", permission=LoggedIn())
 async def read_role(ctx: Context, p: RolePath) -> dict[str, bool]:
     """Get role configuration."""
-    held = all_roles(read_users(ctx.store)).get(p.roleid)
-    if held is None:
+    privileges = all_roles(read_users(ctx.store)).get(p.roleid)
+    if privileges is None:
         raise KvorumError(f"role '{p.roleid}' does not exist")
-    return dict.fromkeys(sorted(held), True)
+    return dict.fromkeys(sorted(privileges), True)
 
 
 @method(

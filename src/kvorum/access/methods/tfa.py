@@ -33,8 +33,8 @@ from kvorum.interface import (
     method,
 )
 
-_SEE = AnyOf((OwnUser(), UserPrivilege("User.Modify", "Sys.Audit")))
-_CHANGE = AnyOf((OwnUser(), UserPrivilege("User.Modify")))
+_MAY_VIEW = AnyOf((OwnUser(), UserPrivilege("User.Modify", "Sys.Audit")))
+_MAY_CHANGE = AnyOf((OwnUser(), UserPrivilege("User.Modify")))
 _RECOVERY, _WEBAUTHN = "recovery", "webauthn"
 
 
@@ -108,16 +108,16 @@ class Factor(TypedDict):
     enable: bool
 
 
-def _shown(factors: UserFactors) -> list[Factor]:
+def _factor_rows(factors: UserFactors) -> list[Factor]:
     rows = [
         Factor(
-            id=each.id,
-            type="totp" if isinstance(each, TotpFactor) else _WEBAUTHN,
-            description=each.description,
-            created=each.created,
-            enable=each.enable,
+            id=factor.id,
+            type="totp" if isinstance(factor, TotpFactor) else _WEBAUTHN,
+            description=factor.description,
+            created=factor.created,
+            enable=factor.enable,
         )
-        for each in factors.entries
+        for factor in factors.entries
     ]
     if factors.recovery is not None:
         rows.append(
@@ -135,9 +135,9 @@ async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
     rows: list[dict[str, object]] = []
     for user, factors in sorted(read_factors(ctx.store).users.items()):
         paths = ["/access/groups", *(f"/access/groups/{g}" for g in config.groups_of(user))]
-        may = any(ctx.allowed(path, name) for path in paths for name in ("User.Modify", "Sys.Audit"))
-        if user == ctx.identity.user or may:
-            row: dict[str, object] = {"userid": user, "entries": _shown(factors)}
+        may_see = any(ctx.allowed(path, name) for path in paths for name in ("User.Modify", "Sys.Audit"))
+        if user == ctx.identity.user or may_see:
+            row: dict[str, object] = {"userid": user, "entries": _factor_rows(factors)}
             rows.append({**row, "totp-locked": True} if factors.locked else row)
     return rows
 
@@ -145,36 +145,36 @@ async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
 @method(
     "GET",
     "/access/tfa/{userid}",
-    permission=_SEE,
+    permission=_MAY_VIEW,
     protected=True,
     commands=(Command("pveum user tfa list", "userid"),),
 )
 async def list_factors(ctx: Context, p: UserPath) -> list[Factor]:
     """List TFA configurations of a user."""
     require_user(read_users(ctx.store), p.userid)
-    return _shown(read_factors(ctx.store).of(p.userid))
+    return _factor_rows(read_factors(ctx.store).of(p.userid))
 
 
-@method("GET", "/access/tfa/{userid}/{id}", permission=_SEE, protected=True)
+@method("GET", "/access/tfa/{userid}/{id}", permission=_MAY_VIEW, protected=True)
 async def read_factor(ctx: Context, p: FactorPath) -> Factor:
     """Fetch a requested TFA entry if present."""
-    for row in _shown(read_factors(ctx.store).of(p.userid)):
+    for row in _factor_rows(read_factors(ctx.store).of(p.userid)):
         if row["id"] == p.id:
             return row
     raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}'")
 
 
-@method("GET", "/access/users/{userid}/tfa", permission=_SEE, protected=True)
+@method("GET", "/access/users/{userid}/tfa", permission=_MAY_VIEW, protected=True)
 async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
     """Get user TFA types (Personal and Realm)."""
     require_user(read_users(ctx.store), p.userid)
-    types = sorted({row["type"] for row in _shown(read_factors(ctx.store).of(p.userid))})
+    types = sorted({row["type"] for row in _factor_rows(read_factors(ctx.store).of(p.userid))})
     if p.multiple:
         return {"types": types}
     return {"user": "oath"} if "totp" in types else {}
 
 
-@method("POST", "/access/tfa/{userid}", permission=_CHANGE, protected=True, allow_token=False)
+@method("POST", "/access/tfa/{userid}", permission=_MAY_CHANGE, protected=True, allow_token=False)
 async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
     """Add a TFA entry to the user: a TOTP generator, a security key, or recovery keys.
 
@@ -250,7 +250,7 @@ def _is_challenge(ctx: Context, encoded: str, user: str) -> bool:
 
 
 def _require_new(factors: UserFactors, key: SecurityKey) -> None:
-    if key.credential in {known.credential for known in factors.webauthn}:
+    if key.credential in {registered.credential for registered in factors.webauthn}:
         raise Conflict("this security key is already registered")
     if len(factors.webauthn) >= MAX_KEYS:
         raise Conflict(f"a user can have {MAX_KEYS} security keys: remove one first")
@@ -259,24 +259,24 @@ def _require_new(factors: UserFactors, key: SecurityKey) -> None:
 def _new_totp_factor(p: NewFactor, now: float) -> TotpFactor:
     """Verify the code that the user entered for a new TOTP generator, and return the factor."""
     if p.totp is None or p.value is None:
-        missing = {"totp": p.totp, "value": p.value}
+        required = {"totp": p.totp, "value": p.value}
         raise ParameterError(
-            {n: "is required for a factor of type 'totp'" for n, v in missing.items() if v is None}
+            {n: "is required for a factor of type 'totp'" for n, v in required.items() if v is None}
         )
     if read_uri(p.totp) is None:
         raise ParameterError({"totp": "is not an otpauth://totp/… address with a secret of at least 80 bits"})
     factor = TotpFactor(
         id=secrets.token_hex(16), description=p.description or "", created=int(now), uri=p.totp
     )
-    count = matching_time_step(factor, p.value, now, 0)
-    if count is None:
+    step = matching_time_step(factor, p.value, now, 0)
+    if step is None:
         raise ParameterError(
             {"value": ("is not the present code of the generator; check whether both clocks are correct")}
         )
-    return replace(factor, last_count=count)
+    return replace(factor, last_count=step)
 
 
-@method("PUT", "/access/tfa/{userid}/{id}", permission=_CHANGE, protected=True, allow_token=False)
+@method("PUT", "/access/tfa/{userid}/{id}", permission=_MAY_CHANGE, protected=True, allow_token=False)
 async def update_factor(ctx: Context, p: ChangedFactor) -> None:
     """Update a TFA entry of a user."""
     require_root_for_root(ctx, p.userid)
@@ -306,7 +306,7 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
 @method(
     "DELETE",
     "/access/tfa/{userid}/{id}",
-    permission=_CHANGE,
+    permission=_MAY_CHANGE,
     protected=True,
     allow_token=False,
 )
@@ -318,16 +318,16 @@ async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
     def edit(draft: Draft) -> None:
         factors = draft.factors.of(p.userid)
         if p.id == _RECOVERY and factors.recovery is not None:
-            left = replace(factors, recovery=None)
+            remaining = replace(factors, recovery=None)
         else:
-            left = replace(
+            remaining = replace(
                 factors,
                 totp=tuple(f for f in factors.totp if f.id != p.id),
                 webauthn=tuple(f for f in factors.webauthn if f.id != p.id),
             )
-        if left == factors:
+        if remaining == factors:
             raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}'")
-        draft.factors = draft.factors.put(p.userid, left)
+        draft.factors = draft.factors.put(p.userid, remaining)
 
     await change(ctx.store, edit, who=ctx.identity.name)
     await end_sessions(ctx.store, p.userid, who=ctx.identity.name)

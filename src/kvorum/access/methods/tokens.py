@@ -41,8 +41,8 @@ class NewToken(TokenPath):
 
     def given(self) -> dict[str, object]:
         """Returns the token attributes that the request sets, by name."""
-        found = {name: getattr(self, name) for name in ("comment", "expire", "privsep")}
-        return {name: value for name, value in found.items() if value is not None}
+        attributes = {name: getattr(self, name) for name in ("comment", "expire", "privsep")}
+        return {name: value for name, value in attributes.items() if value is not None}
 
 
 class ChangedToken(NewToken):
@@ -105,17 +105,17 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     """Update API token for a specific user."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
-    deleted, given = names.unique_values(p.delete), p.given()
+    deleted, attributes = names.unique_values(p.delete), p.given()
     for name in deleted:
         if name not in ("comment", "expire", "privsep"):
             raise ParameterError({"delete": f"a token has no setting '{name}'"})
-        if name in given:
+        if name in attributes:
             raise ParameterError({name: f"can't delete '{name}' and set it at the same time"})
     defaults = {name: getattr(Token(), name) for name in deleted}
 
     def edit(draft: Draft) -> Token:
         token = edits.require_token(draft.users, p.userid, p.tokenid)
-        changed = replace(token, **defaults, **given)  # type: ignore[arg-type]  # the keys are fields
+        changed = replace(token, **defaults, **attributes)  # type: ignore[arg-type]  # the keys are fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, changed)
         return changed
 

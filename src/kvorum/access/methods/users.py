@@ -74,8 +74,8 @@ class UserSettings(UserPath):
 
     def given(self) -> dict[str, object]:
         """Returns the user attributes that the request sets, by name."""
-        plain = ("comment", "email", "enable", "expire", "firstname", "keys", "lastname")
-        return {name: value for name in plain if (value := getattr(self, name)) is not None}
+        attributes = ("comment", "email", "enable", "expire", "firstname", "keys", "lastname")
+        return {name: value for name in attributes if (value := getattr(self, name)) is not None}
 
 
 class NewUser(UserSettings):
@@ -139,12 +139,12 @@ def token_row(name: str, token: Token) -> TokenRow:
 async def list_users(ctx: Context, p: UserFilter) -> list[UserRow]:
     """List the users whom the caller may manage or audit. The caller is always included."""
     config, realms, factors = read_users(ctx.store), read_realms(ctx.store), read_factors(ctx.store)
-    whole = _may_see(ctx, "/access/groups")
+    sees_all = _may_see(ctx, "/access/groups")
     visible = frozenset(group for group in config.groups if _may_see(ctx, f"/access/groups/{group}"))
     rows: list[UserRow] = []
     for name, user in sorted(config.users.items()):
         groups = config.groups_of(name)
-        if name != ctx.identity.user and not whole and not groups & visible:
+        if name != ctx.identity.user and not sees_all and not groups & visible:
             continue
         if p.enabled is not None and user.enable is not p.enabled:
             continue
@@ -170,9 +170,9 @@ def _manages(ctx: Context, group: str) -> bool:
 
 
 def _attributes(user: User) -> dict[str, object]:
-    texts = ("firstname", "lastname", "email", "comment", "keys")
-    shown = {name: text for name in texts if (text := getattr(user, name))}
-    return {"enable": user.enable, "expire": user.expire, **shown}
+    text_fields = ("firstname", "lastname", "email", "comment", "keys")
+    nonempty = {name: text for name in text_fields if (text := getattr(user, name))}
+    return {"enable": user.enable, "expire": user.expire, **nonempty}
 
 
 @method(
@@ -196,13 +196,13 @@ async def create_user(ctx: Context, p: NewUser) -> None:
         raise ParameterError(
             {"password": f"users of realm '{realm}' have their password in the realm; leave it out here"}
         )
-    kept = await asyncio.to_thread(hash_password, p.password) if p.password is not None else None
+    password_hash = await asyncio.to_thread(hash_password, p.password) if p.password is not None else None
 
     def edit(draft: Draft) -> None:
         user = replace(User(), **p.given())  # type: ignore[arg-type]  # the keys are User's fields
         draft.users = edits.add_user(draft.users, p.userid, user, names.unique_values(p.groups))
-        if kept is not None:
-            draft.passwords = draft.passwords.put(name, kept)
+        if password_hash is not None:
+            draft.passwords = draft.passwords.put(name, password_hash)
 
     await change(ctx.store, edit, who=ctx.identity.name)
 
@@ -216,8 +216,8 @@ async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
         name: {key: value for key, value in token_row(name, token).items() if key != "tokenid"}
         for name, token in sorted(user.tokens.items())
     }
-    shown = {**_attributes(user), "groups": sorted(config.groups_of(p.userid))}
-    return {**shown, "tokens": tokens} if tokens else shown
+    result = {**_attributes(user), "groups": sorted(config.groups_of(p.userid))}
+    return {**result, "tokens": tokens} if tokens else result
 
 
 @method(
@@ -236,9 +236,9 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
     def edit(draft: Draft) -> None:
         users = edits.update_user(draft.users, p.userid, p.given())
         if p.groups is not None:
-            kept = [group for group in users.groups_of(p.userid) if not _manages(ctx, group)]
+            unmanaged = [group for group in users.groups_of(p.userid) if not _manages(ctx, group)]
             users = edits.set_groups(
-                users, p.userid, [*names.unique_values(p.groups), *kept], append=p.append
+                users, p.userid, [*names.unique_values(p.groups), *unmanaged], append=p.append
             )
         draft.users = users
 

@@ -34,20 +34,20 @@ class Providers:
     logins.
     """
 
-    known: dict[str, tuple[dict[str, Any], float]] = field(default_factory=dict)
+    documents: dict[str, tuple[dict[str, Any], float]] = field(default_factory=dict)
 
     async def describe(self, issuer: str) -> dict[str, Any]:
         """Returns the provider's discovery document (OpenID Connect Discovery 1.0)."""
         now = time.monotonic()
-        if issuer in self.known and now - self.known[issuer][1] < DISCOVERY_CACHE_S:
-            return self.known[issuer][0]
-        found = await _fetch_json("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration")
-        if str(found.get("issuer", "")).rstrip("/") != issuer.rstrip("/"):
-            raise KvorumError(f"the provider has the issuer '{found.get('issuer')}'; correct 'issuer-url'")
+        if issuer in self.documents and now - self.documents[issuer][1] < DISCOVERY_CACHE_S:
+            return self.documents[issuer][0]
+        document = await _fetch_json("GET", f"{issuer.rstrip('/')}/.well-known/openid-configuration")
+        if str(document.get("issuer", "")).rstrip("/") != issuer.rstrip("/"):
+            raise KvorumError(f"the provider has the issuer '{document.get('issuer')}'; correct 'issuer-url'")
         for name in ("authorization_endpoint", "token_endpoint", "jwks_uri"):
-            require_safe(str(found.get(name, "")))
-        self.known[issuer] = found, now
-        return found
+            require_safe(str(document.get(name, "")))
+        self.documents[issuer] = document, now
+        return document
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class Provider:
             "code_challenge": attempt.challenge,
             "code_challenge_method": "S256",
         }
-        query |= {key: options[name] for key, name in _OPTIONAL.items() if options.get(name)}
+        query |= {key: options[name] for key, name in _OPTIONAL_QUERY_PARAMETERS.items() if options.get(name)}
         url = str(self.description["authorization_endpoint"])
         return f"{url}{'&' if urlsplit(url).query else '?'}{urlencode(query)}"
 
@@ -80,41 +80,41 @@ class Provider:
 
         Raises ``AuthenticationError`` if the provider refuses the code or returns an invalid ID token.
         """
-        client = self.entry.options.get("client-id", "")
+        client_id = self.entry.options.get("client-id", "")
         form = {
             "grant_type": "authorization_code",
             "code": code,
             "redirect_uri": attempt.redirect_url,
-            "client_id": client,
+            "client_id": client_id,
             "code_verifier": attempt.verifier,
         }
         headers = {}
-        ways = self.description.get("token_endpoint_auth_methods_supported", ["client_secret_basic"])
-        if self.secret and "client_secret_basic" in ways:
+        auth_methods = self.description.get("token_endpoint_auth_methods_supported", ["client_secret_basic"])
+        if self.secret and "client_secret_basic" in auth_methods:
             headers["Authorization"] = aiohttp.encode_basic_auth(
-                quote(client, safe=""), quote(self.secret, safe="")
+                quote(client_id, safe=""), quote(self.secret, safe="")
             )
         elif self.secret:
             form["client_secret"] = self.secret
-        answer = await _fetch_json(
+        tokens = await _fetch_json(
             "POST", str(self.description["token_endpoint"]), data=form, headers=headers
         )
         keys = await _fetch_json("GET", str(self.description["jwks_uri"]))
         claims = verified(
-            str(answer.get("id_token", "")), keys, str(self.description["issuer"]), client, attempt.nonce
+            str(tokens.get("id_token", "")), keys, str(self.description["issuer"]), client_id, attempt.nonce
         )
         url = str(self.description.get("userinfo_endpoint") or "")
         if url and self.entry.flag("query-userinfo", True):
             require_safe(url)
-            headers = {"Authorization": f"Bearer {answer.get('access_token', '')}"}
-            more = await _fetch_json("GET", url, headers=headers)
-            if more.get("sub") != claims["sub"]:
+            headers = {"Authorization": f"Bearer {tokens.get('access_token', '')}"}
+            userinfo = await _fetch_json("GET", url, headers=headers)
+            if userinfo.get("sub") != claims["sub"]:
                 raise AuthenticationError("the provider's answer is about another user")
-            claims = {**more, **claims}
+            claims = {**userinfo, **claims}
         return claims
 
 
-_OPTIONAL = {"prompt": "prompt", "acr_values": "acr-values"}
+_OPTIONAL_QUERY_PARAMETERS = {"prompt": "prompt", "acr_values": "acr-values"}
 
 
 def require_safe(url: str) -> None:
@@ -126,7 +126,7 @@ def require_safe(url: str) -> None:
         )
 
 
-def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonce: str) -> dict[str, Any]:
+def verified(token: str, keys: Mapping[str, Any], issuer: str, client_id: str, nonce: str) -> dict[str, Any]:
     """Verify an ID token, and return its claims.
 
     Raises ``AuthenticationError`` unless the provider issued the token for this login.
@@ -138,7 +138,7 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonc
     rules = jwt.JWTClaimsRegistry(
         leeway=CLOCK_SKEW_S,
         iss={"essential": True, "value": issuer},
-        aud={"essential": True, "value": client},
+        aud={"essential": True, "value": client_id},
         sub={"essential": True},
         exp={"essential": True},
         nonce={"essential": True, "value": nonce},
@@ -156,30 +156,30 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client: str, nonc
             rules.validate(claims)
         except JoseError as error:
             raise AuthenticationError(f"the provider's answer is not for this login: {error}") from None
-        if claims.get("azp", client) != client:
+        if claims.get("azp", client_id) != client_id:
             raise AuthenticationError("the provider's answer is for another client")
         return claims
     raise AuthenticationError(f"the provider's answer has no valid signature: {cause}")
 
 
-async def _fetch_json(verb: str, url: str, **more: Any) -> dict[str, Any]:
+async def _fetch_json(verb: str, url: str, **options: Any) -> dict[str, Any]:
     """Returns the JSON object at ``url``. Redirects are not followed."""
     require_safe(url)
     try:
         async with (
             aiohttp.ClientSession(timeout=_HTTP_TIMEOUT) as session,
-            session.request(verb, url, allow_redirects=False, **more) as answer,
+            session.request(verb, url, allow_redirects=False, **options) as response,
         ):
             data = b""
             while len(data) < _MAX_RESPONSE_BYTES and (
-                part := await answer.content.read(_MAX_RESPONSE_BYTES - len(data))
+                chunk := await response.content.read(_MAX_RESPONSE_BYTES - len(data))
             ):
-                data += part
-            if answer.status == 200:
+                data += chunk
+            if response.status == 200:
                 return msgspec.json.decode(data, type=dict[str, Any])
     except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError) as error:
         cause = str(error) or "no answer in time"
         raise KvorumError(f"the provider does not answer at {url}: {cause}") from None
     text = data[:200].decode("utf-8", "replace")
-    refused = f"the provider refused the request to {url} with status {answer.status}: {text}"
-    raise AuthenticationError(refused) if verb == "POST" else KvorumError(refused)
+    message = f"the provider refused the request to {url} with status {response.status}: {text}"
+    raise AuthenticationError(message) if verb == "POST" else KvorumError(message)

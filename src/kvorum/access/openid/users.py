@@ -23,8 +23,8 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
 
     Raises ``AuthenticationError`` if the claims contain no valid user name.
     """
-    wanted = entry.options.get("username-claim", DEFAULT_CLAIM)
-    claim = _CLAIMS.get(wanted, wanted)
+    configured = entry.options.get("username-claim", DEFAULT_CLAIM)
+    claim = _CLAIMS.get(configured, configured)
     name = claims.get(claim)
     if not isinstance(name, str) or not name:
         raise AuthenticationError(
@@ -48,30 +48,34 @@ def provision_user(draft: Draft, realm: str, entry: RealmEntry, user: str, claim
     if user not in draft.users.users:
         if not entry.flag("autocreate"):
             raise AuthenticationError(f"user '{user}' does not exist here; ask your administrator to add it")
-        given = {"firstname": "given_name", "lastname": "family_name", "email": "email"}
-        texts: dict[str, Any] = {name: str(claims.get(claim) or "") for name, claim in given.items()}
+        claim_names = {"firstname": "given_name", "lastname": "family_name", "email": "email"}
+        attributes: dict[str, Any] = {
+            name: str(claims.get(claim) or "") for name, claim in claim_names.items()
+        }
         try:
-            names.email(texts["email"])
+            names.email(attributes["email"])
         except ValueError:
-            texts["email"] = ""
-        draft.users = replace(draft.users, users={**draft.users.users, user: replace(User(), **texts)})
+            attributes["email"] = ""
+        draft.users = replace(draft.users, users={**draft.users.users, user: replace(User(), **attributes)})
     if not (claim := options.get("groups-claim")):
         return
     # Many providers omit the claim for a user who is in no group.
-    told = [] if claims.get(claim) is None else claims[claim]
-    if isinstance(told, list) and names.fits_in_list(user):
-        _sync_groups(draft, entry, user, {f"{name}-{realm}" for name in told if isinstance(name, str)})
+    claimed_groups = [] if claims.get(claim) is None else claims[claim]
+    if isinstance(claimed_groups, list) and names.fits_in_list(user):
+        _sync_groups(
+            draft, entry, user, {f"{name}-{realm}" for name in claimed_groups if isinstance(name, str)}
+        )
 
 
-def _sync_groups(draft: Draft, entry: RealmEntry, user: str, wanted: set[str]) -> None:
+def _sync_groups(draft: Draft, entry: RealmEntry, user: str, claimed: set[str]) -> None:
     groups = dict(draft.users.groups)
-    for name in sorted(wanted - groups.keys()):
+    for name in sorted(claimed - groups.keys()):
         if entry.flag("groups-autocreate") and _is_group(name):
             groups[name] = Group()
     for name, group in groups.items():
-        if name in wanted and user not in group.users:
+        if name in claimed and user not in group.users:
             groups[name] = replace(group, users=group.users | {user})
-        elif name not in wanted and user in group.users and entry.flag("groups-overwrite"):
+        elif name not in claimed and user in group.users and entry.flag("groups-overwrite"):
             groups[name] = replace(group, users=group.users - {user})
     if groups != draft.users.groups:
         draft.users = replace(draft.users, groups=groups)

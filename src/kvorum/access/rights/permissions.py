@@ -48,33 +48,33 @@ class Permissions:
         """Returns the permissions of ``user@realm`` or ``user@realm!token`` at ``now`` (Unix seconds)."""
         if not active(self.config, name, now):
             return Principal()
-        known = self._principals.get(name)
-        if known is None:
+        principal = self._principals.get(name)
+        if principal is None:
             if len(self._principals) >= _MAX_CACHED_PRINCIPALS:
                 self._principals.clear()
-            known = self._principals[name] = self._principal(name)
-        return known
+            principal = self._principals[name] = self._principal(name)
+        return principal
 
     def _principal(self, name: str) -> Principal:
         user, _, token = name.partition("!")
         if user == ROOT:
             owner = Principal(everything=True)
         else:
-            mine = frozenset({user})
+            names = frozenset({user})
             groups = frozenset(f"@{group}" for group in self.config.groups_of(user))
-            owner = self._granted(mine, groups)
+            owner = self._principal_from_acl(names, groups)
         if not token or not self.config.users[user].tokens[token].privsep:
             return owner
-        own = self._granted(frozenset({name}), frozenset())
-        own.limit = owner
-        return own
+        token_principal = self._principal_from_acl(frozenset({name}), frozenset())
+        token_principal.limit = owner
+        return token_principal
 
-    def _granted(self, mine: frozenset[str], groups: frozenset[str]) -> Principal:
+    def _principal_from_acl(self, names: frozenset[str], groups: frozenset[str]) -> Principal:
         levels: dict[str, _Level] = {}
         for grant in self.config.grants:
-            if grant.who in mine or grant.who in groups:
+            if grant.grantee in names or grant.grantee in groups:
                 level = levels.setdefault(grant.path, _Level())
-                (level.own if grant.who in mine else level.groups).append(grant)
+                (level.own if grant.grantee in names else level.groups).append(grant)
         return Principal(levels, self._roles, self._pools)
 
 
@@ -90,13 +90,13 @@ class _Level:
 
     def effective_grants(self, *, inherited: bool) -> list[Grant]:
         for grants in (self.own, self.groups):
-            if found := [grant for grant in grants if grant.propagate or not inherited]:
-                return found
+            if effective := [grant for grant in grants if grant.propagate or not inherited]:
+                return effective
         return []
 
 
 @dataclass(slots=True)
-class _Found:
+class _PathPrivileges:
     """The privileges on a path, before pool permissions are added and a token's limits are applied."""
 
     privileges: Privileges = field(default_factory=lambda: NOTHING)
@@ -124,8 +124,8 @@ class Principal:
 
         The token never has more permissions than these.
         """
-        self._inherited: dict[str, _Found] = {}
-        self._known: dict[str, Privileges] = {}
+        self._inherited: dict[str, _PathPrivileges] = {}
+        self._cache: dict[str, Privileges] = {}
 
     def permissions(self, path: str) -> Privileges:
         """Returns the privileges on a normalized path such as ``/vms/100``."""
@@ -133,13 +133,13 @@ class Principal:
             return EVERYTHING
         if not self._levels:
             return NOTHING
-        known = self._known.get(path)
-        if known is None:
-            if len(self._known) >= _MAX_CACHED_PATHS:
-                self._known.clear()
+        privileges = self._cache.get(path)
+        if privileges is None:
+            if len(self._cache) >= _MAX_CACHED_PATHS:
+                self._cache.clear()
                 self._inherited.clear()
-            known = self._known[path] = self._limited(path)
-        return known
+            privileges = self._cache[path] = self._limited(path)
+        return privileges
 
     def named_paths(self) -> frozenset[str]:
         """Returns the paths on which this user or token has ACL entries.
@@ -150,70 +150,70 @@ class Principal:
         members = {
             member
             for member, pools in self._pools.items()
-            if any(self._at(f"/pool/{p}").privileges for p in pools)
+            if any(self._on_path(f"/pool/{p}").privileges for p in pools)
         }
-        mine = frozenset(self._levels) | members
-        return mine | self.limit.named_paths() if self.limit is not None else mine
+        paths = frozenset(self._levels) | members
+        return paths | self.limit.named_paths() if self.limit is not None else paths
 
     def _limited(self, path: str) -> Privileges:
-        found = self._with_pools(path)
+        privileges = self._with_pools(path)
         if self.limit is None:
-            return found
+            return privileges
         owner = self.limit.permissions(path)
-        return {name: stays and owner[name] for name, stays in found.items() if name in owner}
+        return {name: propagates and owner[name] for name, propagates in privileges.items() if name in owner}
 
     def _with_pools(self, path: str) -> Privileges:
-        found = self._at(path)
+        direct = self._on_path(path)
         pools = self._pools.get(path)
-        if not pools or found.cancelled:
-            return found.privileges
-        merged = dict(found.privileges)
+        if not pools or direct.cancelled:
+            return direct.privileges
+        merged = dict(direct.privileges)
         for pool in pools:
-            for name, stays in self._at(f"/pool/{pool}").privileges.items():
-                merged[name] = merged.get(name, False) or stays
+            for name, propagates in self._on_path(f"/pool/{pool}").privileges.items():
+                merged[name] = merged.get(name, False) or propagates
         return merged
 
-    def _at(self, path: str) -> _Found:
+    def _on_path(self, path: str) -> _PathPrivileges:
         level = self._levels.get(path)
         if level is not None and (grants := level.effective_grants(inherited=False)):
-            return self._sum(grants)
-        return self._from_above(_parent(path)) if path != "/" else _Found()
+            return self._combine(grants)
+        return self._inherited_from(_parent(path)) if path != "/" else _PathPrivileges()
 
-    def _from_above(self, path: str) -> _Found:
+    def _inherited_from(self, path: str) -> _PathPrivileges:
         """Returns the privileges that propagate from ``path`` to the paths below."""
-        known = self._inherited.get(path)
-        if known is None:
+        inherited = self._inherited.get(path)
+        if inherited is None:
             level = self._levels.get(path)
             grants = level.effective_grants(inherited=True) if level is not None else []
             if grants:
-                known = self._sum(grants)
+                inherited = self._combine(grants)
             elif path == "/":
-                known = _Found()
+                inherited = _PathPrivileges()
             else:
-                known = self._from_above(_parent(path))
-            self._inherited[path] = known
-        return known
+                inherited = self._inherited_from(_parent(path))
+            self._inherited[path] = inherited
+        return inherited
 
-    def _sum(self, grants: Iterable[Grant]) -> _Found:
+    def _combine(self, grants: Iterable[Grant]) -> _PathPrivileges:
         privileges: dict[str, bool] = {}
         for grant in grants:
             if grant.role == NO_ACCESS:
-                return _Found(cancelled=True)
+                return _PathPrivileges(cancelled=True)
             for name in self._roles.get(grant.role, ()):
                 privileges[name] = privileges.get(name, False) or grant.propagate
-        return _Found(privileges)
+        return _PathPrivileges(privileges)
 
 
 def active(config: UserConfig, name: str, now: float) -> bool:
     """Returns whether a user or token exists, is enabled and has not expired at ``now`` (Unix seconds)."""
-    user, mark, token = name.partition("!")
-    found = config.users.get(user)
-    if found is None or not (user == ROOT or (_is_unexpired(found, now) and found.enable)):
+    user_name, separator, token_name = name.partition("!")
+    user = config.users.get(user_name)
+    if user is None or not (user_name == ROOT or (_is_unexpired(user, now) and user.enable)):
         return False
-    if not mark:
+    if not separator:
         return True
-    held = found.tokens.get(token)
-    return held is not None and _is_unexpired(held, now)
+    token = user.tokens.get(token_name)
+    return token is not None and _is_unexpired(token, now)
 
 
 def _is_unexpired(holder: User | Token, now: float) -> bool:

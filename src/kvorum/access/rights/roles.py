@@ -12,7 +12,7 @@ NO_ACCESS = "NoAccess"
 ADMINISTRATOR = "Administrator"
 
 
-def _of(*prefixes: str) -> frozenset[str]:
+def _with_prefix(*prefixes: str) -> frozenset[str]:
     return frozenset(name for name in PRIVILEGES if name.startswith(prefixes))
 
 
@@ -34,18 +34,18 @@ BUILT_IN: Mapping[str, frozenset[str]] = MappingProxyType(
         NO_ACCESS: frozenset(),
         "PVEAdmin": PRIVILEGES - _SYSTEM_ONLY,
         "PVEAuditor": frozenset(name for name in PRIVILEGES if name.endswith(".Audit")),
-        "PVEDatastoreAdmin": _of("Datastore."),
+        "PVEDatastoreAdmin": _with_prefix("Datastore."),
         "PVEDatastoreUser": frozenset(("Datastore.AllocateSpace", "Datastore.Audit")),
-        "PVEMappingAdmin": _of("Mapping."),
+        "PVEMappingAdmin": _with_prefix("Mapping."),
         "PVEMappingUser": frozenset(("Mapping.Audit", "Mapping.Use")),
-        "PVEPoolAdmin": _of("Pool."),
+        "PVEPoolAdmin": _with_prefix("Pool."),
         "PVEPoolUser": frozenset(("Pool.Audit",)),
-        "PVESDNAdmin": _of("SDN."),
+        "PVESDNAdmin": _with_prefix("SDN."),
         "PVESDNUser": frozenset(("SDN.Audit", "SDN.Use")),
         "PVESysAdmin": frozenset(("Sys.Audit", "Sys.Console", "Sys.Syslog")),
         "PVETemplateUser": frozenset(("VM.Audit", "VM.Clone")),
         "PVEUserAdmin": frozenset(("Group.Allocate", "Realm.AllocateUser", "User.Modify")),
-        "PVEVMAdmin": _of("VM."),
+        "PVEVMAdmin": _with_prefix("VM."),
         "PVEVMUser": frozenset(
             (
                 "VM.Audit",
@@ -63,5 +63,5 @@ BUILT_IN: Mapping[str, frozenset[str]] = MappingProxyType(
 
 def all_roles(config: UserConfig) -> Mapping[str, frozenset[str]]:
     """Returns every role with its privileges. A role in user.cfg can't replace a built-in one."""
-    own = {name: role.privileges & PRIVILEGES for name, role in config.roles.items()}
-    return {**own, **BUILT_IN}
+    custom = {name: role.privileges & PRIVILEGES for name, role in config.roles.items()}
+    return {**custom, **BUILT_IN}

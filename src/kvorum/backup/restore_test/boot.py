@@ -58,7 +58,7 @@ class TestVms:
         self._manager = manager
         self._removal = removal
         self._intents = IntentLog(folder, Record)
-        self.left = self._intents.left
+        self.left = self._intents.needs_recovery
 
     async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
         """Create a VM by calling ``create``, start the VM, and wait until it has booted.

@@ -61,7 +61,7 @@ class Holds:
         self._manager = manager
         self._storages = storages
         self._intents = IntentLog(directory, Record)
-        self.left = self._intents.left
+        self.left = self._intents.needs_recovery
 
     @contextlib.asynccontextmanager
     async def hold(self, vmid: int, file: str, storage: str, who: str) -> AsyncIterator[Hold]:

@@ -35,7 +35,8 @@ class HookScript:
         try:
             await scripts.run(
                 self._path, *args,
-                say=self._log_line, deadline_s=DEADLINE_S, environment={**self._environment, **extra_env},
+                on_output=self._log_line, deadline_s=DEADLINE_S,
+                environment={**self._environment, **extra_env},
             )  # fmt: skip
         except scripts.ScriptFailed as error:
             raise BackupError(f"hook script '{self._path}' {args[0]}: {error}") from error

@@ -100,7 +100,7 @@ async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
                 quorate=membership.quorate,
             )
         )
-    versions = {one.node: one.told.version for one in node_versions(ctx.store).nodes}
+    versions = {one.node: one.advertised.version for one in node_versions(ctx.store).nodes}
     for member in membership.members:
         row = StatusRow(
             type="node",

@@ -52,7 +52,7 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -
             say(line)
 
     try:
-        await scripts.run(str(path), str(config.vmid), phase.value, say=say_some, deadline_s=DEADLINE_S)
+        await scripts.run(str(path), str(config.vmid), phase.value, on_output=say_some, deadline_s=DEADLINE_S)
     except scripts.ScriptFailed as error:
         raise GuestError(f"hookscript '{volume}', phase {phase.value}: {error}") from error
 

@@ -130,7 +130,7 @@ class Unfinished(Recoverer):
         super().__init__(manager)
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.left = self._intents.left
+        self.left = self._intents.needs_recovery
         self._restore_callbacks: list[RestoreCallback] = []
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""

@@ -158,51 +158,53 @@ def _declare(kind: _Kind) -> None:
     """Declare the API methods that list, read, create, change and delete the targets of one type."""
     path = f"/cluster/notifications/endpoints/{kind.name}"
 
-    async def listed(ctx: Context, p: NoParameters) -> list[Row]:
-        found = configuration(ctx.store).targets.values()
-        return [{**shown(each), "origin": each.origin} for each in found if each.type == kind.name]
+    async def list_targets(ctx: Context, p: NoParameters) -> list[Row]:
+        targets = configuration(ctx.store).targets.values()
+        return [{**shown(entry), "origin": entry.origin} for entry in targets if entry.type == kind.name]
 
     async def read(ctx: Context, p: Named) -> Row:
         return with_digest(ctx, shown(find(configuration(ctx.store).targets, p.name, kind.name)))
 
     async def create(ctx: Context, p: Any) -> None:
-        given, _ = settings(p)
-        secrets = _secrets(kind.name, given, None)
-        _check_mail(kind.name, given)
-        await write(ctx, lambda now: now.created(kind.name, p.name, given, secrets or ()))
+        values, _ = settings(p)
+        secrets = _pop_secrets(kind.name, values, None)
+        _require_recipient(kind.name, values)
+        await write(ctx, lambda config: config.created(kind.name, p.name, values, secrets or ()))
 
     async def change(ctx: Context, p: Any) -> None:
-        given, gone = settings(p)
-        check_required(kind.required, gone)
+        values, deleted = settings(p)
+        check_required(kind.required, deleted)
         target = find(configuration(ctx.store).targets, p.name, kind.name)
-        if gone & {"mailto", "mailto-user"}:
-            _check_mail(kind.name, dict(target.section.changed(given, gone).options))
-        secrets = _secrets(kind.name, given, target)
-        if SECRETS.get(kind.name) in gone:
+        if deleted & {"mailto", "mailto-user"}:
+            _require_recipient(kind.name, dict(target.section.changed(values, deleted).options))
+        secrets = _pop_secrets(kind.name, values, target)
+        if SECRETS.get(kind.name) in deleted:
             secrets = ()
-        await write(ctx, lambda now: now.changed(target, given, gone, secrets), p.digest)
+        await write(ctx, lambda config: config.changed(target, values, deleted, secrets), p.digest)
 
     async def delete(ctx: Context, p: Named) -> None:
-        now = configuration(ctx.store)
-        target = find(now.targets, p.name, kind.name)
+        config = configuration(ctx.store)
+        target = find(config.targets, p.name, kind.name)
         if target.origin == "builtin":
             raise KvorumError(f"target '{p.name}' is built in and can't be removed; set 'disable' instead")
-        users = [name for name, matcher in now.matchers.items() if p.name in matcher.all("target")]
-        if users and target.origin == "user-created":
-            raise KvorumError(f"matcher '{users[0]}' uses target '{p.name}'; remove the target there first")
-        await write(ctx, lambda now: now.without(target))
+        matchers = [name for name, matcher in config.matchers.items() if p.name in matcher.all("target")]
+        if matchers and target.origin == "user-created":
+            raise KvorumError(
+                f"matcher '{matchers[0]}' uses target '{p.name}'; remove the target there first"
+            )
+        await write(ctx, lambda config: config.without(target))
 
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
-    for verb, at, handler, permission, summary in (
-        ("GET", path, listed, kind.listed_for, f"Returns a list of all {kind.name} endpoints."),
+    for verb, route, handler, permission, summary in (
+        ("GET", path, list_targets, kind.listed_for, f"Returns a list of all {kind.name} endpoints."),
         ("GET", f"{path}/{{name}}", read, READ, f"Return a specific {kind.name} endpoint."),
         ("POST", path, create, CONNECT, f"Create a new {kind.name} endpoint."),
         ("PUT", f"{path}/{{name}}", change, CONNECT, f"Update existing {kind.name} endpoint."),
         ("DELETE", f"{path}/{{name}}", delete, MODIFY, f"Remove {kind.name} endpoint."),
     ):
         handler.__doc__ = summary
-        known: Callable[[Context, Any], Awaitable[Any]] = handler
-        method(verb, at, permission=permission, protected=True)(known)
+        typed_handler: Callable[[Context, Any], Awaitable[Any]] = handler
+        method(verb, route, permission=permission, protected=True)(typed_handler)
 
 
 def shown(target: Entry) -> Row:
@@ -210,32 +212,32 @@ def shown(target: Entry) -> Row:
 
     Secrets are left out, but a webhook's secrets are listed by name.
     """
-    found = row(target)
+    result = row(target)
     if target.type == "webhook" and target.secrets():
-        found["secret"] = webhook.names(target.secrets())
-    return found
+        result["secret"] = webhook.names(target.secrets())
+    return result
 
 
-def _secrets(type: str, given: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:
-    """Remove the secrets from the settings in ``given``, and return them.
+def _pop_secrets(type: str, values: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:
+    """Remove the secrets from the settings in ``values``, and return them.
 
-    Returns ``None`` if ``given`` has no secrets.
+    Returns ``None`` if ``values`` has no secrets.
     """
-    found = given.pop(SECRETS.get(type, ""), None)
-    if found is None or isinstance(found, str):
-        return None if found is None else (found,)
-    before = {webhook.name_of(text): text for text in target.secrets()} if target is not None else {}
+    secrets = values.pop(SECRETS.get(type, ""), None)
+    if secrets is None or isinstance(secrets, str):
+        return None if secrets is None else (secrets,)
+    existing = {webhook.name_of(text): text for text in target.secrets()} if target is not None else {}
     texts = []
-    for text in found:
+    for text in secrets:
         name, value = webhook.parse_name_value(text)
-        if value is None and name not in before:
+        if value is None and name not in existing:
             raise ParameterError({"secret": f"secret '{name}' has no value; write name={name},value=BASE64"})
-        texts.append(before[name] if value is None else text)
+        texts.append(existing[name] if value is None else text)
     return tuple(texts)
 
 
-def _check_mail(type: str, given: dict[str, Any]) -> None:
-    if type in ("sendmail", "smtp") and not (given.get("mailto") or given.get("mailto-user")):
+def _require_recipient(type: str, values: dict[str, Any]) -> None:
+    if type in ("sendmail", "smtp") and not (values.get("mailto") or values.get("mailto-user")):
         raise ParameterError({"mailto": "is missing; set an address, or a user in 'mailto-user'"})
 
 

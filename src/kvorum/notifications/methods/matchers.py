@@ -58,8 +58,8 @@ class MatcherChange(Changed, Matcher):
 @method("GET", _PATH, permission=USE, protected=True, commands=(Command("pvecm notifications matchers"),))
 async def matchers(ctx: Context, p: NoParameters) -> list[Row]:
     """Returns a list of all matchers."""
-    found = configuration(ctx.store).matchers.values()
-    return [{**row(matcher), "origin": matcher.origin} for matcher in found]
+    entries = configuration(ctx.store).matchers.values()
+    return [{**row(matcher), "origin": matcher.origin} for matcher in entries]
 
 
 @method("GET", f"{_PATH}/{{name}}", permission=READ, protected=True)
@@ -71,18 +71,18 @@ async def matcher(ctx: Context, p: Named) -> Row:
 @method("POST", _PATH, permission=MODIFY, protected=True)
 async def create(ctx: Context, p: Matcher) -> None:
     """Create a new matcher."""
-    given, _ = settings(p)
+    values, _ = settings(p)
     _check_targets(ctx, p)
-    await write(ctx, lambda now: now.created(MATCHER, p.name, given))
+    await write(ctx, lambda config: config.created(MATCHER, p.name, values))
 
 
 @method("PUT", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def change(ctx: Context, p: MatcherChange) -> None:
     """Update existing matcher."""
-    given, gone = settings(p)
+    values, deleted = settings(p)
     _check_targets(ctx, p)
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
-    await write(ctx, lambda now: now.changed(old, given, gone), p.digest)
+    await write(ctx, lambda config: config.changed(old, values, deleted), p.digest)
 
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
@@ -91,7 +91,7 @@ async def delete(ctx: Context, p: Named) -> None:
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
     if old.origin == "builtin":
         raise KvorumError(f"matcher '{p.name}' is built in and can't be removed; set 'disable' instead")
-    await write(ctx, lambda now: now.without(old))
+    await write(ctx, lambda config: config.without(old))
 
 
 @method("GET", "/cluster/notifications/matcher-fields", permission=READ)
@@ -103,17 +103,17 @@ async def fields(ctx: Context, p: NoParameters) -> list[Row]:
 @method("GET", "/cluster/notifications/matcher-field-values", permission=READ, protected=True)
 async def field_values(ctx: Context, p: NoParameters) -> list[Row]:
     """Returns known notification metadata fields and their known values."""
-    found: list[Row] = [{"field": "type", "value": type} for type in BUILT_IN]
-    found += [{"field": "hostname", "value": member.name} for member in ctx.store.membership.members]
+    rows: list[Row] = [{"field": "type", "value": type} for type in BUILT_IN]
+    rows += [{"field": "hostname", "value": member.name} for member in ctx.store.membership.members]
     for path in ("jobs.cfg", "replication.cfg"):
         file = ctx.store.read(path)
         for job in sections.parse(file.text) if file is not None else ():
             comment = {"comment": job.options["comment"]} if "comment" in job.options else {}
-            found.append({"field": "job-id", "value": job.id, **comment})
-    return found
+            rows.append({"field": "job-id", "value": job.id, **comment})
+    return rows
 
 
 def _check_targets(ctx: Context, p: Matcher) -> None:
-    known = configuration(ctx.store).targets
-    if wrong := [name for name in p.target or () if name not in known]:
-        raise ParameterError({"target": f"notification target '{wrong[0]}' does not exist"})
+    targets = configuration(ctx.store).targets
+    if unknown := [name for name in p.target or () if name not in targets]:
+        raise ParameterError({"target": f"notification target '{unknown[0]}' does not exist"})

@@ -16,11 +16,11 @@ from kvorum.notifications.notifier import configuration
 from kvorum.store import Expect, Operation, Write, expect_digest
 
 Row = dict[str, object]
-_ON = "/mapping/notifications"
-AUDIT = Privilege(_ON, "Mapping.Audit")
-MODIFY = Privilege(_ON, "Mapping.Modify")
+_ACL_PATH = "/mapping/notifications"
+AUDIT = Privilege(_ACL_PATH, "Mapping.Audit")
+MODIFY = Privilege(_ACL_PATH, "Mapping.Modify")
 READ = AnyOf((MODIFY, AUDIT))
-USE = AnyOf((MODIFY, AUDIT, Privilege(_ON, "Mapping.Use")))
+USE = AnyOf((MODIFY, AUDIT, Privilege(_ACL_PATH, "Mapping.Use")))
 CONNECT = AllOf(
     (MODIFY, AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/", "Sys.AccessNetwork"))))
 )
@@ -38,7 +38,7 @@ def _one_line(text: str) -> str:
     return text
 
 
-def _listed(value: object) -> object:
+def _as_tuple(value: object) -> object:
     return (value,) if isinstance(value, str) else value
 
 
@@ -54,7 +54,7 @@ def each(check: Callable[[str], object]) -> AfterValidator:
 
 
 Line = Annotated[str, AfterValidator(_one_line)]
-Lines = Annotated[tuple[Line, ...], BeforeValidator(_listed)]
+Lines = Annotated[tuple[Line, ...], BeforeValidator(_as_tuple)]
 """An array parameter whose items may contain commas and spaces.
 
 A parameter with a ``-list`` format, in contrast, is split at these characters.
@@ -95,50 +95,50 @@ def settings(p: Parameters) -> tuple[dict[str, str | tuple[str, ...]], set[str]]
     Returns the settings to write, and the names of the settings to remove. A setting is removed if it is
     listed in ``delete``, or if its parameter is empty.
     """
-    found: dict[str, str | tuple[str, ...]] = {}
-    gone = set(getattr(p, "delete", ()))
+    values: dict[str, str | tuple[str, ...]] = {}
+    deleted = set(getattr(p, "delete", ()))
     for name, value in p.model_dump(by_alias=True, exclude_none=True).items():
         if name in ("name", "delete", "digest"):
             continue
         if value in ("", ()):
-            gone.add(name)
+            deleted.add(name)
         elif isinstance(value, tuple):
-            found[name] = value
+            values[name] = value
         else:
-            found[name] = str(int(value)) if isinstance(value, bool) else str(value)
-    if both := sorted(gone & found.keys()):
-        raise ParameterError(dict.fromkeys(both, "can't be set and deleted at the same time"))
-    return found, gone
+            values[name] = str(int(value)) if isinstance(value, bool) else str(value)
+    if conflicts := sorted(deleted & values.keys()):
+        raise ParameterError(dict.fromkeys(conflicts, "can't be set and deleted at the same time"))
+    return values, deleted
 
 
 def row(entry: Entry) -> Row:
     """Returns a target or matcher as the API shows it, without secrets."""
-    found: Row = {"name": entry.name}
+    result: Row = {"name": entry.name}
     for key, value in entry.section.options.items():
         if key in LISTS:
-            found[key] = list(entry.all(key))
+            result[key] = list(entry.all(key))
         elif key in ("disable", "invert-match"):
-            found[key] = entry.flag(key)
+            result[key] = entry.flag(key)
         else:
-            found[key] = int(value) if key == "port" and value.isdigit() else value
-    return found
+            result[key] = int(value) if key == "port" and value.isdigit() else value
+    return result
 
 
 def find(entries: Mapping[str, Entry], name: str, type: str) -> Entry:
     """Returns an entry of this type. Raises ``KvorumError`` if there is none."""
     if (entry := entries.get(name)) is None or entry.type != type:
-        what = MATCHER if type == MATCHER else f"{type} target"
-        raise KvorumError(f"notification {what} '{name}' does not exist")
+        label = MATCHER if type == MATCHER else f"{type} target"
+        raise KvorumError(f"notification {label} '{name}' does not exist")
     return entry
 
 
-def with_digest(ctx: Context, found: Row) -> Row:
-    """Returns the row ``found`` with the digest of notifications.cfg added, if the file exists.
+def with_digest(ctx: Context, result: Row) -> Row:
+    """Returns the row ``result`` with the digest of notifications.cfg added, if the file exists.
 
     A client can send the digest with an update. The update is then refused if the file has changed.
     """
     file = ctx.store.read(FILE)
-    return {**found, "digest": file.digest} if file is not None else found
+    return {**result, "digest": file.digest} if file is not None else result
 
 
 async def write(
@@ -164,7 +164,7 @@ async def write(
         await ctx.store.transact(operations, expect, who=ctx.identity.name)
 
 
-def check_required(names: Collection[str], gone: Collection[str]) -> None:
+def check_required(names: Collection[str], deleted: Collection[str]) -> None:
     """Raise ``ParameterError`` if a required setting is removed."""
-    if wrong := sorted(set(names) & set(gone)):
-        raise ParameterError(dict.fromkeys(wrong, "is required, so it can't be removed"))
+    if missing := sorted(set(names) & set(deleted)):
+        raise ParameterError(dict.fromkeys(missing, "is required, so it can't be removed"))
