@@ -138,7 +138,7 @@ class World:
         disks = {key for key, disk in config.bus_disks.items() if disk.file != "none"}
         found = {
             "the guest is": (qemu.status, "running"),
-            "its record": (self.guest.record.standing, False),
+            "its record": (self.guest.record.needs_resume, False),
             "locked by": (config.lock, None),
             "devices": (
                 qemu.devices.keys() - {"virtioscsi0"},

@@ -14,7 +14,7 @@ KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmach
 
 
 @pytest.mark.parametrize(
-    ("lock", "status", "standing", "wanted"),
+    ("lock", "status", "needs_resume", "wanted"),
     [
         (SUSPENDED, None, False, CleanupAction.NOTHING),
         (SUSPENDED, "postmigrate", True, CleanupAction.END),
@@ -31,9 +31,9 @@ KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmach
     ],
 )
 def test_the_recovery_step_follows_from_the_lock_and_qemu(
-    lock: str | None, status: str | None, standing: bool, wanted: CleanupAction
+    lock: str | None, status: str | None, needs_resume: bool, wanted: CleanupAction
 ) -> None:
-    assert state.cleanup_action(lock, status, standing) is wanted
+    assert state.cleanup_action(lock, status, needs_resume) is wanted
 
 
 def test_a_guest_whose_memory_is_whole_waits_for_the_store() -> None:

@@ -101,7 +101,7 @@ class World:
         )
         assert self.config.lock == (None if memory is None else "suspended")
         assert self.qemu is None or (memory is None and self.qemu.status == "running")
-        assert self.qemu is None or not self.qemu.record.standing
+        assert self.qemu is None or not self.qemu.record.needs_resume
         assert not list(self.node.paths.state.glob("unfinished/*"))
 
 

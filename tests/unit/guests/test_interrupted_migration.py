@@ -359,14 +359,14 @@ async def test_the_next_daemon_resumes_the_guest_unless_it_was_paused_before(
 
 
 @pytest.mark.parametrize("committed", [True, False])
-async def test_an_unfinished_thaw_does_not_resume_a_guest_whose_memory_was_sent(
+async def test_an_unfinished_operation_does_not_resume_a_guest_whose_memory_was_sent(
     world: World, committed: bool
 ) -> None:
     """The guest may already run on the target."""
     await begin(world)
     node = world.nodes["n1"]
     guest = node.manager.need_running(100)
-    node.manager.starter.update_record(guest, msgspec.structs.replace(guest.record, standing=True))
+    node.manager.starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=True))
     migration = await die_before_the_commit(world)
     if committed:
         await migration._commit()

@@ -18,6 +18,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
+from kvorum.guests.qemu.runtime import decode_record
 from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.guests.volumes.references import own_volumes
@@ -80,7 +81,7 @@ class World:
     def assert_sound(self) -> None:
         """Checks that the guest runs, and that its snapshot is either complete or absent."""
         assert self.qemu.status == "running" or self.qemu.closed.is_set()
-        assert not self.qemu.record.standing
+        assert not self.qemu.record.needs_resume and not self.qemu.record.needs_thaw
         assert not self.qemu.capabilities.get("mapped-ram") or self.qemu.closed.is_set()
         assert self.config.lock is None
         found = tree.snapshots(self.config)
@@ -392,4 +393,82 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
         await world.manager.resume(100)
         await retrying
     assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    world.assert_sound()
+
+
+async def fail_to_thaw(root: Path) -> tuple[World, Agent]:
+    """Takes a snapshot during which the agent dies, and ends the retries as the daemon's death would."""
+    world = World(root, settings="agent: 1\n")
+    await world.setup()
+    world.manager._agents[100] = agent = Agent()  # type: ignore[assignment]
+
+    def agent_dies(command: str) -> None:
+        agent.absent = agent.absent or command == "transaction"
+
+    world.qemu.fails = agent_dies
+    before = set(quiesce._retry_tasks)
+    await world.take(with_memory=False)
+    (retrying,) = quiesce._retry_tasks - before
+    retrying.cancel()
+    await asyncio.gather(retrying, return_exceptions=True)
+    world.qemu.fails = lambda command: None
+    return world, agent
+
+
+def restart(world: World, agent: Agent) -> Node:
+    """Returns a new daemon that knows the guest only from its stored run record."""
+    node = Node("n1", world.root / "node", world.store, FACTS)
+    world.qemu.record = decode_record(node.manager.starter.files.path(100, "json").read_bytes())
+    node.manager._running[100] = world.qemu  # type: ignore[assignment]
+    node.manager._agents[100] = agent  # type: ignore[assignment]
+    return node
+
+
+@pytest.mark.parametrize("clean_up", ["at the start", "with quorum"])
+async def test_after_a_failed_thaw_the_next_daemon_leaves_a_paused_guest_paused_and_thaws_it_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clean_up: str
+) -> None:
+    world, agent = await fail_to_thaw(tmp_path)
+    await world.manager.suspend(100)
+    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0)
+    node, before = restart(world, agent), set(quiesce._retry_tasks)
+    if clean_up == "with quorum":
+        await node.hibernator.recover_interrupted()
+        assert world.qemu.status == "paused"
+    await node.hibernator.resume_left_paused(node.manager.all_running())
+    assert world.qemu.status == "paused"
+
+    agent.absent = False
+    async with asyncio.timeout(10):
+        await node.manager.resume(100)
+        await asyncio.gather(*quiesce._retry_tasks - before)
+    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    world.assert_sound()
+
+
+@pytest.mark.parametrize("with_memory", [False, True])
+async def test_a_later_snapshot_does_not_forget_a_failed_thaw(tmp_path: Path, with_memory: bool) -> None:
+    world, agent = await fail_to_thaw(tmp_path)
+    await world.node.snapshots.take(100, "two", with_memory=with_memory, who="root@pam", log=world.log)
+    agent.absent = False
+    node = restart(world, agent)
+    await node.hibernator.resume_left_paused(node.manager.all_running())
+    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    world.assert_sound()
+
+
+@pytest.mark.parametrize("has_agent", [False, True])
+async def test_an_older_daemons_record_makes_the_guest_resume_and_thaw(
+    tmp_path: Path, has_agent: bool
+) -> None:
+    world, agent = World(tmp_path, settings=f"agent: {has_agent:d}\n"), Agent()
+    await world.setup()
+    world.qemu.status = "paused"
+    world.manager.starter.files.path(100, "json").write_text(
+        '{"vmid":100,"pid":1,"started":1,"begun":1.5,"machine":"pc","accelerator":"tcg","version":"10.0.2",'
+        '"standing":true,"leaving":["net0"]}'
+    )
+    node = restart(world, agent)
+    await node.hibernator.resume_left_paused(node.manager.all_running())
+    assert agent.asked == (["guest-fsfreeze-thaw"] if has_agent else [])
     world.assert_sound()

@@ -147,13 +147,18 @@ class Hibernator(Recoverer):
     # Clean-up
 
     async def resume_left_paused(self, guests: Iterable[RunningGuest]) -> None:
-        """Resume guests that an earlier daemon paused for an operation and never resumed.
+        """Resume and thaw the guests that an earlier daemon has left paused or frozen.
 
-        A guest stays paused if its hibernation may have been committed.
+        A guest stays paused if its hibernation may have been committed. The guests are handled concurrently,
+        so that a slow guest agent does not delay the other guests.
         """
-        for guest in guests:
-            if guest.record.standing and not state.may_be_committed(guest.config.lock, guest.status):
-                await warn_on_error(resume_if_left_paused(self._manager, guest), DaemonLog())
+        await asyncio.gather(
+            *(
+                warn_on_error(resume_if_left_paused(self._manager, guest), DaemonLog())
+                for guest in guests
+                if not state.may_be_committed(guest.config.lock, guest.status)
+            )
+        )
 
     async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Clean up after interrupted hibernations. This needs quorum."""
@@ -168,7 +173,7 @@ class Hibernator(Recoverer):
         lock = self._registry.config(vmid).lock
         if lock == state.SUSPENDED:
             return guest is not None
-        return lock == state.SUSPENDING or (guest is not None and guest.record.standing)
+        return lock == state.SUSPENDING or (guest is not None and guest.record.needs_resume)
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
         """Complete or undo one guest's hibernation. ``state.cleanup_action`` chooses which.
@@ -183,8 +188,8 @@ class Hibernator(Recoverer):
                 await self._store.transact((), who="root@pam")
             config, guest = self._registry.config(vmid), await alive(self._manager, vmid)
             status = None if guest is None else await guest.refresh()
-            standing = guest is not None and guest.record.standing
-            match state.cleanup_action(config.lock, status, standing):
+            needs_resume = guest is not None and guest.record.needs_resume
+            match state.cleanup_action(config.lock, status, needs_resume):
                 case CleanupAction.END:
                     await self._manager.end(vmid, "it is suspended to disk")
                 case CleanupAction.FORGET:

@@ -37,12 +37,12 @@ class CleanupAction(Enum):
     """An interrupted operation has left the guest paused. Resume it."""
 
 
-def cleanup_action(lock: str | None, status: str | None, standing: bool) -> CleanupAction:
+def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> CleanupAction:
     """Returns the clean-up action that a guest needs after a hibernation.
 
     ``lock`` is the lock in the guest's configuration. It must be up to date, so wait for the outcome of the
     last write to the configuration first. ``status`` is QEMU's run state, or ``None`` if the guest has no
-    QEMU. ``standing`` tells whether an operation has paused the guest temporarily (``RunRecord.standing``).
+    QEMU. ``needs_resume`` tells whether an operation has paused the guest temporarily (see ``RunRecord``).
     """
     if lock == SUSPENDED:
         if status is None:
@@ -50,7 +50,7 @@ def cleanup_action(lock: str | None, status: str | None, standing: bool) -> Clea
         return CleanupAction.FORGET if status == "running" else CleanupAction.END
     if lock == SUSPENDING:
         return CleanupAction.GIVE_UP
-    return CleanupAction.GO_ON if standing and status is not None else CleanupAction.NOTHING
+    return CleanupAction.GO_ON if needs_resume and status is not None else CleanupAction.NOTHING
 
 
 def may_be_committed(lock: str | None, status: str) -> bool:

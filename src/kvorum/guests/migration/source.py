@@ -52,7 +52,7 @@ from kvorum.guests.migration.request import (
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
-from kvorum.guests.snapshots.quiesce import resume_and_thaw
+from kvorum.guests.snapshots.quiesce import resume_or_retry
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
@@ -270,7 +270,7 @@ class Migration:
             case Do.ABORT_TARGET:
                 await self._target.call("abort", {}, 30.0)
             case Do.RESUME_SOURCE if guest is not None and self._request.running:
-                await resume_and_thaw(self._manager, guest, self._log)
+                await resume_or_retry(self._manager, guest, self._log)
             case Do.UNLOCK:
                 await self._manager.registry.edit(
                     self._options.vmid, {}, frozenset({"lock"}), who=self._options.who

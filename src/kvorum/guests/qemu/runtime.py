@@ -55,8 +55,10 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     tpm_pid: int = 0
     """The pid of the guest's swtpm; 0 if the guest has no TPM."""
     tpm_started: int = 0
-    standing: bool = False
+    needs_resume: bool = msgspec.field(default=False, name="standing")
     """Whether the guest must still be resumed, because an operation such as a snapshot may have paused it."""
+    needs_thaw: bool = False
+    """Whether the guest's file systems must still be thawed, because an operation may have frozen them."""
     leaving: tuple[str, ...] = ()
     """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
     may_wait: bool = False
@@ -66,6 +68,16 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     ``prelaunch`` when a paused guest is reset, and such a guest keeps the status when it migrates. So this
     flag is set by a reset and by an incoming migration.
     """
+
+
+def decode_record(data: bytes) -> RunRecord:
+    """Decode the content of ``VMID.json``. Raises ``msgspec.MsgspecError``.
+
+    Older versions wrote no ``needs_thaw``. In their records, ``standing`` asks for both a resume and a thaw.
+    """
+    fields = msgspec.json.decode(data, type=dict[str, object])
+    fields.setdefault("needs_thaw", fields.get("standing", False))
+    return msgspec.convert(fields, RunRecord)
 
 
 def rebuild_record(vmid: int, pid: int) -> RunRecord:
@@ -132,7 +144,7 @@ class RunFiles:
     def read(self, vmid: int) -> RunRecord | None:
         """Returns a guest's record, or ``None`` if it can't be read or the guest's QEMU has exited."""
         try:
-            record = msgspec.json.decode(self.path(vmid, "json").read_bytes(), type=RunRecord)
+            record = decode_record(self.path(vmid, "json").read_bytes())
         except (OSError, msgspec.MsgspecError):
             return None
         return record if start_time(record.pid) == record.started else None

@@ -2,19 +2,24 @@
 
 Afterwards, the guest is resumed and its file systems are thawed, even if the operation has failed. If QEMU or
 the guest agent does not answer, the attempt is repeated for as long as QEMU runs. If the daemon dies
-meanwhile, the next daemon sees the flag ``RunRecord.standing`` and resumes the guest.
+meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next daemon what is left
+to do.
+
+The two flags are independent. Once the guest has been resumed, a pending thaw never resumes it again, because
+a user may have paused it since. The thaw waits until the guest runs.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
+from kvorum.guests.errors import AgentAbsent, QmpError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
@@ -42,7 +47,7 @@ class Quiesce:
     async def __aenter__(self) -> Quiesce:
         self._ran = await self._guest.refresh() == "running"
         if self._ran:
-            _set_needs_resume(self._manager, self._guest, True)
+            _set_flags(self._manager, self._guest, needs_resume=True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -58,11 +63,14 @@ class Quiesce:
         if not (self._ran and self._guest.config.agent.freezes):
             return
         self._frozen = True
+        was_frozen = self._guest.record.needs_thaw
+        _set_flags(self._manager, self._guest, needs_thaw=True)
         try:
             agent = self._manager.agent(self._guest.vmid)
             await agent.ask("guest-fsfreeze-freeze", deadline_s=FREEZE_DEADLINE_S)
         except KvorumError as error:
             self._frozen = not isinstance(error, AgentAbsent)
+            _set_flags(self._manager, self._guest, needs_thaw=self._frozen or was_frozen)
             self._log.line(f"the guest's file systems are not frozen: {error}")
 
     async def pause(self) -> None:
@@ -75,87 +83,134 @@ class Quiesce:
         self._ran = False
 
     async def _resume_and_thaw(self) -> None:
-        manager, guest = self._manager, self._guest
         if self._ran:
-            await resume_and_thaw(manager, guest, self._log, frozen=self._frozen)
-        elif self._frozen:
-            await _thaw(manager, guest.vmid, self._log)
+            await resume_or_retry(self._manager, self._guest, self._log)
+        if self._frozen and not self._guest.monitor.closed.is_set():
+            await _thaw_or_retry(self._manager, self._guest, self._log)
 
 
-async def resume_and_thaw(
-    manager: GuestManager, guest: RunningGuest, said: TaskLog, *, frozen: bool = False
-) -> None:
-    """Resume a paused guest, and thaw its file systems if they are frozen.
+async def resume_or_retry(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
+    """Resume a paused guest.
 
-    If QEMU or the guest agent fails, logs a warning and retries in the background for as long as QEMU runs.
+    If QEMU fails, logs a warning and retries in the background for as long as QEMU runs.
     """
 
     async def resume() -> None:
         if await guest.refresh() != "running":
             await guest.resume()
 
-    done = True
     try:
-        await retry_qmp(resume)
-    except QmpLost:
-        frozen = False  # QEMU has ended
+        with contextlib.suppress(QmpLost):  # QEMU has ended
+            await retry_qmp(resume)
     except KvorumError as error:
-        done = False
-        said.warn(f"VM {guest.vmid} could not be resumed: {error}; the node tries again, or run 'qm resume'")
-    resumed = done
-    if frozen:
-        done = await _thaw(manager, guest.vmid, said) and done
-    _set_needs_resume(manager, guest, not done)
-    if not done:
-        task = asyncio.create_task(_retry_resume(manager, guest, resumed), name=f"resume {guest.vmid}")
-        _retry_tasks.add(task)
-        task.add_done_callback(_retry_tasks.discard)
-
-
-async def _retry_resume(manager: GuestManager, guest: RunningGuest, resumed: bool) -> None:
-    """Keep trying to resume and thaw a guest, until this succeeds or QEMU has ended.
-
-    There is one attempt every ``RETRY_INTERVAL_S`` seconds. Each attempt takes the guest's mutex, so it can't
-    disturb another operation.
-
-    Set ``resumed`` if the guest has already been resumed and only needs to be thawed. The guest is then never
-    resumed again: if somebody else pauses it, the thaw waits until the guest is running.
-    """
-    while manager.running(guest.vmid) is guest and guest.record.standing:
-        await asyncio.sleep(RETRY_INTERVAL_S)
-        try:
-            async with manager.exclusive(guest.vmid, "resume"):
-                if not resumed or await guest.refresh() == "running":
-                    await resume_if_left_paused(manager, guest)
-        except QmpLost:
-            return
-        except KvorumError as error:
-            resumed = resumed or guest.status == "running"
-            log.info("VM %d can't be resumed yet: %s", guest.vmid, error)
+        task_log.warn(
+            f"VM {guest.vmid} could not be resumed: {error}; the node tries again, or run 'qm resume'"
+        )
+        _set_flags(manager, guest, needs_resume=True)
+        _in_background(_retry_resume(manager, guest), f"resume {guest.vmid}")
+    else:
+        _set_flags(manager, guest, needs_resume=False)
 
 
 async def resume_if_left_paused(manager: GuestManager, guest: RunningGuest) -> None:
-    """Resume a guest that an interrupted operation has left paused. Raises ``KvorumError``.
+    """Resume a guest that an interrupted operation has left paused, and thaw it if it was left frozen.
+
+    Raises ``KvorumError`` if the guest can't be resumed. A failed thaw is retried in the background.
+    """
+    await _resume_if_needed(manager, guest)
+    if guest.record.needs_thaw:
+        await _thaw_or_retry(manager, guest, DaemonLog())
+
+
+async def _resume_if_needed(manager: GuestManager, guest: RunningGuest) -> None:
+    """Resume a guest if its record has ``needs_resume``. Raises ``KvorumError``.
 
     Leaves a migrating or migrated guest alone, because it may already run on the target.
     """
-    if not guest.record.standing or manager.registry.lock(guest.vmid) == "migrate":
+    if not guest.record.needs_resume or manager.registry.lock(guest.vmid) == "migrate":
         return
     if not manager.registry.exists(guest.vmid) and await guest.refresh() == "postmigrate":
         return
     await retry_qmp(lambda: memory.cancel_and_reset(guest.monitor))
     if await guest.refresh() != "running":
         await guest.resume()
-    if guest.config.agent.freezes and not await _thaw(manager, guest.vmid, DaemonLog()):
-        raise GuestError(f"VM {guest.vmid}: the guest agent did not confirm that the file systems are thawed")
-    _set_needs_resume(manager, guest, False)
+    _set_flags(manager, guest, needs_resume=False)
     log.info("VM %d: resumed; an interrupted operation had paused it", guest.vmid)
 
 
-def _set_needs_resume(manager: GuestManager, guest: RunningGuest, standing: bool) -> None:
-    """Set ``RunRecord.standing``, which tells a restarted daemon to resume the guest."""
-    if guest.record.standing != standing and manager.running(guest.vmid) is guest:
-        manager.starter.update_record(guest, msgspec.structs.replace(guest.record, standing=standing))
+async def _retry_resume(manager: GuestManager, guest: RunningGuest) -> None:
+    """Try to resume a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has ended.
+
+    Each attempt takes the guest's mutex, so it can't disturb another operation.
+    """
+    while manager.running(guest.vmid) is guest and guest.record.needs_resume:
+        await asyncio.sleep(RETRY_INTERVAL_S)
+        try:
+            async with manager.exclusive(guest.vmid, "resume"):
+                await _resume_if_needed(manager, guest)
+        except QmpLost:
+            return
+        except KvorumError as error:
+            log.info("VM %d can't be resumed yet: %s", guest.vmid, error)
+
+
+async def _thaw_or_retry(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
+    """Thaw a guest's file systems. If the thaw fails or is cancelled, retries in the background."""
+    try:
+        await _thaw(manager, guest, task_log)
+    finally:
+        if guest.record.needs_thaw:
+            _in_background(_retry_thaw(manager, guest), f"thaw {guest.vmid}")
+
+
+async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
+    """Try to thaw a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has ended.
+
+    Each attempt takes the guest's mutex, so it can't thaw what another operation has just frozen.
+    """
+    while manager.running(guest.vmid) is guest and guest.record.needs_thaw:
+        await asyncio.sleep(RETRY_INTERVAL_S)
+        with contextlib.suppress(KvorumError):  # the guest is busy
+            async with manager.exclusive(guest.vmid, "thaw"):
+                if manager.running(guest.vmid) is guest and guest.record.needs_thaw:
+                    await _thaw(manager, guest, DaemonLog())
+
+
+async def _thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
+    """Have the guest's agent thaw the file systems. Clears ``needs_thaw`` if the agent confirms the thaw.
+
+    Does not ask while the guest is paused, because its agent can't answer then. While the file systems are
+    frozen, the agent accepts no other command, and may react slowly.
+    """
+    if not guest.config.agent.freezes:  # the flag comes from an older record, see ``decode_record``
+        _set_flags(manager, guest, needs_thaw=False)
+        return
+    if guest.status != "running":
+        return
+    for tries_left in reversed(range(TRIES)):
+        try:
+            await manager.agent(guest.vmid).ask("guest-fsfreeze-thaw", deadline_s=FREEZE_DEADLINE_S)
+            _set_flags(manager, guest, needs_thaw=False)
+            return
+        except KvorumError as error:
+            if not tries_left:
+                task_log.warn(
+                    f"VM {guest.vmid}: the guest agent did not confirm that the file systems are thawed: "
+                    f"{error}"
+                )
+
+
+def _set_flags(manager: GuestManager, guest: RunningGuest, **flags: bool) -> None:
+    """Store ``needs_resume`` or ``needs_thaw`` in the guest's ``RunRecord``, unless its QEMU has ended."""
+    record = msgspec.structs.replace(guest.record, **flags)
+    if record != guest.record and manager.running(guest.vmid) is guest:
+        manager.starter.update_record(guest, record)
+
+
+def _in_background(retries: Coroutine[None, None, None], name: str) -> None:
+    task = asyncio.create_task(retries, name=name)
+    _retry_tasks.add(task)
+    task.add_done_callback(_retry_tasks.discard)
 
 
 async def retry_qmp(work: Callable[[], Awaitable[None]]) -> None:
@@ -169,20 +224,3 @@ async def retry_qmp(work: Callable[[], Awaitable[None]]) -> None:
         except QmpError:
             if not left:
                 raise
-
-
-async def _thaw(manager: GuestManager, vmid: int, said: TaskLog) -> bool:
-    """Have the guest's agent thaw the file systems. Returns whether the agent has confirmed the thaw.
-
-    While the file systems are frozen, the agent accepts no other command, and may react slowly.
-    """
-    for left in reversed(range(TRIES)):
-        try:
-            await manager.agent(vmid).ask("guest-fsfreeze-thaw", deadline_s=FREEZE_DEADLINE_S)
-            return True
-        except KvorumError as error:
-            if not left:
-                said.warn(
-                    f"VM {vmid}: the guest agent did not confirm that the file systems are thawed: {error}"
-                )
-    return False

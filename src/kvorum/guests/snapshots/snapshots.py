@@ -237,7 +237,7 @@ class Snapshots(Recoverer):
                 "memory could not be loaded"
             )
             raise
-        starter.update_record(guest, msgspec.structs.replace(guest.record, standing=False))
+        starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=False))
         log.line(f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})")
         await hooks.run_or_warn(self._storages, config, Phase.POST_START, log.line)
 

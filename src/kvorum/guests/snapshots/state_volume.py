@@ -80,11 +80,11 @@ async def start_incoming_qemu(
 ) -> RunningGuest:
     """Start a QEMU that waits for saved memory, with this machine type and CPU.
 
-    Sets ``RunRecord.standing``, which records that the guest still has to be resumed.
+    Sets ``RunRecord.needs_resume``, which records that the guest still has to be resumed.
     """
     starter = manager.starter
     guest = await starter.start(config, machine=machine, cpu=cpu, incoming=True)
-    starter.update_record(guest, msgspec.structs.replace(guest.record, incoming=False, standing=True))
+    starter.update_record(guest, msgspec.structs.replace(guest.record, incoming=False, needs_resume=True))
     manager.adopt(guest)
     return guest
 
