@@ -36,7 +36,7 @@ def keep_running(name: str, loop: Callable[[], Awaitable[object]]) -> asyncio.Ta
 
 
 @contextlib.asynccontextmanager
-async def cancelled_on_exit(*tasks: asyncio.Task[None]) -> AsyncIterator[None]:
+async def cancelled_on_exit(*tasks: asyncio.Task[object]) -> AsyncIterator[None]:
     """Cancel the tasks when the block ends, and wait until they have ended."""
     try:
         yield

@@ -19,6 +19,8 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core.background import cancelled_on_exit
+
 DEADLINE_S = 3.0
 BUSY_S = 10.0
 """The maximum extra time that the KVM test gets after its deadline, in case the node is just busy."""
@@ -110,11 +112,8 @@ async def _wait_while_busy(binary: str, ending: asyncio.Task[tuple[bytes, bytes]
     second test ends quickly, and so does the wait.
     """
     emulated = asyncio.create_task(probe(binary, "tcg", BUSY_S))
-    try:
+    async with cancelled_on_exit(emulated):
         await asyncio.wait((ending, emulated), return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        emulated.cancel()
-        await asyncio.gather(emulated, return_exceptions=True)
 
 
 def firmware() -> bytes:
