@@ -24,7 +24,7 @@ from kvorum.guests.qemu.firmware import compact, machine_options, platform, uefi
 from kvorum.guests.qemu.memory import memory
 from kvorum.guests.qemu.nic import arguments as cards
 from kvorum.guests.qemu.nic.arguments import Link
-from kvorum.guests.qemu.peripherals import iommu, peripherals
+from kvorum.guests.qemu.peripherals import VIRTIO_SERIAL, has_virtio_serial, iommu, peripherals
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 VNC_OPTIONS = "none,share=force-shared"
@@ -155,6 +155,8 @@ def command_line(
     for device in (*buses(config), *_display(config), *_balloon(config)):
         arguments += ["-device", device]
     arguments += _serials(config, wiring)
+    if has_virtio_serial(config):
+        arguments += ["-device", VIRTIO_SERIAL]
     arguments += _agent(config, wiring)
     arguments += disks.arguments(config, wiring.drives)
     arguments += cards.arguments(config, wiring.links)
@@ -254,5 +256,4 @@ def _agent(config: GuestConfig, wiring: Wiring) -> list[str]:
     name = "name=org.qemu.guest_agent.0"
     if config.agent.type == "isa":
         return [*_socket(wiring, AGENT), "-device", f"isa-serial,chardev={AGENT},index=3"]
-    bus = ["-device", "virtio-serial-pci,id=vserial0,bus=pci.0,addr=0x8"]
-    return [*_socket(wiring, AGENT), *bus, "-device", f"virtserialport,bus=vserial0.0,chardev={AGENT},{name}"]
+    return [*_socket(wiring, AGENT), "-device", f"virtserialport,bus=vserial0.0,chardev={AGENT},{name}"]

@@ -13,6 +13,8 @@ from kvorum.guests.qemu import spice
 
 WATCHDOG, RNG, AUDIO, VIOMMU = "0x4", "0x10", "0x11", "0x9"
 """The PCI addresses of these devices. The IOMMU is on the bus pcie.0, and the others are on pci.0."""
+VIRTIO_SERIAL = "virtio-serial-pci,id=vserial0,bus=pci.0,addr=0x8"
+"""The ``-device`` value of the controller for the agents' ports (see ``has_virtio_serial``)."""
 TPM = "tpm"
 """The id of the character device that connects QEMU to the guest's swtpm."""
 TPM_BYTES = 4 << 20
@@ -91,10 +93,6 @@ def _agents(config: GuestConfig) -> Iterator[str]:
 
     Through these ports, the guest shares its clipboard, screen layout and folders with the console client.
     """
-    if not (config.vga.clipboard or spice.wanted(config)):
-        return
-    if not (config.agent.enabled and config.agent.type == "virtio"):
-        yield from ("-device", "virtio-serial-pci,id=vserial0,bus=pci.0,addr=0x8")
     if config.vga.clipboard:
         yield from ("-chardev", "qemu-vdagent,id=vdagent,name=vdagent,clipboard=on")
         yield from ("-device", "virtserialport,bus=vserial0.0,chardev=vdagent,name=com.redhat.spice.0")
