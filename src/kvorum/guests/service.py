@@ -21,6 +21,7 @@ from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.high_availability import HighAvailability
+from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
@@ -95,7 +96,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         recoverers = (unfinished, snapshots, hibernator, templates)
         services.add(Leftovers, Leftovers(manager, storages, unfinished, incomplete, recoverers))
         await manager.registry.read_all()
-        waiting = await manager.attach()
+        waiting = await attach_all(manager)
         await _end_earlier_operations(manager, hibernator, points)
         if isinstance(resources, SystemHostResources):
             await asyncio.to_thread(_kill_leftover_processes)
@@ -177,7 +178,7 @@ async def _recover_guest(
 ) -> None:
     """Wait until a guest's QEMU answers, then clean up after an earlier daemon's operations on the guest."""
     if not guest.responsive.is_set():
-        if not await guest.wait_until_responsive() or await manager.stop_if_half_started(guest):
+        if not await guest.wait_until_responsive() or await stop_if_half_started(manager, guest):
             return
         await points.remove_stale_nodes(guest)
         await cancel_stale_clone_jobs(manager, guest)

@@ -16,6 +16,7 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import recovery
 from kvorum.guests.migration import target as target_module
@@ -257,7 +258,7 @@ async def test_the_next_daemon_lets_the_guest_go_on_at_the_source(world: World, 
     migration._carry_out = dead  # nothing is undone
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
-    await node.manager.attach()
+    await attach_all(node.manager)
     await recover_source(node.manager, node.manager.need_running(100))
     assert await node.manager.need_running(100).refresh() == "running"
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
@@ -310,7 +311,7 @@ async def die_before_the_commit(world: World) -> Migration:
         await migration.run()
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
-    await node.manager.attach()
+    await attach_all(node.manager)
     async with asyncio.timeout(10):
         while await node.manager.need_running(100).refresh() == "finish-migrate":
             await asyncio.sleep(0.01)  # QEMU has no event for this change

@@ -17,6 +17,7 @@ from guests_world import MemoryStore, Node
 from kvorum.core.errors import ParameterError
 from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.late_removals import LateRemovals
@@ -69,7 +70,7 @@ class Guest:
         node = self.node
         node.manager = GuestManager(node.store, node.manager.starter)
         self.late = LateRemovals(node.manager, self.changes)
-        await node.manager.attach()
+        await attach_all(node.manager)
 
     async def settled(self) -> None:
         """Waits until no change is pending."""

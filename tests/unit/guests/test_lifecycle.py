@@ -17,6 +17,7 @@ from guests_world import MemoryStore, Node
 
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.errors import GuestError, GuestLocked, StartFailed
+from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import usb
 from kvorum.guests.qemu.nic.arguments import Link
@@ -82,7 +83,7 @@ async def test_a_later_daemon_reattaches_to_a_guest(node: Node) -> None:
     pid = node.manager.record(100).pid
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
-    await node.manager.attach()
+    await attach_all(node.manager)
     assert node.manager.record(100).pid == pid
     assert await node.manager.need_running(100).refresh() == "running"
 
@@ -91,7 +92,7 @@ async def test_a_guest_whose_start_was_interrupted_is_ended_by_the_later_daemon(
     await configure(node, SMALL)
     guest = await node.manager.starter.start(node.manager.registry.config(100))
     await guest.detach()  # the daemon dies before it lets the guest run
-    await node.manager.attach()
+    await attach_all(node.manager)
     assert node.manager.record(100).status == "stopped"
     assert not node.manager.starter.files.vmids()
     await node.manager.start(100)
@@ -335,7 +336,7 @@ async def test_a_later_daemon_keeps_a_guest_that_was_reset_while_paused(node: No
         await events.next(10)
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
-    await node.manager.attach()
+    await attach_all(node.manager)
     assert await node.manager.need_running(100).refresh() == "prelaunch"
     await node.manager.resume(100)
     assert await node.manager.need_running(100).refresh() == "running"

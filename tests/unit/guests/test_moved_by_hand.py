@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.migration import target
 from kvorum.guests.migration.recovery import recover_source
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -96,7 +97,7 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     await move(world, node)
     await source.manager.detach()
     source.manager = type(source.manager)(source.store, source.manager.starter)
-    await source.manager.attach()
+    await attach_all(source.manager)
     await recover_source(source.manager, source.manager.need_running(100))
     later = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
     await later.recover_interrupted()

@@ -26,6 +26,7 @@ from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.lifecycle import stray_qemus
+from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import configuration, migrate, status
 from kvorum.guests.migration.recovery import recover_source
@@ -132,7 +133,7 @@ async def restart(node: Node) -> None:
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
     node.unfinished = Unfinished(node.manager, node.storages, node.paths.state / "unfinished")
-    await node.manager.attach()
+    await attach_all(node.manager)
     for guest in node.manager.all_running():
         if guest.responsive.is_set() and not guest.record.incoming:
             await recover_source(node.manager, guest)
@@ -239,7 +240,7 @@ async def test_no_second_qemu_begins_while_one_lives_that_the_daemon_does_not_kn
         with pytest.raises(KvorumError, match=refused):
             await begun
     node.manager = forgetful
-    await forgetful.attach()
+    await attach_all(forgetful)
 
 
 async def test_a_guest_that_another_node_runs_neither_starts_nor_is_destroyed_here(world: World) -> None:

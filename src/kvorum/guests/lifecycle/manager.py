@@ -5,8 +5,8 @@ The manager uses ``qemu.starter`` to start a guest's QEMU, and ``status.records`
 Only one operation at a time may hold a guest's mutex (``exclusive``). A second operation waits for up to ten
 seconds, and is then refused with an error that names the first.
 
-QEMU continues to run if the daemon dies. The next daemon attaches to every running QEMU, using the
-``RunRecord`` that was saved for it.
+QEMU continues to run if the daemon dies. The module ``attach`` hands each running QEMU to the next daemon's
+manager.
 
 A guest is running as long as its QEMU process exists. The manager can show and stop a running guest even if
 its configuration is missing or QEMU does not answer.
@@ -51,7 +51,7 @@ Wake = Callable[[GuestConfig, Say], Awaitable[None]]
 
 
 class GuestManager:
-    """The guests of this node. Call ``attach`` before all other methods."""
+    """The guests of this node. Call ``attach.attach_all`` before using a new manager."""
 
     def __init__(self, store: Store, starter: QemuStarter) -> None:
         self.store = store
@@ -342,44 +342,6 @@ class GuestManager:
         self._on_adopt(guest)
         self.notify_change()
 
-    async def attach(self) -> list[RunningGuest]:
-        """Attach to all QEMUs that an earlier daemon started.
-
-        Returns the guests whose QEMU waits for an incoming migration.
-        """
-        await asyncio.to_thread(self.starter.rebuild_missing_records)
-        found = await asyncio.gather(*map(self._attach_guest, self.starter.files.vmids()))
-        return [guest for guest in found if guest is not None and guest.record.incoming]
-
-    async def _attach_guest(self, vmid: int) -> RunningGuest | None:
-        guest = await self.starter.attach(self._config_for_attach(vmid))
-        if guest is None:
-            self.starter.files.remove(vmid)
-            return None
-        self.adopt(guest)
-        if not guest.responsive.is_set():
-            log.error("%s", guest.unresponsive_message)
-        elif await self.stop_if_half_started(guest):
-            return None
-        else:
-            log.info("VM %d: found running, pid %d, %s", vmid, guest.record.pid, guest.status)
-        return guest
-
-    async def stop_if_half_started(self, guest: RunningGuest) -> bool:
-        """Stop a QEMU whose start was interrupted by the death of an earlier daemon.
-
-        Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
-        this only after QEMU has answered, so that ``guest.status`` is valid.
-        """
-        may_wait = guest.record.may_wait or guest.config.flag("freeze")
-        if guest.record.incoming or not (
-            guest.status == "inmigrate" or (guest.status == "prelaunch" and not may_wait)
-        ):
-            return False
-        await guest.stop("the daemon that was starting it has died")
-        await self._wait_for_cleanup(guest.vmid)
-        return True
-
     async def detach(self) -> None:
         """Disconnect from all guests. They continue to run."""
         for task in self._watchers.values():
@@ -416,16 +378,6 @@ class GuestManager:
     def on_change(self, callback: Callable[[], None]) -> None:
         """Add a callback that runs whenever a guest on this node has started, ended, paused or resumed."""
         self._publisher.on_change.append(callback)
-
-    def _config_for_attach(self, vmid: int) -> GuestConfig:
-        """Returns the guest's configuration, even if it is on another node.
-
-        If the configuration is missing or unreadable, returns an empty one.
-        """
-        with contextlib.suppress(KvorumError):
-            if (file := self.registry.found(vmid)) is not None:
-                return GuestConfig.parse(vmid, file.text, file.path)
-        return GuestConfig.parse(vmid, "")
 
     async def _watch(self, guest: RunningGuest) -> None:
         """Wait until a guest's QEMU exits, log the reason or the crash, and clean up."""
