@@ -22,8 +22,8 @@ class Qemu:
         self.vmid = 100
         self.config = config
         self.record = RunRecord(
-            vmid=100, pid=1, started=1, begun=time.time(), machine="pc-i440fx-10.0", accelerator="tcg",
-            version="10.0.2",
+            vmid=100, pid=1, started=1, running_since=time.time(), machine="pc-i440fx-10.0",
+            accelerator="tcg", version="10.0.2",
         )  # fmt: skip
         self.monitor: Any = self
         self.process: Any = self

@@ -23,7 +23,7 @@ from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.migration.target import Incoming
-from kvorum.guests.qemu.capabilities import _ask
+from kvorum.guests.qemu.capabilities import _query_features
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.runtime import RunFiles
@@ -41,7 +41,7 @@ QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
 
 async def qemu_facts() -> NodeFacts:
     """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
-    version, machines, types, has_spice = await _ask(QEMU)
+    version, machines, types, has_spice = await _query_features(QEMU)
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)
 
 

@@ -141,7 +141,7 @@ def test_the_command_line_matches_the_golden_file(name: str) -> None:
 
 
 def test_an_incoming_guest_gets_the_very_machine_it_runs_on() -> None:
-    line = build(CONFIGS["small"], machine="pc-i440fx-7.2", pinned="kvm", incoming=True)
+    line = build(CONFIGS["small"], machine="pc-i440fx-7.2", accel_override="kvm", incoming=True)
     assert "type=pc-i440fx-7.2" in line
     assert line[line.index("-accel") + 1] == "kvm"
     assert line[-2:] == ["-incoming", "defer"]

@@ -179,7 +179,7 @@ async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Pa
     volume = await world.node.storages.get("local").allocate(100, 1 << 20, "raw")
     await world.store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {volume}\nunused0: {invalid}\n")
     after = world.node.manager.registry.config(100)
-    assert "unused0" in after.unread
+    assert "unused0" in after.ignored
     if way == "import":
         image = str(tmp_path / "vz/images/100/vm-100-disk-0.raw")
         await world.do(disks.import_disk, {"source": image, "storage": "local", "format": "raw"})
@@ -190,7 +190,7 @@ async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Pa
         after = after.with_unused(after.disks["scsi0"])
     else:
         after = tree._with_unused(after, [Disk.parse("local:100/vm-100-disk-1.raw")])
-    assert after.unread == {"unused0": invalid} and list(after.unused) == ["unused1"]
+    assert after.ignored == {"unused0": invalid} and list(after.unused) == ["unused1"]
 
 
 async def test_a_reassigned_disk_does_not_overwrite_an_invalid_line(replicated: World) -> None:

@@ -72,7 +72,9 @@ def is_seen(size: tuple[int, int]) -> bool:
 
 def shown(node: Node, client: Client, password: str = "12345678") -> asyncio.Task[str]:
     guest = node.manager.need_running(100)
-    return asyncio.create_task(display.relay_vnc(client, node.manager, guest, password, demanded=True))
+    return asyncio.create_task(
+        display.relay_vnc(client, node.manager, guest, password, password_required=True)
+    )
 
 
 async def test_two_clients_share_a_display_and_both_close_with_the_guest(node: Node) -> None:

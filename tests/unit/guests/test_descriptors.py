@@ -20,7 +20,7 @@ def test_a_file_is_opened_past_the_cache_where_its_block_node_is(
     flags = []
     monkeypatch.setattr(os, "open", lambda path, asked: flags.append(asked) or 7)
     disk = Disk.parse(f"local:iso/debian.iso,media=cdrom{cache}")
-    drive = Drive("/debian.iso", "raw", direct_io, handed=True)
+    drive = Drive("/debian.iso", "raw", direct_io, pass_fd=True)
     descriptors.open_one(100, "ide2", disk, drive)
     node: Any = blockdev("ide2", disk, drive)
     assert bool(flags[0] & os.O_DIRECT) == node["cache"]["direct"]

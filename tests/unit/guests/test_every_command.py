@@ -89,7 +89,7 @@ class World:
         files.prepare()
         await self.qemu.listen(files.path(100, "qmp"))
         record = RunRecord(
-            vmid=100, pid=1, started=1, begun=1.0, machine="pc", accelerator="tcg", version="10.0.2"
+            vmid=100, pid=1, started=1, running_since=1.0, machine="pc", accelerator="tcg", version="10.0.2"
         )
         monitor = await Monitor.connect("VM 100", str(files.path(100, "qmp")))
         self.guest = RunningGuest(self.config, record, self.qemu.process, monitor)  # type: ignore[arg-type]

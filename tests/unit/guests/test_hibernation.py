@@ -85,7 +85,7 @@ class World:
         await self.node.hibernator.suspend(100, who="root@pam", log=self.log)
 
     async def wake(self) -> None:
-        await self.manager.start(100, say=self.log.line)
+        await self.manager.start(100, log_line=self.log.line)
 
     async def next_daemon(self) -> None:
         await self.node.hibernator.resume_left_paused(self.node.manager.all_running())

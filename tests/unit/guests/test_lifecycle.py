@@ -178,8 +178,8 @@ async def hookscript(node: Node, fails: str = "") -> Path:
 async def test_a_hookscript_accompanies_the_guest(node: Node) -> None:
     phases = await hookscript(node)
     said: list[str] = []
-    await node.manager.start(100, say=said.append)
-    await node.manager.stop(100, say=said.append)
+    await node.manager.start(100, log_line=said.append)
+    await node.manager.stop(100, log_line=said.append)
     assert phases.read_text().split() == ["pre-start", "post-start", "pre-stop", "post-stop"]
     assert {"pre-start of VM 100", "post-start of VM 100", "pre-stop of VM 100"} <= set(said)
 
@@ -195,7 +195,7 @@ async def test_a_hookscript_that_fails_before_the_start_stops_it_and_later_chang
     assert node.manager.running(100) is None
     await hookscript(node, fails="post-start")
     said: list[str] = []
-    await node.manager.start(100, say=said.append)
+    await node.manager.start(100, log_line=said.append)
     assert node.manager.running(100) is not None
     assert any("phase post-start: the script failed" in line for line in said)
 
@@ -234,7 +234,7 @@ async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:
 async def test_limits_that_cannot_be_applied_are_reported(node: Node) -> None:
     await configure(node, SMALL + "cpulimit: 0.5\ncpuunits: 50\n")
     said: list[str] = []
-    await node.manager.start(100, say=said.append)
+    await node.manager.start(100, log_line=said.append)
     assert "cpulimit and cpuunits need a node with systemd" in said
 
 

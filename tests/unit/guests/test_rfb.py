@@ -36,8 +36,8 @@ class Talker:
         self.heard += data
 
 
-async def admitted(talker: Talker, password: str = "secret12", demanded: bool = True) -> None:
-    await rfb.handshake_with_client(talker.stream, talker.hear, password, demanded=demanded)
+async def admitted(talker: Talker, password: str = "secret12", password_required: bool = True) -> None:
+    await rfb.handshake_with_client(talker.stream, talker.hear, password, password_required=password_required)
 
 
 def test_the_response_is_des_with_mirrored_bits() -> None:
@@ -86,7 +86,7 @@ async def test_no_password_is_needed_if_the_websocket_has_checked_the_ticket(
     version: bytes, told: bytes
 ) -> None:
     talker = Talker(version, b"\1", b"\1")
-    await admitted(talker, "PVEVNC:1", demanded=False)
+    await admitted(talker, "PVEVNC:1", password_required=False)
     assert talker.heard == b"RFB 003.008\n" + b"\2\2\1" + told
 
 

@@ -10,6 +10,7 @@ import contextlib
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
@@ -469,6 +470,8 @@ async def test_an_older_daemons_record_makes_the_guest_resume_and_thaw(
         '"standing":true,"leaving":["net0"]}'
     )
     node = restart(world, agent)
+    stored = msgspec.json.encode(world.qemu.record)
+    assert b'"begun":1.5' in stored and b'"standing":true' in stored  # older daemons read these keys
     await node.hibernator.resume_left_paused(node.manager.all_running())
     assert agent.asked == (["guest-fsfreeze-thaw"] if has_agent else [])
     world.assert_sound()

@@ -64,7 +64,7 @@ async def test_a_client_has_its_channels_by_one_password_and_qemu_listens_nowher
         await client.close()
     async with asyncio.timeout(30):
         assert [await talk for talk in talks] == ["", ""]
-    assert session.left.is_set()
+    assert session.disconnected.is_set()
 
 
 async def test_a_wrong_password_opens_nothing_and_counts_as_nobody(node: Node) -> None:
@@ -74,7 +74,7 @@ async def test_a_wrong_password_opens_nothing_and_counts_as_nobody(node: Node) -
     assert await client.link("wrong") == spice_link.PERMISSION_DENIED
     with pytest.raises(BadClient, match="SPICE password is wrong"):
         await talk
-    assert not session.came.is_set() and not session.channels
+    assert not session.client_connected.is_set() and not session.channels
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ async def test_a_ticket_opens_only_a_few_channels_at_once(
     await start(node)
     session, silent, second = SpiceSession(100, ANNA), Client(), Client()
     first = shown(node, silent, session)
-    while not session.asking:
+    while not session.unauthenticated:
         await asyncio.sleep(0)
     with pytest.raises(KvorumError, match="being opened; try again"):
         await shown(node, second, session)

@@ -183,7 +183,7 @@ async def test_a_foreign_file_is_passed_by_descriptor_and_keeps_its_mode(tenants
         mode = path.stat().st_mode
         disk = Disk.parse(value)
         drive = await starter.drive(100, key, disk)
-        assert drive is not None and drive.handed
+        assert drive is not None and drive.pass_fd
         opened = descriptors.open_all(100, {key: disk}, {key: drive})
         try:
             flags = Path(f"/proc/self/fdinfo/{opened[key]}").read_text()
@@ -192,7 +192,7 @@ async def test_a_foreign_file_is_passed_by_descriptor_and_keeps_its_mode(tenants
         finally:
             descriptors.close_all(opened)
     own = await starter.drive(100, "scsi0", Disk.parse("local:100/vm-100-disk-0.raw"))
-    assert own is not None and not own.handed
+    assert own is not None and not own.pass_fd
 
 
 async def test_a_disk_on_a_storage_without_owners_is_handed_over(
@@ -201,7 +201,7 @@ async def test_a_disk_on_a_storage_without_owners_is_handed_over(
     monkeypatch.setattr(DirectoryStorage, "capabilities", Capabilities(False, ("raw",), owners=False))
     starter, disk = tenants.node.manager.starter, Disk.parse("local:100/vm-100-disk-0.raw")
     drive = await starter.drive(100, "scsi0", disk)
-    assert drive is not None and drive.handed
+    assert drive is not None and drive.pass_fd
     with pytest.raises(GuestError, match="move it to another type of storage: qm disk move 100 tpmstate0"):
         await starter.drive(100, "tpmstate0", disk)
 
@@ -220,7 +220,9 @@ def test_a_server_that_refuses_to_give_a_file_away_is_named_with_the_remedy(
 
 def test_a_file_that_can_not_be_opened_is_named(tmp_path: Path) -> None:
     with pytest.raises(GuestError, match=r"ide2: '.*/none' can't be opened: No such file"):
-        descriptors.open_one(100, "ide2", Disk("none", {}), Drive(str(tmp_path / "none"), "raw", handed=True))
+        descriptors.open_one(
+            100, "ide2", Disk("none", {}), Drive(str(tmp_path / "none"), "raw", pass_fd=True)
+        )
 
 
 def test_a_file_that_qemu_cannot_access_is_reported_with_its_mode_and_the_remedy() -> None:

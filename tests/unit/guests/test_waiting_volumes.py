@@ -155,4 +155,4 @@ def test_renaming_a_pending_volume_keeps_unreadable_pending_lines() -> None:
         GuestConfig.parse(100, text), {"local:100/vm-100-disk-0.raw": "local:100/vm-100-disk-1.raw"}
     )
     assert after.pending.changes == {"scsi0": "local:100/vm-100-disk-1.raw"}
-    assert after.pending.unread == {"cores": "many"}
+    assert after.pending.ignored == {"cores": "many"}

@@ -135,7 +135,7 @@ class Restores:
             if ha is not None and (request := ha.work(HaRequest("start", vmid, who))) is not None:
                 await request.run(log)
             else:
-                await self._manager.start(vmid, say=log.line)
+                await self._manager.start(vmid, log_line=log.line)
 
     async def _check_target_vmid(self, options: RestoreOptions) -> GuestConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.

@@ -71,7 +71,7 @@ class TestVms:
             await durable.in_thread(intent.write, record)
             try:
                 await create()
-                await self._manager.start(vmid, say=log.line)
+                await self._manager.start(vmid, log_line=log.line)
                 return await wait_for_boot(self._manager, vmid)
             finally:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))

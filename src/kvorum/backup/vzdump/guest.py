@@ -71,11 +71,13 @@ class GuestBackups:
             if stopped:
                 log.line("stopping virtual guest")
                 await hold.set_needs_start(True)
-                await self._manager.shutdown(vmid, timeout=options.stopwait_s, skiplock=True, say=log.line)
+                await self._manager.shutdown(
+                    vmid, timeout=options.stopwait_s, skiplock=True, log_line=log.line
+                )
             log.line(f"creating vzdump archive '{target.name}'")
             await hook.run("pre-restart", *hook_args)
             if stopped:
-                await self._manager.start(vmid, skiplock=True, paused=True, say=log.line)
+                await self._manager.start(vmid, skiplock=True, paused=True, log_line=log.line)
             async with self._points.take(
                 vmid, BACKUP, log, wanted=_is_included, tracker=target.tracker, base=target.base
             ) as point:

@@ -17,18 +17,20 @@ def disc(label: str, files: Mapping[str, str]) -> bytes:
 
     iso = pycdlib.PyCdlib()
     iso.new(interchange_level=3, vol_ident=label, rock_ridge="1.09", joliet=3)
-    made: dict[str, str] = {"": ""}
+    iso_paths: dict[str, str] = {"": ""}
     for number, (path, text) in enumerate(sorted(files.items())):
         *folders, name = path.strip("/").split("/")
-        place = short = ""
+        long_path = short_path = ""
         for folder in folders:
-            place = f"{place}/{folder}"
-            short = f"{short}/{folder[:8].upper()}"
-            if place not in made:
-                made[place] = short
-                iso.add_directory(short, rr_name=folder, joliet_path=place)
+            long_path = f"{long_path}/{folder}"
+            short_path = f"{short_path}/{folder[:8].upper()}"
+            if long_path not in iso_paths:
+                iso_paths[long_path] = short_path
+                iso.add_directory(short_path, rr_name=folder, joliet_path=long_path)
         content = text.encode()
-        iso.add_fp(io.BytesIO(content), len(content), f"{short}/F{number}.;1", rr_name=name, joliet_path=path)
+        iso.add_fp(
+            io.BytesIO(content), len(content), f"{short_path}/F{number}.;1", rr_name=name, joliet_path=path
+        )
     out = io.BytesIO()
     iso.write_fp(out)
     iso.close()

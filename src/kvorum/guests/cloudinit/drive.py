@@ -36,7 +36,11 @@ class CloudInit:
         self._storages = storages
 
     async def allocate(
-        self, vmid: int, storage: str, reserving: OnReserve = ignore_reservation, like: VolumeId | None = None
+        self,
+        vmid: int,
+        storage: str,
+        on_reserve: OnReserve = ignore_reservation,
+        like: VolumeId | None = None,
     ) -> VolumeId:
         """Create the volume for a guest's cloud-init drive, and return its id.
 
@@ -45,20 +49,20 @@ class CloudInit:
         that format.
         """
         kind = self._storages.get(storage)
-        return await self._ensure_volume(vmid, _volume(kind, vmid, like), reserving)
+        return await self._ensure_volume(vmid, _volume(kind, vmid, like), on_reserve)
 
     async def _ensure_volume(
-        self, vmid: int, volume: VolumeId, reserving: OnReserve = ignore_reservation
+        self, vmid: int, volume: VolumeId, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         """Create the volume ``volume`` for a cloud-init drive, unless it already exists."""
         kind = self._storages.of(volume)
         async with asyncio.timeout(_DEADLINE_S):
             await kind.activate()
             if await asyncio.to_thread(os.path.lexists, kind.path(volume)):
-                await durable.in_thread(reserving, volume)
+                await durable.in_thread(on_reserve, volume)
                 return volume
         name = volume.name.rpartition("/")[2]
-        return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, reserving)
+        return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, on_reserve)
 
     async def texts(self, config: GuestConfig) -> dict[str, str]:
         """Returns the content of the drive's files, under the keys ``user``, ``network`` and ``meta``.
@@ -67,9 +71,9 @@ class CloudInit:
         ``vendor`` exists only if a snippet provides it. Raises ``GuestError`` if a snippet can't be read.
         """
         cloud = Cloud.of(config)
-        found = documents.generated(cloud)
-        own = {key: await self._snippet(key, volume) for key, volume in cloud.custom.items()}
-        return {**documents.with_meta(cloud, {**found, **own}), **own}
+        generated = documents.generated(cloud)
+        snippets = {key: await self._snippet(key, volume) for key, volume in cloud.custom.items()}
+        return {**documents.with_meta(cloud, {**generated, **snippets}), **snippets}
 
     async def write(self, config: GuestConfig, key: str) -> None:
         """Write the current settings to the cloud-init drive. Raises ``GuestError`` or ``StorageError``."""
@@ -104,8 +108,8 @@ class CloudInit:
             async with asyncio.timeout(_DEADLINE_S):
                 return await kind.access(_read, kind.path(volume))
         except (OSError, ValueError, TimeoutError, StorageError) as error:
-            why = getattr(error, "strerror", None) or str(error) or "its storage does not answer"
-            raise GuestError(f"cicustom: {key}={volume} can't be read: {why}") from error
+            reason = getattr(error, "strerror", None) or str(error) or "its storage does not answer"
+            raise GuestError(f"cicustom: {key}={volume} can't be read: {reason}") from error
 
 
 def drive_of(config: GuestConfig) -> str | None:
@@ -138,28 +142,28 @@ def pending_rows(config: GuestConfig) -> list[Row]:
 
     Passwords are masked.
     """
-    now, then = written_settings(config), current_settings(config)
+    written, current = written_settings(config), current_settings(config)
     rows: list[Row] = []
-    for key in sorted(now.keys() | then.keys()):
+    for key in sorted(written.keys() | current.keys()):
         row: Row = {"key": key}
-        if key in now:
-            row["value"] = _shown(key, now[key])
-        if key in then and then[key] != now.get(key):
-            row["pending"] = _shown(key, then[key])
-        if key not in then:
+        if key in written:
+            row["value"] = _masked(key, written[key])
+        if key in current and current[key] != written.get(key):
+            row["pending"] = _masked(key, current[key])
+        if key not in current:
             row["delete"] = 1
         rows.append(row)
     return rows
 
 
-def _shown(key: str, value: str) -> str:
+def _masked(key: str, value: str) -> str:
     return MASK if key == "cipassword" else value
 
 
 def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
     """Returns the volume id for a cloud-init drive. On file storages, the name has a file extension."""
-    wanted = [f"{vmid}/vm-{vmid}-cloudinit.{like.name.rpartition('.')[2]}"] if like is not None else []
-    for name in (*wanted, f"{vmid}/vm-{vmid}-cloudinit.raw", f"vm-{vmid}-cloudinit"):
+    preferred = [f"{vmid}/vm-{vmid}-cloudinit.{like.name.rpartition('.')[2]}"] if like is not None else []
+    for name in (*preferred, f"{vmid}/vm-{vmid}-cloudinit.raw", f"vm-{vmid}-cloudinit"):
         volume = VolumeId(kind.id, name)
         try:
             kind.path(volume)
@@ -201,12 +205,12 @@ async def _replace(path: Path, format: str, image: bytes) -> None:
     if format == "raw":
         await asyncio.to_thread(durable.write, path, image)
         return
-    draft = path.with_name(path.name + durable.TEMP_SUFFIX)
+    temp = path.with_name(path.name + durable.TEMP_SUFFIX)
     with tempfile.NamedTemporaryFile() as raw:
         await asyncio.to_thread(Path(raw.name).write_bytes, image)
-        await convert(Path(raw.name), "raw", ("-O", format, str(draft)))
-    await asyncio.to_thread(make_durable, draft)
-    await asyncio.to_thread(draft.replace, path)
+        await convert(Path(raw.name), "raw", ("-O", format, str(temp)))
+    await asyncio.to_thread(make_durable, temp)
+    await asyncio.to_thread(temp.replace, path)
     await asyncio.to_thread(durable.sync_folder, path.parent)
 
 

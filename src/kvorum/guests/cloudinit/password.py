@@ -36,7 +36,7 @@ def hashed(password: str) -> str:
     library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p
     library.crypt_gensalt.argtypes = [ctypes.c_char_p, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_int]
     library.crypt.argtypes = [ctypes.c_char_p, ctypes.c_char_p]
-    made = library.crypt(phrase, library.crypt_gensalt(_PREFIX, 0, None, 0))
-    if not made or made.startswith(b"*"):
+    result = library.crypt(phrase, library.crypt_gensalt(_PREFIX, 0, None, 0))
+    if not result or result.startswith(b"*"):
         raise KvorumError("cipassword: the password can't be hashed")
-    return bytes(made).decode()
+    return bytes(result).decode()

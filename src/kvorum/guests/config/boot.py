@@ -27,8 +27,8 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
     new = next(iter(_disks(after)), None)
     if new is None or "boot" in changes:
         return {}, ""
-    if present := _disks(before):
-        return _keep_boot_disk(after, present[0], new)
+    if old_disks := _disks(before):
+        return _keep_boot_disk(after, old_disks[0], new)
     if "boot" not in before.settings:
         return {}, ""
     order = boot_order(before.settings["boot"])
@@ -36,25 +36,25 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
         return {}, ""
     drives = [name for name in order if name in before.disks]
     cards = [name for name in order if name in before.nics]
-    wanted = f"order={';'.join([new, *order])}"
+    setting = f"order={';'.join([new, *order])}"
     if [*order] != drives + cards:
-        return {}, f"boot order '{';'.join(order)}' is unchanged; to boot from {new}, set boot to '{wanted}'"
-    return {"boot": wanted}, f"boot order: {new} is now first, because it is the first disk"
+        return {}, f"boot order '{';'.join(order)}' is unchanged; to boot from {new}, set boot to '{setting}'"
+    return {"boot": setting}, f"boot order: {new} is now first, because it is the first disk"
 
 
-def _keep_boot_disk(after: GuestConfig, present: str, new: str) -> tuple[dict[str, str], str]:
+def _keep_boot_disk(after: GuestConfig, old: str, new: str) -> tuple[dict[str, str], str]:
     """Returns a ``boot`` setting that keeps the guest booting from its old disk, and a line for the log.
 
-    ``after`` is the configuration after disks were added. ``present`` is the key of the old boot disk.
+    ``after`` is the configuration after disks were added. ``old`` is the key of the old boot disk.
     ``new`` is the key of the disk that now sorts first, and would therefore become the boot disk.
 
-    The setting and the log line are empty if ``new`` equals ``present``, or if the guest already has ``boot``
+    The setting and the log line are empty if ``new`` equals ``old``, or if the guest already has ``boot``
     or ``bootdisk``.
     """
-    if "boot" in after.settings or "bootdisk" in after.settings or new == present:
+    if "boot" in after.settings or "bootdisk" in after.settings or new == old:
         return {}, ""
-    order = [present if name == new else name for name in after.boot_devices]
-    return {"boot": f"order={';'.join(order)}"}, f"boot order: {present} stays first"
+    order = [old if name == new else name for name in after.boot_devices]
+    return {"boot": f"order={';'.join(order)}"}, f"boot order: {old} stays first"
 
 
 def _disks(config: GuestConfig) -> list[str]:

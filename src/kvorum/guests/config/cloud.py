@@ -38,11 +38,11 @@ class IpConfig:
         for key, version, words in (("ip", 4, ("dhcp",)), ("ip6", 6, ("dhcp", "auto"))):
             gateway = {"ip": "gw", "ip6": "gw6"}[key]
             if key in parts and parts[key] not in words:
-                _interface(key, parts[key], version)
+                _check_interface(key, parts[key], version)
             elif gateway in parts:
                 raise ValueError(f"{gateway}={parts[gateway]} needs a static address in {key}")
             if gateway in parts:
-                _address(gateway, parts[gateway], version)
+                _check_address(gateway, parts[gateway], version)
         return cls(parts.get("ip", ""), parts.get("gw", ""), parts.get("ip6", ""), parts.get("gw6", ""))
 
 
@@ -56,9 +56,9 @@ def ssh_keys(text: str) -> tuple[str, ...]:
     lines = tuple(line.strip() for line in unquote(text).splitlines() if line.strip())
     for line in lines:
         if not line.startswith("#") and not _KEY.fullmatch(line):
-            shown = line if len(line) <= 40 else line[:37] + "..."
+            excerpt = line if len(line) <= 40 else line[:37] + "..."
             raise ValueError(
-                f"'{shown}' is not a public SSH key; write one key per line, such as ssh-ed25519 AAAA..."
+                f"'{excerpt}' is not a public SSH key; write one key per line, such as ssh-ed25519 AAAA..."
             )
     return tuple(line for line in lines if not line.startswith("#"))
 
@@ -70,11 +70,11 @@ def custom(text: str) -> dict[str, VolumeId]:
     """
     parts = property_string.parse(text)
     check_known_keys(parts, "cicustom", CUSTOM)
-    found = {key: VolumeId.parse(value) for key, value in parts.items()}
-    for key, volume in found.items():
+    volumes = {key: VolumeId.parse(value) for key, value in parts.items()}
+    for key, volume in volumes.items():
         if not volume.name.startswith("snippets/"):
             raise ValueError(f"{key}={volume} is not a snippet; write STORAGE:snippets/NAME")
-    return found
+    return volumes
 
 
 def words(text: str) -> list[str]:
@@ -85,7 +85,7 @@ def words(text: str) -> list[str]:
 def check_nameservers(text: str) -> None:
     """Raise ``ValueError`` unless every entry of a ``nameserver`` list is an IP address."""
     for word in words(text):
-        _address("nameserver", word, None)
+        _check_address("nameserver", word, None)
 
 
 def check_search_domains(text: str) -> None:
@@ -95,20 +95,20 @@ def check_search_domains(text: str) -> None:
             raise ValueError(f"'{word}' is not a domain")
 
 
-def _interface(key: str, text: str, version: int) -> None:
+def _check_interface(key: str, text: str, version: int) -> None:
     try:
-        found = ipaddress.ip_interface(text)
+        address = ipaddress.ip_interface(text)
     except ValueError:
-        found = None
-    if found is None or found.version != version or "/" not in text:
+        address = None
+    if address is None or address.version != version or "/" not in text:
         example = "192.0.2.7/24" if version == 4 else "2001:db8::7/64"
         raise ValueError(f"{key}={text} is not an address with a prefix length, such as {example}")
 
 
-def _address(key: str, text: str, version: int | None) -> None:
+def _check_address(key: str, text: str, version: int | None) -> None:
     try:
-        found = ipaddress.ip_address(text)
+        address = ipaddress.ip_address(text)
     except ValueError:
         raise ValueError(f"{key}={text} is not an IP address") from None
-    if version is not None and found.version != version:
+    if version is not None and address.version != version:
         raise ValueError(f"{key}={text} is not an IPv{version} address")

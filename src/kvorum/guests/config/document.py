@@ -25,7 +25,7 @@ from kvorum.core import plain_text
 from kvorum.guests.errors import GuestConfigError
 
 _LINE = re.compile(r"[^\n]*\n|[^\n]+")
-_OLD_LINE = re.compile(r"[^\r]*\r|[^\r]+")
+_CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")
 _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*")
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
@@ -54,11 +54,11 @@ class Part:
     @cached_property
     def entries(self) -> tuple[tuple[int, str, str], ...]:
         """The line number (from 1), key and value of each ``key: value`` line. A value may be empty."""
-        found = []
+        entries = []
         for number, line in enumerate(self.lines, start=self.first + 1):
             if entry := _entry(line):
-                found.append((number, *entry))
-        return tuple(found)
+                entries.append((number, *entry))
+        return tuple(entries)
 
     @cached_property
     def settings(self) -> Mapping[str, Setting]:
@@ -98,7 +98,7 @@ class Document:
     def parse(cls, text: str, file: str = "") -> Document:
         """Create a document from a file's text. Never raises."""
         mark, rest = plain_text.split_bom(text)
-        line = _OLD_LINE if "\r" in rest and "\n" not in rest else _LINE
+        line = _CR_LINE if "\r" in rest and "\n" not in rest else _LINE
         return cls(tuple(line.findall(rest)), file, mark)
 
     def render(self) -> str:
@@ -121,7 +121,7 @@ class Document:
 
     def settings(self, section: str = "") -> dict[str, Setting]:
         """Returns the settings of the main part, or of a section, in the file's order."""
-        return {key: each for part in self._named(section) for key, each in part.settings.items()}
+        return {key: setting for part in self._parts_named(section) for key, setting in part.settings.items()}
 
     @property
     def sections(self) -> tuple[str, ...]:
@@ -135,7 +135,7 @@ class Document:
 
     def section_description(self, section: str) -> str:
         """Returns the notes of a section."""
-        return "".join(part.notes for part in self._named(section))
+        return "".join(part.notes for part in self._parts_named(section))
 
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> Document:
         """Set and delete settings of the main part. The key ``description`` changes the guest's notes."""
@@ -158,45 +158,47 @@ class Document:
         A missing section is added. The order of the sections is ``[PENDING]``, then ``[special:…]``, then the
         snapshots by name.
         """
-        present = self._named(name)
+        parts = self._parts_named(name)
         if not settings and not description:
             return self._without(name)
-        if not present:
+        if not parts:
             return self._with_new_section(name, settings, description)
-        if len(present) > 1:
+        if len(parts) > 1:
             return self._without(name)._with_new_section(name, settings, description)
-        lines = list(present[0].lines)
-        if present[0].notes != description and present[0].notes != f"{description}\n":
+        lines = list(parts[0].lines)
+        if parts[0].notes != description and parts[0].notes != f"{description}\n":
             lines = self._with_notes(lines, description, 1)
         lines = [line for line in lines if (key := _key(line)) is None or key in settings]
-        place = max((index + 1 for index, line in enumerate(lines) if _note(line) is not None), default=1)
+        position = max((index + 1 for index, line in enumerate(lines) if _note(line) is not None), default=1)
         for key, value in settings.items():
             if not self._set(lines, key, value):
-                self._insert(lines, place, f"{key}: {value}")
-            place = 1 + max(index for index, line in enumerate(lines) if _key(line) == key)
-        first = present[0].first
-        return replace(
-            self, lines=(*self.lines[:first], *lines, *self.lines[first + len(present[0].lines) :])
-        )
+                self._insert(lines, position, f"{key}: {value}")
+            position = 1 + max(index for index, line in enumerate(lines) if _key(line) == key)
+        first = parts[0].first
+        return replace(self, lines=(*self.lines[:first], *lines, *self.lines[first + len(parts[0].lines) :]))
 
     @cached_property
     def _by_name(self) -> Mapping[str, list[Part]]:
-        found: dict[str, list[Part]] = {}
+        by_name: dict[str, list[Part]] = {}
         for part in self.parts:
-            found.setdefault(part.name, []).append(part)
-        return found
+            by_name.setdefault(part.name, []).append(part)
+        return by_name
 
-    def _named(self, section: str) -> Sequence[Part]:
+    def _parts_named(self, section: str) -> Sequence[Part]:
         return self._by_name.get(section, ())
 
     def _with_new_section(self, name: str, settings: Mapping[str, str], description: str) -> Document:
         lines = list(self.lines)
-        later = [part.first for part in self.parts[1:] if _rank(part.name) > _rank(name)]
-        place = later[0] if later else len(lines)
-        text = [f"[{name}]", *_comment(description), *(_setting(key, each) for key, each in settings.items())]
-        text = [*text, ""] if later else ["", *text] if lines else text
+        later_sections = [part.first for part in self.parts[1:] if _rank(part.name) > _rank(name)]
+        position = later_sections[0] if later_sections else len(lines)
+        text = [
+            f"[{name}]",
+            *_comment(description),
+            *(_setting(key, value) for key, value in settings.items()),
+        ]
+        text = [*text, ""] if later_sections else ["", *text] if lines else text
         for offset, line in enumerate(text):
-            self._insert(lines, place + offset, line)
+            self._insert(lines, position + offset, line)
         return replace(self, lines=tuple(lines))
 
     def _without(self, name: str) -> Document:
@@ -208,34 +210,34 @@ class Document:
                 del lines[-1]  # the blank line that was inserted before the section
         return replace(self, lines=tuple(lines))
 
-    def _with_notes(self, lines: Sequence[str], text: str, place: int) -> list[str]:
+    def _with_notes(self, lines: Sequence[str], text: str, position: int) -> list[str]:
         rest = [line for line in lines if _note(line) is None]
         for offset, line in enumerate(_comment(text)):
-            self._insert(rest, place + offset, line)
+            self._insert(rest, position + offset, line)
         return rest
 
     def _set(self, lines: list[str], key: str, value: str) -> bool:
         """Update a key's existing line if its value differs. Returns false if the key has no line."""
         text = _setting(key, value)
-        places = [index for index, line in enumerate(lines) if _key(line) == key]
-        if not places:
+        positions = [index for index, line in enumerate(lines) if _key(line) == key]
+        if not positions:
             return False
-        entry = _entry(lines[places[-1]])
+        entry = _entry(lines[positions[-1]])
         if entry is None or entry[1] != value:
-            lines[places[-1]] = text + _end(lines[places[-1]])
-        for index in reversed(places[:-1]):
+            lines[positions[-1]] = text + _line_end(lines[positions[-1]])
+        for index in reversed(positions[:-1]):
             del lines[index]
         return True
 
-    def _insert(self, lines: list[str], place: int, text: str) -> None:
+    def _insert(self, lines: list[str], position: int, text: str) -> None:
         """Insert a line, using the same line end as the file.
 
         If the previous line has no line end, add one.
         """
-        end = next((found for line in self.lines[:1] if (found := _end(line))), "\n")
-        if place and not lines[place - 1].endswith(end[-1]):
-            lines[place - 1] = lines[place - 1].rstrip("\r") + end
-        lines.insert(place, text + end)
+        end = next((line_end for line in self.lines[:1] if (line_end := _line_end(line))), "\n")
+        if position and not lines[position - 1].endswith(end[-1]):
+            lines[position - 1] = lines[position - 1].rstrip("\r") + end
+        lines.insert(position, text + end)
 
 
 def _entry(line: str) -> tuple[str, str] | None:
@@ -253,7 +255,7 @@ def _key(line: str) -> str | None:
 def _note(line: str) -> str | None:
     """Returns the text after the ``#`` of a comment line, or ``None`` for any other line."""
     before, sign, text = line.partition("#")
-    return text[: len(text) - len(_end(text))] if sign and not plain_text.stripped(before) else None
+    return text[: len(text) - len(_line_end(text))] if sign and not plain_text.stripped(before) else None
 
 
 def _title(line: str) -> str | None:
@@ -262,7 +264,7 @@ def _title(line: str) -> str | None:
     return plain_text.stripped(match[1]) or "?" if match else None
 
 
-def _end(line: str) -> str:
+def _line_end(line: str) -> str:
     """Returns the newline and carriage return characters at the end of a line; empty if there are none."""
     return line[len(line.rstrip("\r\n")) :] if line.endswith(("\n", "\r")) else ""
 

@@ -21,7 +21,7 @@ In ``base-100-disk-0/vm-101-disk-0``, it matches ``base-100-disk-0/``.
 _FOLDER = re.compile(r"(\d+)/[^/]+")
 _FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
 
-_NO_DISKS = {
+_NON_DISK_CONTENT = {
     "iso": "an ISO image; add media=cdrom to use it as a CD",
     "import": "an image to import; write STORAGE:0,import-from=VOLUME to create a disk with its content",
     "backup": "a backup, not a disk; choose a disk image",
@@ -38,12 +38,12 @@ def is_disk_key(key: str) -> bool:
 
 def parse_drives(settings: Mapping[str, str]) -> dict[str, Disk]:
     """Parses the drives among ``settings`` and returns them sorted by key. Skips those that don't parse."""
-    found = {}
+    drives = {}
     for key, value in sorted(settings.items()):
         if is_disk_key(key):
             with contextlib.suppress(ValueError):
-                found[key] = Disk.parse(value)
-    return found
+                drives[key] = Disk.parse(value)
+    return drives
 
 
 def is_cloudinit(disk: Disk) -> bool:
@@ -85,7 +85,7 @@ def base_owner(volume: VolumeId) -> int | None:
 def content(volume: VolumeId) -> str:
     """Returns a volume's content type, judging by the volume's name: ``images``, ``iso``, ``backup``, …"""
     folder, slash, _ = volume.name.partition("/")
-    return folder if slash and folder in _NO_DISKS else "images"
+    return folder if slash and folder in _NON_DISK_CONTENT else "images"
 
 
 def content_type_error(disk: Disk) -> str:
@@ -98,7 +98,7 @@ def content_type_error(disk: Disk) -> str:
     kind = content(volume) if volume is not None else "images"
     if kind == "images" or (kind == "iso" and disk.is_cdrom):
         return ""
-    return f"'{volume}' is {_NO_DISKS[kind]}"
+    return f"'{volume}' is {_NON_DISK_CONTENT[kind]}"
 
 
 def is_foreign(vmid: int, disk: Disk) -> bool:
@@ -107,8 +107,8 @@ def is_foreign(vmid: int, disk: Disk) -> bool:
     A foreign volume is not moved, renamed or removed with this guest. CDs are never foreign, because guests
     share them. Cloud-init drives are never foreign, because each guest gets a new one.
     """
-    disc = disk.is_cdrom or is_cloudinit(disk)
-    return disk.volume is not None and not disc and owner(disk.volume) != vmid
+    is_cd = disk.is_cdrom or is_cloudinit(disk)
+    return disk.volume is not None and not is_cd and owner(disk.volume) != vmid
 
 
 def is_own(vmid: int, volume: VolumeId) -> bool:
@@ -132,30 +132,31 @@ def owned(vmid: int, disk: Disk) -> VolumeId | None:
 
 
 def kept_volumes(
-    settings: Mapping[str, str], delete: Iterable[str], made: Mapping[str, str], taken: Iterable[str] = ()
+    settings: Mapping[str, str], delete: Iterable[str], changes: Mapping[str, str], taken: Iterable[str] = ()
 ) -> dict[str, str]:
     """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
 
-    ``settings`` are the current settings, ``delete`` contains the keys to remove, and ``made`` contains the
-    new values. ``taken`` lists further keys that are not free, such as ``unused0`` if the file has an invalid
-    line with that key.
+    ``settings`` are the current settings, ``delete`` contains the keys to remove, and ``changes`` contains
+    the new values. ``taken`` lists further keys that are not free, such as ``unused0`` if the file has an
+    invalid line with that key.
     """
-    kept: dict[str, str] = {}
-    used = {*settings, *made, *taken}
-    attached, going = _attached(made), frozenset(delete)
+    unused: dict[str, str] = {}
+    used = {*settings, *changes, *taken}
+    attached, deleted = _attached(changes), frozenset(delete)
     for key, disk in _drives(settings).items():
-        gone = key in going or (key in made and Disk.parse(made[key]).file != disk.file)
-        if gone and disk.volume is not None and not disk.is_cdrom and disk.file not in attached:
-            kept[free_key("unused", {*used, *kept})] = disk.file
-    return kept
+        detached = key in deleted or (key in changes and Disk.parse(changes[key]).file != disk.file)
+        if detached and disk.volume is not None and not disk.is_cdrom and disk.file not in attached:
+            unused[free_key("unused", {*used, *unused})] = disk.file
+    return unused
 
 
-def reattached_unused_keys(settings: Mapping[str, str], made: Mapping[str, str]) -> frozenset[str]:
+def reattached_unused_keys(settings: Mapping[str, str], changes: Mapping[str, str]) -> frozenset[str]:
     """Returns the keys of the ``unusedN`` entries whose volumes a change attaches as drives again.
 
-    ``settings`` are the current settings, and ``made`` contains the changed settings with their new values.
+    ``settings`` are the current settings, and ``changes`` contains the changed settings with their new
+    values.
     """
-    attached = _attached(made)
+    attached = _attached(changes)
     unused = {key: Disk.parse(value) for key, value in settings.items() if key.startswith("unused")}
     return frozenset(key for key, disk in unused.items() if disk.file in attached)
 
@@ -176,5 +177,5 @@ def _drives(settings: Mapping[str, str]) -> dict[str, Disk]:
     return {key: Disk.parse(value) for key, value in settings.items() if is_disk_key(key)}
 
 
-def _attached(made: Mapping[str, str]) -> set[str]:
-    return {disk.file for disk in _drives(made).values()}
+def _attached(changes: Mapping[str, str]) -> set[str]:
+    return {disk.file for disk in _drives(changes).values()}

@@ -18,12 +18,12 @@ _SET = re.compile(r"\d+(?:-\d+)?")
 _MAX_CPU = 8191
 
 
-def check_known_keys(parts: Mapping[str, str], what: str, names: Iterable[str]) -> None:
-    """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``. ``what`` names the setting."""
+def check_known_keys(parts: Mapping[str, str], setting: str, names: Iterable[str]) -> None:
+    """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``. ``setting`` names the setting."""
     allowed = tuple(names)
     for key in parts:
         if key not in allowed:
-            raise ValueError(f"'{key}' is not an option of {what}; known: {', '.join(allowed)}")
+            raise ValueError(f"'{key}' is not an option of {setting}; known: {', '.join(allowed)}")
 
 
 def one_of(parts: Mapping[str, str], key: str, default: str, words: tuple[str, ...]) -> str:
@@ -44,7 +44,7 @@ def whole_number(parts: Mapping[str, str], key: str, low: int) -> int | None:
 
 def numbers(text: str, separator: str = ",") -> frozenset[int]:
     """Parses a list of numbers and ranges, such as ``0-3,7``, into a set. Raises ``ValueError``."""
-    found: set[int] = set()
+    result: set[int] = set()
     for word in filter(None, map(stripped, text.split(separator))):
         if not _SET.fullmatch(word):
             raise ValueError(f"'{word}' in '{text}' is neither a number nor a range such as 0-3")
@@ -54,8 +54,8 @@ def numbers(text: str, separator: str = ",") -> frozenset[int]:
             raise ValueError(
                 f"'{word}' in '{text}' is not a range; write the smaller number first, and {_MAX_CPU} at most"
             )
-        found.update(range(low, high + 1))
-    return frozenset(found)
+        result.update(range(low, high + 1))
+    return frozenset(result)
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,6 +263,6 @@ def hotplug(text: str) -> frozenset[str]:
     if text in ("0", "1"):
         return frozenset({"network", "disk", "usb"}) if text == "1" else frozenset()
     words = frozenset(filter(None, map(stripped, text.replace(";", ",").split(","))))
-    if wrong := sorted(words - set(HOTPLUG)):
-        raise ValueError(f"'{wrong[0]}' can't be hotplugged; choose from {', '.join(HOTPLUG)}")
+    if unknown := sorted(words - set(HOTPLUG)):
+        raise ValueError(f"'{unknown[0]}' can't be hotplugged; choose from {', '.join(HOTPLUG)}")
     return words

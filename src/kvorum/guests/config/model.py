@@ -51,7 +51,7 @@ class GuestConfig:
     vmid: int
     document: Document
     settings: Mapping[str, str]
-    unread: Mapping[str, str] = field(default_factory=dict)
+    ignored: Mapping[str, str] = field(default_factory=dict)
     """The invalid settings of the main part, with their original values. They have no effect."""
     faults: tuple[Fault, ...] = ()
     """The errors that were found in the main part of the file and in the pending changes."""
@@ -65,13 +65,13 @@ class GuestConfig:
 
     @classmethod
     def _of(cls, vmid: int, document: Document, version: int | None) -> GuestConfig:
-        main, waiting = reading.read(document), reading.read(document, SECTION)
-        later = (
-            replace(each, essential=False)  # a pending change is not in effect yet
-            for each in waiting.faults
-            if each.key != "delete"
+        main, pending = reading.read(document), reading.read(document, SECTION)
+        pending_faults = (
+            replace(fault, essential=False)  # a pending change is not in effect yet
+            for fault in pending.faults
+            if fault.key != "delete"
         )
-        return cls(vmid, document, main.settings, main.unread, (*main.faults, *later), version)
+        return cls(vmid, document, main.settings, main.ignored, (*main.faults, *pending_faults), version)
 
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> GuestConfig:
         """Returns a copy with ``changes`` set and the keys in ``delete`` removed. Other lines are kept.
@@ -113,9 +113,9 @@ class GuestConfig:
         The drives whose keys are in ``destroy`` get no ``unused`` entry.
         """
         foreign = {key for key, disk in self.disks.items() if is_foreign(self.vmid, disk)}
-        own = {key: value for key, value in self.settings.items() if key not in foreign}
-        kept = kept_volumes(own, delete - destroy, changes, self.unread)
-        return self.edit({**changes, **kept}, delete | reattached_unused_keys(self.settings, changes))
+        own_settings = {key: value for key, value in self.settings.items() if key not in foreign}
+        unused = kept_volumes(own_settings, delete - destroy, changes, self.ignored)
+        return self.edit({**changes, **unused}, delete | reattached_unused_keys(self.settings, changes))
 
     def with_unused(self, disk: Disk) -> GuestConfig:
         """Add a drive's volume as ``unused``."""
@@ -127,7 +127,7 @@ class GuestConfig:
 
         A key with an invalid value counts as taken, because that value may still name a volume.
         """
-        return free_key("unused", {*self.settings, *self.unread})
+        return free_key("unused", {*self.settings, *self.ignored})
 
     def applied(self) -> GuestConfig:
         """Returns the configuration with its pending changes applied.
@@ -180,8 +180,8 @@ class GuestConfig:
     @property
     def cpus(self) -> int:
         """The number of active virtual CPUs: ``vcpus``, or sockets × cores if ``vcpus`` is 0 or not set."""
-        most = self.cores * self.sockets
-        return min(self.number("vcpus", 0) or most, most)
+        maximum = self.cores * self.sockets
+        return min(self.number("vcpus", 0) or maximum, maximum)
 
     @property
     def lock(self) -> str | None:
@@ -216,8 +216,8 @@ class GuestConfig:
     @property
     def disks(self) -> dict[str, Disk]:
         """All drives by key, sorted by bus and number. Includes CD drives, ``efidisk0`` and ``tpmstate0``."""
-        found = {key: Disk.parse(value) for key, value in self.settings.items() if is_disk_key(key)}
-        return dict(sorted(found.items(), key=lambda item: _numbered(item[0])))
+        by_key = {key: Disk.parse(value) for key, value in self.settings.items() if is_disk_key(key)}
+        return dict(sorted(by_key.items(), key=lambda item: _sort_key(item[0])))
 
     @property
     def bus_disks(self) -> dict[str, Disk]:
@@ -232,8 +232,8 @@ class GuestConfig:
     @property
     def nics(self) -> dict[str, Nic]:
         """All network cards by key (``net0``), sorted."""
-        found = {key: Nic.parse(value) for key, value in self.settings.items() if _NET_KEY.fullmatch(key)}
-        return dict(sorted(found.items(), key=lambda item: _numbered(item[0])))
+        by_key = {key: Nic.parse(value) for key, value in self.settings.items() if _NET_KEY.fullmatch(key)}
+        return dict(sorted(by_key.items(), key=lambda item: _sort_key(item[0])))
 
     @property
     def serials(self) -> dict[str, str]:
@@ -341,7 +341,7 @@ class GuestConfig:
         return (disks[names[0]].size_bytes or 0) if names else 0
 
 
-def _numbered(key: str) -> tuple[str, int]:
+def _sort_key(key: str) -> tuple[str, int]:
     match = re.fullmatch(r"([a-z]+)(\d+)", key)
     assert match
     return match[1], int(match[2])

@@ -30,7 +30,8 @@ class Option:
 
     check: Check
     allowed: str
-    spell: Callable[[str], str] = str
+    """The description of the valid values, for error messages."""
+    normalize: Callable[[str], str] = str
     show: Callable[[str], object] = str
     type: str = "string"
     """The type of the value in the API's schema."""
@@ -38,14 +39,14 @@ class Option:
 
 def option(key: str) -> Option:
     """Returns the definition of the setting ``key``. Raises ``ValueError`` if there is no such setting."""
-    if found := _OPTIONS.get(key):
-        return found
+    if definition := _OPTIONS.get(key):
+        return definition
     match = re.fullmatch(r"([a-z]+)(\d+)", key)
     if match and (family := _FAMILIES.get(match[1])):
-        limit, found = family
+        limit, definition = family
         number = match[2]
         if number == str(int(number)) and int(number) < limit:
-            return found
+            return definition
         raise ValueError(f"'{key}' is out of range: {match[1]}0 to {match[1]}{limit - 1} are allowed")
     if key != key.lower() and _exists(key.lower()):
         raise ValueError(f"unknown setting '{key}'; write it in lowercase: '{key.lower()}'")
@@ -62,13 +63,13 @@ def _exists(key: str) -> bool:
 
 def check(key: str, value: str) -> None:
     """Validate a setting. Raises ``ValueError``, whose message says what is wrong and what is allowed."""
-    found = option(key)
+    definition = option(key)
     try:
-        found.check(value)
+        definition.check(value)
     except ValueError as error:
         hint = "; write comments on their own line" if " #" in value else ""
-        sentence = plain_text.visible(f"key '{key}': {error}")
-        raise ValueError(f"{sentence}; allowed: {found.allowed}{hint}") from None
+        message = plain_text.visible(f"key '{key}': {error}")
+        raise ValueError(f"{message}; allowed: {definition.allowed}{hint}") from None
 
 
 def normalize(key: str, value: str) -> str:
@@ -79,12 +80,12 @@ def normalize(key: str, value: str) -> str:
     """
     if key != "description":
         value = plain_text.stripped(value)
-    spell = option(key).spell
-    made_of_parts = spell in (properties, drive)
-    if not value or (value[-1] in ",=" and made_of_parts and not any(property_string.parts(value))):
+    normalizer = option(key).normalize
+    has_properties = normalizer in (properties, drive)
+    if not value or (value[-1] in ",=" and has_properties and not any(property_string.parts(value))):
         return ""
     check(key, value)
-    return spell(value)
+    return normalizer(value)
 
 
 def shown(key: str, value: str) -> object:
@@ -99,18 +100,18 @@ def integer(low: int, high: int | None = None) -> Option:
     """Returns an ``Option`` that accepts a whole number from ``low`` to ``high``."""
     allowed = f"a whole number from {low} to {high}" if high is not None else f"a whole number, {low} or more"
 
-    def run(text: str) -> int:
+    def validate(text: str) -> int:
         if not re.fullmatch(r"-?\d+", text) or int(text) < low or (high is not None and int(text) > high):
             raise ValueError(f"'{text}' is not {allowed}")
         return int(text)
 
-    return Option(run, allowed, lambda text: str(int(text)), int, "integer")
+    return Option(validate, allowed, lambda text: str(int(text)), int, "integer")
 
 
 def number(low: float, high: float) -> Option:
     """Returns an ``Option`` that accepts a decimal number from ``low`` to ``high``."""
 
-    def run(text: str) -> float:
+    def validate(text: str) -> float:
         if not re.fullmatch(r"\d+(\.\d+)?", text) or not low <= float(text) <= high:
             raise ValueError(f"'{text}' is not a number from {low:g} to {high:g}")
         return float(text)
@@ -118,41 +119,41 @@ def number(low: float, high: float) -> Option:
     def show(text: str) -> float:
         return int(float(text)) if float(text).is_integer() else float(text)
 
-    return Option(run, f"a number from {low:g} to {high:g}", show=show, type="number")
+    return Option(validate, f"a number from {low:g} to {high:g}", show=show, type="number")
 
 
 def choice(*words: str) -> Option:
     """Returns an ``Option`` that accepts one of ``words``."""
 
-    def run(text: str) -> str:
+    def validate(text: str) -> str:
         if text not in words:
             raise ValueError(f"'{text}' is unknown")
         return text
 
-    return Option(run, ", ".join(words))
+    return Option(validate, ", ".join(words))
 
 
 def pattern(expression: str, allowed: str) -> Option:
     """Returns an ``Option`` that accepts any text that matches a regular expression."""
     compiled = re.compile(expression)
 
-    def run(text: str) -> str:
+    def validate(text: str) -> str:
         if not compiled.fullmatch(text):
             raise ValueError(f"'{text}' is not valid")
         return text
 
-    return Option(run, allowed)
+    return Option(validate, allowed)
 
 
 def properties(text: str) -> str:
     """Normalize a property string: drop empty parts, and write booleans as 1 and 0."""
-    found = []
+    parts = []
     for key, value in property_string.parts(text):
         if key in _FLAGS:
             with contextlib.suppress(ValueError):
                 value = str(int(property_string.boolean(value)))
-        found.append(f"{key}={value}" if key else value)
-    return ",".join(found)
+        parts.append(f"{key}={value}" if key else value)
+    return ",".join(parts)
 
 
 def drive(text: str) -> str:
@@ -168,23 +169,23 @@ def property_option(check: Check, allowed: str) -> Option:
     return Option(check, allowed, properties)
 
 
-def list_normalizer(separator: str, *, once: bool = False) -> Callable[[str], str]:
+def list_normalizer(separator: str, *, unique: bool = False) -> Callable[[str], str]:
     """Returns a function that normalizes a list of words, so that they are separated by ``separator``.
 
-    With ``once``, the function also sorts the words and removes duplicates.
+    With ``unique``, the function also sorts the words and removes duplicates.
     """
 
-    def run(text: str) -> str:
+    def normalize_list(text: str) -> str:
         words = cloud.words(text)
-        return separator.join(sorted(set(words)) if once else words)
+        return separator.join(sorted(set(words)) if unique else words)
 
-    return run
+    return normalize_list
 
 
 def _examples(key: str) -> str:
     names = (*_OPTIONS, *(f"{family}0" for family in _FAMILIES))
-    near = difflib.get_close_matches(key, names, 6, 0.5)
-    return ", ".join(near or ["name", "memory", "cores", "scsi0", "net0", "boot"])
+    similar = difflib.get_close_matches(key, names, 6, 0.5)
+    return ", ".join(similar or ["name", "memory", "cores", "scsi0", "net0", "boot"])
 
 
 _FLAGS = frozenset({
@@ -308,7 +309,8 @@ _OPTIONS: dict[str, Option] = {
     ),
     "startup": property_option(hardware.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),
     "tags": Option(
-        _check_tags, "tags of letters, digits and _ . + -, separated by ';'", list_normalizer(";", once=True)
+        _check_tags, "tags of letters, digits and _ . + -, separated by ';'",
+        list_normalizer(";", unique=True),
     ),
     "tpmstate0": Option(
         lambda text: devices.state_disk("tpmstate0", text), "STORAGE:1 or STORAGE:VOLUME, then version=v2.0",

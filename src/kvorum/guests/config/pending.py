@@ -29,7 +29,7 @@ class Pending:
     changes: Mapping[str, str] = field(default_factory=dict)
     delete: Mapping[str, bool] = field(default_factory=dict)
     """Maps the key of each setting to be deleted to whether its volume is to be destroyed too."""
-    unread: Mapping[str, str] = field(default_factory=dict)
+    ignored: Mapping[str, str] = field(default_factory=dict)
     """Pending changes that are invalid. They have no effect, and stay until they are replaced or reverted."""
 
     def __bool__(self) -> bool:
@@ -43,15 +43,15 @@ class Pending:
     @classmethod
     def of(cls, document: Document) -> Pending:
         """Returns the pending changes in a configuration."""
-        found = read(document, SECTION)
-        unread = dict(found.unread)
-        words = re.split(r"[\s,;]+", unread.pop("delete", ""))
+        reading = read(document, SECTION)
+        ignored = dict(reading.ignored)
+        words = re.split(r"[\s,;]+", ignored.pop("delete", ""))
         delete = {word.lstrip("!"): word.startswith("!") for word in words if word.lstrip("!")}
-        return cls(found.settings, delete, unread)
+        return cls(reading.settings, delete, ignored)
 
     def put(self, document: Document) -> Document:
         """Returns ``document`` with these changes as the content of its ``[PENDING]`` section."""
-        settings = dict(sorted({**self.unread, **self.changes}.items()))
+        settings = dict(sorted({**self.ignored, **self.changes}.items()))
         if self.delete:
             words = [f"!{key}" if force else key for key, force in sorted(self.delete.items())]
             settings = {"delete": ",".join(words), **settings}
@@ -59,17 +59,17 @@ class Pending:
 
     def stage(self, changes: Mapping[str, str], delete: Iterable[str], *, force: bool = False) -> Pending:
         """Add changes. They replace earlier pending changes of the same settings."""
-        going = dict.fromkeys(delete, force)
-        touched = changes.keys() | going.keys()
+        deletions = dict.fromkeys(delete, force)
+        touched = changes.keys() | deletions.keys()
         return Pending(
             {**self._without(touched).changes, **changes},
-            {**self._without(touched).delete, **going},
-            self._without(touched).unread,
+            {**self._without(touched).delete, **deletions},
+            self._without(touched).ignored,
         )
 
     def left(self) -> Pending:
         """Returns only the invalid changes, which stay pending after the valid ones have been applied."""
-        return Pending(unread=self.unread)
+        return Pending(ignored=self.ignored)
 
     def revert(self, keys: Iterable[str]) -> Pending:
         """Drop the changes of these settings."""
@@ -79,7 +79,7 @@ class Pending:
         return Pending(
             {key: value for key, value in self.changes.items() if key not in keys},
             {key: force for key, force in self.delete.items() if key not in keys},
-            {key: value for key, value in self.unread.items() if key not in keys},
+            {key: value for key, value in self.ignored.items() if key not in keys},
         )
 
 
@@ -88,7 +88,7 @@ def rows(settings: Mapping[str, str], pending: Pending) -> list[Row]:
 
     A row's ``delete`` is 1 for a pending deletion, and 2 if the drive's volume will be destroyed too.
     """
-    found: list[Row] = []
+    result: list[Row] = []
     for key in sorted(settings.keys() | pending.changes.keys()):
         row: Row = {"key": key}
         if key in settings:
@@ -97,5 +97,5 @@ def rows(settings: Mapping[str, str], pending: Pending) -> list[Row]:
             row["pending"] = options.shown(key, pending.changes[key])
         if key in pending.delete:
             row["delete"] = 2 if pending.delete[key] else 1
-        found.append(row)
-    return found
+        result.append(row)
+    return result

@@ -68,7 +68,7 @@ class Reading:
 
     settings: dict[str, str]
     """The settings that are in effect, normalized."""
-    unread: dict[str, str]
+    ignored: dict[str, str]
     """The ignored settings with their original values.
 
     A setting is ignored if its value is invalid, or consists only of separators (``,,``).
@@ -79,19 +79,19 @@ class Reading:
 def read(document: Document, section: str = "") -> Reading:
     """Read the main part or a section. Never raises."""
     settings: dict[str, str] = {}
-    unread: dict[str, str] = {}
+    ignored: dict[str, str] = {}
     faults: list[Fault] = []
     for key, setting in document.settings(section).items():
         try:
             value = options.normalize(key, setting.value)
         except ValueError as error:
-            faults.append(Fault(key, document.where(setting.line), str(error), _essential(key)))
+            faults.append(Fault(key, document.where(setting.line), str(error), _is_essential(key)))
             value = _fallback_value(key, setting.value)
         if value:
             settings[key] = value
         else:
-            unread[key] = setting.value
-    return Reading(settings, unread, (*faults, *_odd_lines(document, section)))
+            ignored[key] = setting.value
+    return Reading(settings, ignored, (*faults, *_line_faults(document, section)))
 
 
 def is_cloudinit_key(key: str) -> bool:
@@ -99,7 +99,7 @@ def is_cloudinit_key(key: str) -> bool:
     return _CLOUD.fullmatch(key) is not None
 
 
-def _known(key: str) -> bool:
+def _is_known(key: str) -> bool:
     try:
         options.option(key)
     except ValueError:
@@ -107,16 +107,16 @@ def _known(key: str) -> bool:
     return True
 
 
-def _essential(key: str) -> bool:
+def _is_essential(key: str) -> bool:
     """Returns whether an invalid value of this setting prevents a start. The key is case-insensitive."""
-    return _known(key.lower()) and not _NON_ESSENTIAL.fullmatch(key.lower())
+    return _is_known(key.lower()) and not _NON_ESSENTIAL.fullmatch(key.lower())
 
 
 def _fallback_value(key: str, value: str) -> str:
     """Returns the value to use in place of an invalid one, or an empty string to ignore the setting."""
     if key == "lock":
         return value
-    if is_disk_key(key) and _known(key):
+    if is_disk_key(key) and _is_known(key):
         try:
             return str(Disk.parse(value))
         except ValueError:
@@ -124,7 +124,7 @@ def _fallback_value(key: str, value: str) -> str:
     return _SAFE_FALLBACKS.get(key, "")
 
 
-def _odd_lines(document: Document, section: str) -> Iterator[Fault]:
+def _line_faults(document: Document, section: str) -> Iterator[Fault]:
     """Returns faults for lines that are not settings, and for settings that a later line overrides."""
     parts = document.parts[1:] if section else document.parts[:1]
     for part in parts:
@@ -133,14 +133,14 @@ def _odd_lines(document: Document, section: str) -> Iterator[Fault]:
         for number, line in part.unparsed_lines():
             word = _WORD.match(line)
             cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
-            yield Fault("", document.where(number), cause, word is not None and _essential(word[0]))
-        yield from _replaced(document, part)
+            yield Fault("", document.where(number), cause, word is not None and _is_essential(word[0]))
+        yield from _overridden(document, part)
 
 
-def _replaced(document: Document, part: Part) -> Iterator[Fault]:
+def _overridden(document: Document, part: Part) -> Iterator[Fault]:
     for number, key, value in part.entries:
-        counts = part.settings.get(key)
-        if value and counts is not None and counts.line != number:
-            cause = f"key '{key}' is set again in line {counts.line}, which takes precedence"
+        effective = part.settings.get(key)
+        if value and effective is not None and effective.line != number:
+            cause = f"key '{key}' is set again in line {effective.line}, which takes precedence"
             device = is_disk_key(key) or _CARD.fullmatch(key) is not None
-            yield Fault(key, document.where(number), cause, device and value != counts.value)
+            yield Fault(key, document.where(number), cause, device and value != effective.value)

@@ -23,7 +23,7 @@ _numbers = itertools.count()
 
 
 async def relay_vnc(
-    socket: WebSocket, manager: GuestManager, guest: RunningGuest, password: str, *, demanded: bool
+    socket: WebSocket, manager: GuestManager, guest: RunningGuest, password: str, *, password_required: bool
 ) -> str:
     """Relay data between a VNC client and a guest's display until either side disconnects.
 
@@ -33,7 +33,7 @@ async def relay_vnc(
     client = ByteStream(socket.receive)
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
-            await handshake_with_client(client, socket.send, password, demanded=demanded)
+            await handshake_with_client(client, socket.send, password, password_required=password_required)
     except TimeoutError:
         raise KvorumError(f"the client sent nothing for {HANDSHAKE_DEADLINE_S:g} s") from None
     if not await guest.monitor.execute("query-vnc-servers"):
@@ -42,11 +42,11 @@ async def relay_vnc(
         )
     async with connected(guest, "vnc") as display:
         try:
-            shown = ByteStream(display.read)
+            server = ByteStream(display.read)
             async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
-                await handshake_with_qemu(shown, display.write)
+                await handshake_with_qemu(server, display.write)
             await display.write(client.rest())
-            await socket.send(shown.rest())
+            await socket.send(server.rest())
             return await relay(socket, manager, guest, display)
         except TimeoutError:
             raise GuestError(f"VM {guest.vmid}: the display does not answer") from None
@@ -54,8 +54,8 @@ async def relay_vnc(
 
 async def write_screenshot(guest: RunningGuest, path: Path) -> None:
     """Write a screenshot to ``path`` as PNG, atomically. Raises ``GuestError``."""
-    draft = path.with_name(f"{path.name}.{next(_numbers)}")
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    temp = path.with_name(f"{path.name}.{next(_numbers)}")
+    descriptor = os.open(temp, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         try:
             added = await guest.monitor.send_fd(descriptor, "add-fd", {})
@@ -68,7 +68,7 @@ async def write_screenshot(guest: RunningGuest, path: Path) -> None:
             raise GuestError(f"VM {guest.vmid} has no display for a screenshot ({error})") from error
         finally:
             await guest.monitor.execute("remove-fd", {"fdset-id": number})
-        draft.replace(path)
+        temp.replace(path)
     except BaseException:
-        draft.unlink(missing_ok=True)
+        temp.unlink(missing_ok=True)
         raise

@@ -15,12 +15,12 @@ before its process ends.
 
 async def why_ended(manager: GuestManager, guest: RunningGuest) -> str:
     """Returns a message for the client that says why QEMU has closed the console connection."""
-    vmid, here = guest.vmid, manager.store.node
+    vmid, node = guest.vmid, manager.store.node
     if not await guest.process.wait(END_DEADLINE_S):
         return f"VM {vmid} closed this console; open the console again"
     owner = manager.registry.owner(vmid)
-    if owner is not None and owner != here:
+    if owner is not None and owner != node:
         return f"VM {vmid} has moved to node '{owner}'; open the console again"
     if guest.end_reason:
         return f"VM {vmid} is off ({guest.end_reason})"
-    return f"VM {vmid}: QEMU crashed; see its last output in the journal of node '{here}'"
+    return f"VM {vmid}: QEMU crashed; see its last output in the journal of node '{node}'"

@@ -73,28 +73,28 @@ async def relay(
     manager: GuestManager,
     guest: RunningGuest,
     display: Display,
-    pieces: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
+    split: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
 ) -> str:
     """Relay data between a client and a display until either side disconnects.
 
-    Returns why the console ended, or an empty string if the client disconnected. ``pieces`` splits the data
+    Returns why the console ended, or an empty string if the client disconnected. ``split`` splits the data
     from QEMU into websocket messages.
     """
 
-    async def shown() -> None:
+    async def forward_output() -> None:
         while (data := await display.read()) is not None:
-            for piece in pieces(data):
-                await socket.send(piece)
+            for message in split(data):
+                await socket.send(message)
 
-    async def typed() -> None:
+    async def forward_input() -> None:
         while (data := await socket.receive()) is not None:
             await display.write(data)
 
-    showing = asyncio.create_task(shown(), name=f"show VM {guest.vmid}")
-    typing = asyncio.create_task(typed(), name=f"type VM {guest.vmid}")
-    done = await until_first(showing, typing)
-    if typing in done and typing.exception() is None:
+    output_task = asyncio.create_task(forward_output(), name=f"show VM {guest.vmid}")
+    input_task = asyncio.create_task(forward_input(), name=f"type VM {guest.vmid}")
+    done = await until_first(output_task, input_task)
+    if input_task in done and input_task.exception() is None:
         return ""  # the client has closed the connection
-    if showing in done and showing.exception() is not None and not guest.process.ended.is_set():
+    if output_task in done and output_task.exception() is not None and not guest.process.ended.is_set():
         return ""  # the client is gone
     return await why_ended(manager, guest)

@@ -30,24 +30,24 @@ class ByteStream:
 
     def __init__(self, receive: Callable[[], Awaitable[bytes | None]]) -> None:
         self._receive = receive
-        self._rest = b""
+        self._buffer = b""
 
     async def exactly(self, count: int) -> bytes:
         """Returns the next ``count`` bytes. Raises ``ConnectionError`` if the other side closes first."""
-        while len(self._rest) < count:
+        while len(self._buffer) < count:
             data = await self._receive()
             if not data and data is not None:
                 continue
             if data is None:
                 raise ConnectionResetError("the connection was closed in the middle of a message")
-            self._rest += data
-        found, self._rest = self._rest[:count], self._rest[count:]
-        return found
+            self._buffer += data
+        chunk, self._buffer = self._buffer[:count], self._buffer[count:]
+        return chunk
 
     def rest(self) -> bytes:
         """Returns the buffered data that has not been read yet, and empties the buffer."""
-        found, self._rest = self._rest, b""
-        return found
+        chunk, self._buffer = self._buffer, b""
+        return chunk
 
 
 Send = Callable[[bytes], Awaitable[object]]
@@ -58,17 +58,19 @@ def new_password() -> str:
     return secrets.token_urlsafe(PASSWORD_LENGTH)[:PASSWORD_LENGTH]
 
 
-async def handshake_with_client(client: ByteStream, send: Send, password: str, *, demanded: bool) -> None:
+async def handshake_with_client(
+    client: ByteStream, send: Send, password: str, *, password_required: bool
+) -> None:
     """Act as the server in the RFB handshake with a client, up to and including its ClientInit message.
 
     The client's request for shared or exclusive access is ignored, because consoles are always shared. If
-    ``demanded`` is true, the client must send the password. If it is false, the client may skip
+    ``password_required`` is true, the client must send the password. If it is false, the client may skip
     authentication. Raises ``BadClient`` for a wrong password.
     """
     await send(VERSION)
     minor = _minor(await client.exactly(12))
     if minor >= 7:
-        offered = bytes([PASSWORD] if demanded else [PASSWORD, NONE])
+        offered = bytes([PASSWORD] if password_required else [PASSWORD, NONE])
         await send(bytes([len(offered)]) + offered)
         chosen = (await client.exactly(1))[0]
         if chosen not in offered:

@@ -24,22 +24,22 @@ from kvorum.tasks.consoles import read_frames
 CHUNK_BYTES = 16 << 10
 
 
-class _Line:
+class _PortConnection:
     """The connection to one serial port in QEMU, shared by all clients of that port."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
         self._clients: list[WebSocket] = []
-        self._pump = asyncio.create_task(self._broadcast_output(), name="serial port")
+        self._output_task = asyncio.create_task(self._broadcast_output(), name="serial port")
         self.ended = asyncio.Event()
 
-    def join(self, looker: WebSocket) -> None:
-        self._clients.append(looker)
+    def join(self, client: WebSocket) -> None:
+        self._clients.append(client)
 
-    def leave(self, looker: WebSocket) -> bool:
+    def leave(self, client: WebSocket) -> bool:
         """Remove a client. Returns whether it was the last one."""
-        self._clients.remove(looker)
+        self._clients.remove(client)
         return not self._clients
 
     async def type(self, data: bytes) -> None:
@@ -47,8 +47,8 @@ class _Line:
         await self._writer.drain()
 
     async def close(self) -> None:
-        self._pump.cancel()
-        await asyncio.gather(self._pump, return_exceptions=True)
+        self._output_task.cancel()
+        await asyncio.gather(self._output_task, return_exceptions=True)
         self._writer.close()
         with contextlib.suppress(OSError):
             await self._writer.wait_closed()
@@ -56,9 +56,9 @@ class _Line:
     async def _broadcast_output(self) -> None:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
-                for looker in tuple(self._clients):
+                for client in tuple(self._clients):
                     with contextlib.suppress(ConnectionError):  # the client's own task handles its disconnect
-                        await looker.send(data)
+                        await client.send(data)
         except ConnectionError:
             pass  # QEMU was ended by a signal
         finally:
@@ -70,8 +70,8 @@ class SerialPorts:
 
     def __init__(self, manager: GuestManager) -> None:
         self._manager = manager
-        self._lines: dict[Path, _Line] = {}
-        self._opening = asyncio.Lock()
+        self._connections: dict[Path, _PortConnection] = {}
+        self._open_lock = asyncio.Lock()
 
     async def relay(self, socket: WebSocket, guest: RunningGuest, port: str) -> str:
         """Relay data between a client and a guest's serial port until either side disconnects.
@@ -80,38 +80,38 @@ class SerialPorts:
         if the client violates the protocol.
         """
         path = self._manager.starter.files.path(guest.vmid, port)
-        async with self._attach_client(path, socket, guest.vmid, port) as line:
-            typing = asyncio.create_task(_forward_input(socket, line), name=f"type VM {guest.vmid}")
-            ending = asyncio.create_task(line.ended.wait())
-            await until_first(typing, ending)
-            if line.ended.is_set():
+        async with self._attach_client(path, socket, guest.vmid, port) as connection:
+            input_task = asyncio.create_task(_forward_input(socket, connection), name=f"type VM {guest.vmid}")
+            end_task = asyncio.create_task(connection.ended.wait())
+            await until_first(input_task, end_task)
+            if connection.ended.is_set():
                 return await why_ended(self._manager, guest)
-            typing.result()  # re-raises the error of the input task, if any
+            input_task.result()  # re-raises the error of the input task, if any
             return ""
 
     @contextlib.asynccontextmanager
     async def _attach_client(
-        self, path: Path, looker: WebSocket, vmid: int, port: str
-    ) -> AsyncIterator[_Line]:
-        async with self._opening:
-            line = self._lines.get(path)
-            if line is None or line.ended.is_set():
+        self, path: Path, client: WebSocket, vmid: int, port: str
+    ) -> AsyncIterator[_PortConnection]:
+        async with self._open_lock:
+            connection = self._connections.get(path)
+            if connection is None or connection.ended.is_set():
                 try:
-                    line = _Line(*await asyncio.open_unix_connection(str(path)))
+                    connection = _PortConnection(*await asyncio.open_unix_connection(str(path)))
                 except OSError as error:
                     raise GuestError(f"VM {vmid}: {port} can't be reached: {error.strerror}") from error
-                self._lines[path] = line
-            line.join(looker)
+                self._connections[path] = connection
+            connection.join(client)
         try:
-            yield line
+            yield connection
         finally:
-            if line.leave(looker):
-                if self._lines.get(path) is line:
-                    del self._lines[path]
-                await line.close()
+            if connection.leave(client):
+                if self._connections.get(path) is connection:
+                    del self._connections[path]
+                await connection.close()
 
 
-async def _forward_input(socket: WebSocket, line: _Line) -> None:
+async def _forward_input(socket: WebSocket, connection: _PortConnection) -> None:
     async for frame in read_frames(socket):
         if isinstance(frame, Typed):  # a serial port ignores changes of the window's size
-            await line.type(frame.data)
+            await connection.type(frame.data)

@@ -48,16 +48,18 @@ class SpiceSession:
     """The session's user, whose ``VM.Console`` privilege is checked again for each new channel."""
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     password: str = field(default_factory=spice_link.new_password, repr=False)
-    came: asyncio.Event = field(default_factory=asyncio.Event)
-    left: asyncio.Event = field(default_factory=asyncio.Event)
+    client_connected: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the first channel has authenticated."""
+    disconnected: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the last channel has ended."""
-    over: asyncio.Event = field(default_factory=asyncio.Event)
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the session is ended, for example because its task was stopped.
 
     All channels must then close.
     """
     channels: set[object] = field(default_factory=set)
-    asking: int = 0
+    unauthenticated: int = 0
+    """The number of channels that are still in their handshake."""
     reason: str = ""
     log: TaskLog | None = None
 
@@ -67,15 +69,15 @@ class SpiceSession:
 
         Raises ``KvorumError`` if the session already has ``MAX_UNAUTHENTICATED`` unauthenticated channels.
         """
-        if self.asking >= MAX_UNAUTHENTICATED:
+        if self.unauthenticated >= MAX_UNAUTHENTICATED:
             raise KvorumError(
                 f"{MAX_UNAUTHENTICATED} SPICE channels of this session are being opened; try again"
             )
-        self.asking += 1
+        self.unauthenticated += 1
         try:
             yield
         finally:
-            self.asking -= 1
+            self.unauthenticated -= 1
 
     @contextlib.contextmanager
     def channel(self, name: str) -> Iterator[None]:
@@ -83,19 +85,19 @@ class SpiceSession:
 
         Raises ``KvorumError`` if the session has ended.
         """
-        if self.left.is_set() or self.over.is_set():
+        if self.disconnected.is_set() or self.ended.is_set():
             raise KvorumError("this SPICE session has ended; request a new connection file")
-        mark = object()
-        self.channels.add(mark)
-        self.came.set()
+        token = object()
+        self.channels.add(token)
+        self.client_connected.set()
         if self.log is not None:
             self.log.line(f"channel {name}")
         try:
             yield
         finally:
-            self.channels.discard(mark)
+            self.channels.discard(token)
             if not self.channels:
-                self.left.set()
+                self.disconnected.set()
 
 
 class SpiceSessions:
@@ -129,7 +131,7 @@ class SpiceSessions:
     def end(self, session: SpiceSession) -> None:
         """End a session and its channels."""
         self._open.pop(session.id, None)
-        session.over.set()
+        session.ended.set()
 
     async def serve(
         self, session: SpiceSession, manager: GuestManager, guest: RunningGuest, log: TaskLog
@@ -143,7 +145,7 @@ class SpiceSessions:
             log.line("waiting for a client")
             if not await _wait_for_client(session, guest):
                 raise KvorumError(await why_ended(manager, guest))
-            await session.left.wait()
+            await session.disconnected.wait()
             log.line(session.reason or "the client has disconnected")
         finally:
             session.log = None
@@ -163,21 +165,21 @@ async def relay_channel(
     async with contextlib.AsyncExitStack() as stack:
         with session.authenticating():
             display = await stack.enter_async_context(connected(guest, "spice"))
-            client, shown = ByteStream(socket.receive), ByteStream(display.read)
+            client, server = ByteStream(socket.receive), ByteStream(display.read)
             try:
                 async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
                     channel = await spice_link.link(
-                        client, socket.send, shown, display.write, session.password
+                        client, socket.send, server, display.write, session.password
                     )
             except TimeoutError:
                 raise KvorumError(f"no SPICE channel was set up within {HANDSHAKE_DEADLINE_S:g} s") from None
         with session.channel(str(channel)):
             messages = Messages(mini=channel.mini)
             await display.write(client.rest())
-            for piece in messages.split(shown.rest()):
-                await socket.send(piece)
-            passing = relay(socket, manager, guest, display, messages.split)
-            session.reason = await _run_until_session_ends(session, passing)
+            for message in messages.split(server.rest()):
+                await socket.send(message)
+            relaying = relay(socket, manager, guest, display, messages.split)
+            session.reason = await _run_until_session_ends(session, relaying)
             return session.reason
 
 
@@ -186,21 +188,21 @@ async def _wait_for_client(session: SpiceSession, guest: RunningGuest) -> bool:
 
     Raises ``KvorumError`` if neither happens within ``CONNECT_TIMEOUT_S``.
     """
-    came = asyncio.create_task(session.came.wait(), name=f"SPICE client of VM {guest.vmid}")
+    connecting = asyncio.create_task(session.client_connected.wait(), name=f"SPICE client of VM {guest.vmid}")
     ended = asyncio.create_task(guest.process.ended.wait(), name=f"end of VM {guest.vmid}")
-    await until_first(came, ended, timeout_s=CONNECT_TIMEOUT_S)
-    if not session.came.is_set() and not guest.process.ended.is_set():
+    await until_first(connecting, ended, timeout_s=CONNECT_TIMEOUT_S)
+    if not session.client_connected.is_set() and not guest.process.ended.is_set():
         raise KvorumError(f"no client connected within {CONNECT_TIMEOUT_S:g} s")
-    return session.came.is_set()
+    return session.client_connected.is_set()
 
 
-async def _run_until_session_ends(session: SpiceSession, passing: Coroutine[None, None, str]) -> str:
-    """Await the coroutine ``passing``, which relays a channel, and return its result.
+async def _run_until_session_ends(session: SpiceSession, relaying: Coroutine[None, None, str]) -> str:
+    """Await the coroutine ``relaying``, which relays a channel, and return its result.
 
     Raises ``KvorumError`` if the session is ended before the coroutine finishes.
     """
-    way = asyncio.create_task(passing, name=f"pass VM {session.vmid}")
-    over = asyncio.create_task(session.over.wait(), name=f"SPICE session of VM {session.vmid}")
-    if way in await until_first(way, over):
-        return way.result()
+    relay_task = asyncio.create_task(relaying, name=f"pass VM {session.vmid}")
+    ended = asyncio.create_task(session.ended.wait(), name=f"SPICE session of VM {session.vmid}")
+    if relay_task in await until_first(relay_task, ended):
+        return relay_task.result()
     raise KvorumError("this SPICE session was ended")

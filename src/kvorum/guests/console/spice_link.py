@@ -55,7 +55,7 @@ class Channel:
     """The connection id that QEMU has assigned to the SPICE session; 0 to begin a new session."""
     kind: int
     number: int
-    selects: bool
+    selects_auth: bool
     """Whether the client will name its method of authentication."""
     mini: bool
     """Whether the messages after the handshake have short headers."""
@@ -77,41 +77,42 @@ async def link(
     Raises ``BadClient`` if the client sends a wrong password or does not speak SPICE. Raises ``KvorumError``
     if QEMU refuses the channel.
     """
-    asked = await _message(client, "the client")
-    if asked is None:
+    request = await _message(client, "the client")
+    if request is None:
         raise BadClient("the client does not speak SPICE 2")
-    channel = _channel(asked)
-    await to_server(asked)
+    channel = _channel(request)
+    await to_server(request)
     reply = await _message(server, "QEMU")
     if reply is None or len(reply) < _HEADER.size + _REPLY.size:
         raise KvorumError("QEMU's display does not speak SPICE 2")
-    error, theirs, *rest = _REPLY.unpack_from(reply, _HEADER.size)
+    error, qemu_key, *rest = _REPLY.unpack_from(reply, _HEADER.size)
     if error != OK:
         await to_client(reply)
         raise KvorumError(f"QEMU refused the SPICE channel '{channel}' (error {error})")
-    ours = _own_key()
-    own = _REPLY.pack(error, _public(ours), *rest)
-    await to_client(reply[: _HEADER.size] + own + reply[_HEADER.size + _REPLY.size :])
-    way = b""
-    if channel.selects:
-        way = await client.exactly(_WORD.size)
-        if _WORD.unpack(way)[0] != AUTH_SPICE:
+    own_key = _own_key()
+    own_reply = _REPLY.pack(error, _public(own_key), *rest)
+    await to_client(reply[: _HEADER.size] + own_reply + reply[_HEADER.size + _REPLY.size :])
+    auth_method = b""
+    if channel.selects_auth:
+        auth_method = await client.exactly(_WORD.size)
+        if _WORD.unpack(auth_method)[0] != AUTH_SPICE:
             raise BadClient(
-                f"the client wants authentication method {_WORD.unpack(way)[0]}; only a password is supported"
+                f"the client wants authentication method {_WORD.unpack(auth_method)[0]}; only a password is "
+                "supported"
             )
-    if not _password_matches(ours, await client.exactly(CIPHER_BYTES), password):
+    if not _password_matches(own_key, await client.exactly(CIPHER_BYTES), password):
         await to_client(_WORD.pack(PERMISSION_DENIED))
         raise BadClient("the SPICE password is wrong; request a new connection file and open it")
-    await to_server(way + _encrypted(theirs, b"\0"))
-    linked = await server.exactly(_WORD.size)
-    await to_client(linked)
-    if linked != _WORD.pack(OK):
-        raise KvorumError(f"QEMU refused the SPICE channel '{channel}' (error {_WORD.unpack(linked)[0]})")
+    await to_server(auth_method + _encrypted(qemu_key, b"\0"))
+    result = await server.exactly(_WORD.size)
+    await to_client(result)
+    if result != _WORD.pack(OK):
+        raise KvorumError(f"QEMU refused the SPICE channel '{channel}' (error {_WORD.unpack(result)[0]})")
     common = _capabilities(reply[_HEADER.size :], rest[0], rest[2])
     return replace(channel, mini=channel.mini and bool(common & 1 << MINI_HEADER))
 
 
-async def _message(stream: ByteStream, who: str) -> bytes | None:
+async def _message(stream: ByteStream, peer: str) -> bytes | None:
     """Returns the next handshake message with its header, or ``None`` if the peer doesn't speak SPICE 2."""
     head = await stream.exactly(_HEADER.size)
     magic, major, _, size = _HEADER.unpack(head)
@@ -119,7 +120,7 @@ async def _message(stream: ByteStream, who: str) -> bytes | None:
         return None
     if size > MAX_MESSAGE_BYTES:
         raise BadClient(
-            f"{who} starts SPICE with a message of {size} bytes; at most {MAX_MESSAGE_BYTES} are allowed"
+            f"{peer} starts SPICE with a message of {size} bytes; at most {MAX_MESSAGE_BYTES} are allowed"
         )
     return head + await stream.exactly(size)
 
@@ -153,10 +154,10 @@ def _public(key: rsa.RSAPrivateKey) -> bytes:
 
 def _password_matches(key: rsa.RSAPrivateKey, encrypted: bytes, password: str) -> bool:
     try:
-        found = key.decrypt(encrypted, _OAEP)
+        decrypted = key.decrypt(encrypted, _OAEP)
     except ValueError:
         return False
-    return hmac.compare_digest(found.rstrip(b"\0"), password.encode())
+    return hmac.compare_digest(decrypted.rstrip(b"\0"), password.encode())
 
 
 def _encrypted(key: bytes, text: bytes) -> bytes:

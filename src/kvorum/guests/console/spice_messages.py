@@ -20,24 +20,24 @@ class Messages:
     def __init__(self, *, mini: bool) -> None:
         # The short header contains the message's type and size. The long header contains a serial number,
         # the type, the size, and the offset of a list of sub-messages.
-        self._length, self._size_at = (6, 2) if mini else (18, 10)
+        self._header_bytes, self._size_offset = (6, 2) if mini else (18, 10)
         self._header = b""
-        self._left = 0
+        self._body_remaining = 0
 
     def split(self, data: bytes) -> Iterator[bytes]:
         """Split the data at message boundaries. Each piece is one message or a part of one."""
-        at = 0
-        while at < len(data):
-            begin = at
-            if not self._left:
-                at += self._length - len(self._header)
-                self._header += data[begin:at]
-                if len(self._header) < self._length:
-                    yield data[begin:]
+        offset = 0
+        while offset < len(data):
+            start = offset
+            if not self._body_remaining:
+                offset += self._header_bytes - len(self._header)
+                self._header += data[start:offset]
+                if len(self._header) < self._header_bytes:
+                    yield data[start:]
                     return
-                (self._left,) = _SIZE.unpack_from(self._header, self._size_at)
+                (self._body_remaining,) = _SIZE.unpack_from(self._header, self._size_offset)
                 self._header = b""
-            taken = min(self._left, len(data) - at)
-            at += taken
-            self._left -= taken
-            yield data[begin:at]
+            count = min(self._body_remaining, len(data) - offset)
+            offset += count
+            self._body_remaining -= count
+            yield data[start:offset]

@@ -64,9 +64,9 @@ def subject(certificate: str) -> str:
     """
     from cryptography import x509  # lazy: pveproxy imports this module but reads no certificates
 
-    read = x509.load_pem_x509_certificate(certificate.encode())
-    words = []
-    for attribute in read.subject:
+    parsed = x509.load_pem_x509_certificate(certificate.encode())
+    attributes = []
+    for attribute in parsed.subject:
         value = str(attribute.value).replace("\\", "\\\\").replace(",", "\\,")
-        words.append(f"{_SHORT.get(attribute.oid.dotted_string, attribute.oid.dotted_string)}={value}")
-    return ",".join(words)
+        attributes.append(f"{_SHORT.get(attribute.oid.dotted_string, attribute.oid.dotted_string)}={value}")
+    return ",".join(attributes)

@@ -69,7 +69,7 @@ def check(source: GuestConfig, target: GuestConfig, move: Reassignment, running:
         raise GuestError(
             f"{move.key}: snapshot '{snapshots[0]}' needs '{volume}'; delete its snapshots first"
         )
-    if move.target_key in {*target.settings, *target.unread, *target.pending.changes}:
+    if move.target_key in {*target.settings, *target.ignored, *target.pending.changes}:
         raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
     if source.vmid in running and not move.key.startswith("unused"):
         raise GuestError(

@@ -21,7 +21,7 @@ from kvorum.guests.hibernate import state
 from kvorum.guests.hibernate.state import CleanupAction
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
-from kvorum.guests.lifecycle.manager import GuestManager, Say
+from kvorum.guests.lifecycle.manager import GuestManager, LogLine
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused
@@ -63,25 +63,27 @@ class Hibernator(Recoverer):
         """
         async with (
             self._manager.exclusive(vmid, "suspend to disk"),
-            self._unfinished.operation(vmid, "suspend to disk", log=log) as under_way,
+            self._unfinished.operation(vmid, "suspend to disk", log=log) as operation,
         ):
             config = self.check(vmid, storage, skiplock=skiplock)
             guest = self._manager.need_running(vmid)
-            noted = state.begun(config)
+            locked = state.begun(config)
             try:
-                await self._registry.replace(config, noted, who=who)
-                async with Quiesce(self._manager, guest, log) as still:
-                    kept = await self._save(guest, noted, storage, under_way, log)
-                    still.leave_paused()
-                    await self._registry.replace(noted, state.suspended(noted, kept), who=who)
+                await self._registry.replace(config, locked, who=who)
+                async with Quiesce(self._manager, guest, log) as quiesce:
+                    memory_settings = await self._save(guest, locked, storage, operation, log)
+                    quiesce.leave_paused()
+                    await self._registry.replace(locked, state.suspended(locked, memory_settings), who=who)
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
-            await run_to_completion(self._finish_or_undo(vmid, log, decided=True))
-            log.line(f"VM {vmid} is suspended to disk: '{kept['vmstate']}'; the next start resumes it")
+            await run_to_completion(self._finish_or_undo(vmid, log, committed=True))
+            log.line(
+                f"VM {vmid} is suspended to disk: '{memory_settings['vmstate']}'; the next start resumes it"
+            )
 
     async def _save(
-        self, guest: RunningGuest, config: GuestConfig, storage: str, under_way: VolumeOperation, log: TaskLog
+        self, guest: RunningGuest, config: GuestConfig, storage: str, operation: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
         """Save the guest's memory durably in a new volume, and leave the guest paused.
 
@@ -89,17 +91,17 @@ class Hibernator(Recoverer):
         """
         name = time.strftime("suspend-%Y-%m-%d")
         volume, path = await make_state(
-            self._manager, self._storages, config, name, under_way.reserving, log, storage
+            self._manager, self._storages, config, name, operation.reserving, log, storage
         )
-        began = time.monotonic()
+        started_at = time.monotonic()
         async with saving(guest, log) as saver:
             await saver.save_until_paused(path)
             await saver.finish()
         await asyncio.to_thread(make_durable, path)
-        log.line(f"memory saved in {time.monotonic() - began:.1f} s")
+        log.line(f"memory saved in {time.monotonic() - started_at:.1f} s")
         return state_settings(volume, guest, config)
 
-    async def wake(self, config: GuestConfig, say: Say) -> None:
+    async def wake(self, config: GuestConfig, log_line: LogLine) -> None:
         """Start QEMU with the saved memory, resume the guest, and remove the volume that held the memory.
 
         The caller must hold ``GuestManager.exclusive`` for the guest. Raises ``KvorumError`` on failure. The
@@ -114,8 +116,8 @@ class Hibernator(Recoverer):
                 f"'qm unlock {vmid}' to discard the memory, then start the VM, which boots as after a "
                 "power cut"
             )
-        say(f"VM {vmid} resumes from '{volume}'")
-        await hooks.run(self._storages, config, Phase.PRE_START, say)
+        log_line(f"VM {vmid} resumes from '{volume}'")
+        await hooks.run(self._storages, config, Phase.PRE_START, log_line)
         await asyncio.to_thread(self._manager.starter.resources.chown_volume_to_guest, vmid, volume, path)
         async with self._unfinished.operation(vmid, "resume from disk", volumes=[volume]):
             guest = await start_incoming_qemu(
@@ -123,15 +125,17 @@ class Hibernator(Recoverer):
             )
             after = state.awake(config)
             try:
-                await memory.load(guest.monitor, path, config.memory_mib, say)
+                await memory.load(guest.monitor, path, config.memory_mib, log_line)
                 await self._registry.replace(config, after, who="root@pam")
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, DaemonLog()))
                 raise
             guest.config = after
-            await run_to_completion(self._finish_or_undo(vmid, DaemonLog(), decided=True))
-        say(f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, pid {guest.record.pid})")
-        await hooks.run_or_warn(self._storages, after, Phase.POST_START, say)
+            await run_to_completion(self._finish_or_undo(vmid, DaemonLog(), committed=True))
+        log_line(
+            f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, pid {guest.record.pid})"
+        )
+        await hooks.run_or_warn(self._storages, after, Phase.POST_START, log_line)
 
     async def forget(self, vmid: int, who: str) -> None:
         """Discard a guest's saved memory, so that the guest boots at its next start.
@@ -140,8 +144,8 @@ class Hibernator(Recoverer):
         """
         config = self._registry.config(vmid)
         volume = state.memory(config)
-        own = [] if volume is None else [volume]
-        async with self._unfinished.operation(vmid, "unlock", volumes=own):
+        volumes = [] if volume is None else [volume]
+        async with self._unfinished.operation(vmid, "unlock", volumes=volumes):
             await self._registry.replace(config, state.awake(config), who=who)
 
     # Clean-up
@@ -175,14 +179,14 @@ class Hibernator(Recoverer):
             return guest is not None
         return lock == state.SUSPENDING or (guest is not None and guest.record.needs_resume)
 
-    async def _finish_or_undo(self, vmid: int, log: TaskLog, *, decided: bool = False) -> None:
+    async def _finish_or_undo(self, vmid: int, log: TaskLog, *, committed: bool = False) -> None:
         """Complete or undo one guest's hibernation. ``state.cleanup_action`` chooses which.
 
-        This first waits for pending writes to the guest's configuration, unless ``decided`` is set. On
-        failure, it logs a warning and schedules a retry.
+        First waits for pending writes to the guest's configuration. Set ``committed`` to skip this wait, if
+        the last write is known to have succeeded. On failure, logs a warning and schedules a retry.
         """
         try:
-            if not decided:
+            if not committed:
                 # The store acknowledges this empty transaction after all earlier ones. So a write that is
                 # still not visible afterwards has failed.
                 await self._store.transact((), who="root@pam")

@@ -1,5 +1,4 @@
-"""Reads and writes the state of a hibernation in a guest's configuration, and decides how to clean up. Does
-no I/O.
+"""Reads and writes a hibernation's state in a guest's configuration, and chooses the clean-up. Does no I/O.
 
 ``lock: suspending`` means that the memory is being saved, and nothing is committed yet. One write then
 commits the hibernation: it sets ``lock: suspended``, ``vmstate``, ``runningmachine`` and ``runningcpu``. From
@@ -18,7 +17,7 @@ from kvorum.guests.errors import GuestError
 
 SUSPENDING = "suspending"
 SUSPENDED = "suspended"
-_KEPT = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
+_MEMORY_KEYS = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 _SAVED = "postmigrate"
 """QEMU's status after it has saved the whole memory. The guest is paused."""
 
@@ -63,12 +62,12 @@ def begun(config: GuestConfig) -> GuestConfig:
     return config.edit({"lock": SUSPENDING})
 
 
-def suspended(config: GuestConfig, kept: Mapping[str, str]) -> GuestConfig:
-    """Returns the configuration with ``lock: suspended`` and the settings in ``kept``.
+def suspended(config: GuestConfig, memory_settings: Mapping[str, str]) -> GuestConfig:
+    """Returns the configuration with ``lock: suspended`` and the settings in ``memory_settings``.
 
-    ``kept`` names the volume with the saved memory, the machine type and the CPU.
+    ``memory_settings`` names the volume with the saved memory, the machine type and the CPU.
     """
-    return config.edit({**kept, "lock": SUSPENDED})
+    return config.edit({**memory_settings, "lock": SUSPENDED})
 
 
 def unlocked(config: GuestConfig) -> GuestConfig:
@@ -78,7 +77,7 @@ def unlocked(config: GuestConfig) -> GuestConfig:
 
 def awake(config: GuestConfig) -> GuestConfig:
     """Returns the configuration without the lock and the other settings of a hibernation."""
-    return config.edit({}, (_KEPT & config.settings.keys()) | {"lock"})
+    return config.edit({}, (_MEMORY_KEYS & config.settings.keys()) | {"lock"})
 
 
 def memory(config: GuestConfig) -> VolumeId | None:

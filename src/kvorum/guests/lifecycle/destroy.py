@@ -54,20 +54,20 @@ class Removal:
         """
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)
-            others = await self._unreferenced(config, log) if unreferenced else []
+            unreferenced_volumes = await self._unreferenced(config, log) if unreferenced else []
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, who)
             # Leaving this block removes the unreferenced volumes. They have an operation of their own,
             # because they must be kept if the configuration can't be removed.
-            async with self._unfinished.operation(vmid, "destroy", volumes=others, log=log):
+            async with self._unfinished.operation(vmid, "destroy", volumes=unreferenced_volumes, log=log):
                 pass
 
     async def _unreferenced(self, config: GuestConfig, log: TaskLog) -> list[VolumeId]:
-        named = names_in(config.document.render())
+        referenced = names_in(config.document.render())
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, config.vmid)
         return [
             VolumeId.parse(volume.volid)
             for volume in volumes
-            if volume.vmid == config.vmid and volume.volid not in named
+            if volume.vmid == config.vmid and volume.volid not in referenced
         ]

@@ -2,7 +2,7 @@
 
 The phases are ``pre-start``, ``post-start``, ``pre-stop`` and ``post-stop``. If the script fails in
 ``pre-start``, the guest is not started. ``pre-stop`` is skipped if the guest shuts itself down. The script's
-output goes to the callback ``say``, which usually writes it to the task's log.
+output goes to the callback ``log_line``, which usually writes it to the task's log.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 DEADLINE_S = 600.0
 _MAX_LINES = 1000
 
@@ -35,7 +35,7 @@ class Phase(Enum):
     POST_STOP = "post-stop"
 
 
-async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
+async def run(storages: Storages, config: GuestConfig, phase: Phase, log_line: LogLine) -> None:
     """Run the guest's hook script, if it has one. Raises ``GuestError`` if the script is missing or fails."""
     if "hookscript" not in config.settings:
         return
@@ -45,22 +45,24 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -
     kind = storages.of(volume)
     path = kind.path(volume)
     await kind.activate()  # without this, a server that does not answer would block the daemon
-    lines = itertools.count()
+    line_count = itertools.count()
 
-    def say_some(line: str) -> None:
-        if next(lines) < _MAX_LINES:
-            say(line)
+    def log_limited(line: str) -> None:
+        if next(line_count) < _MAX_LINES:
+            log_line(line)
 
     try:
-        await scripts.run(str(path), str(config.vmid), phase.value, on_output=say_some, deadline_s=DEADLINE_S)
+        await scripts.run(
+            str(path), str(config.vmid), phase.value, on_output=log_limited, deadline_s=DEADLINE_S
+        )
     except scripts.ScriptFailed as error:
         raise GuestError(f"hookscript '{volume}', phase {phase.value}: {error}") from error
 
 
-async def run_or_warn(storages: Storages, config: GuestConfig, phase: Phase, say: Say) -> None:
+async def run_or_warn(storages: Storages, config: GuestConfig, phase: Phase, log_line: LogLine) -> None:
     """Like ``run``, but report a failure as a warning."""
     try:
-        await run(storages, config, phase, say)
+        await run(storages, config, phase, log_line)
     except KvorumError as error:
         log.warning("VM %d: %s", config.vmid, error)
-        say(f"WARNING: {error}")
+        log_line(f"WARNING: {error}")

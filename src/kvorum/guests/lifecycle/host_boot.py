@@ -45,13 +45,13 @@ class HostGuests:
         self,
         manager: GuestManager,
         tasks: TaskRunner,
-        mark: Path,
+        marker: Path,
         settle: Callable[[], Awaitable[None]],
         ha: Callable[[], HighAvailability] = HighAvailability,
     ) -> None:
         self._manager = manager
         self._tasks = tasks
-        self._mark = mark
+        self._marker = marker
         self.settle = settle
         """A callback that finishes or undoes the operations interrupted by a power failure.
 
@@ -60,11 +60,11 @@ class HostGuests:
         self._ha = ha
         self._start_upid = ""
         """The UPID of the task that starts the guests, while it runs."""
-        self._leaving = False
+        self._daemon_exiting = False
 
     def resume(self) -> None:
         """Continue to start the ``onboot`` guests if an earlier daemon did not finish starting them."""
-        if self._mark.exists():
+        if self._marker.exists():
             log.info("continuing to start the guests that start at boot")
             self.start_onboot_guests()
 
@@ -74,13 +74,13 @@ class HostGuests:
         If the task that starts the guests is still running, it then leaves its marker file in place. The
         marker tells the next daemon to start the remaining guests.
         """
-        self._leaving = True
+        self._daemon_exiting = True
 
     def start_onboot_guests(self) -> str:
         """Launch the task that starts all ``onboot`` guests, unless it already runs. Returns its UPID."""
         if not self._start_upid:
-            self._mark.parent.mkdir(parents=True, exist_ok=True)
-            self._mark.touch()
+            self._marker.parent.mkdir(parents=True, exist_ok=True)
+            self._marker.touch()
             self._start_upid = self._tasks.start(Work("startall", "", self._start), USER)
         return self._start_upid
 
@@ -88,47 +88,47 @@ class HostGuests:
         """Returns the task that shuts down all guests."""
         return Work("stopall", "", self._stop)
 
-    async def _start(self, said: TaskLog) -> None:
+    async def _start(self, task_log: TaskLog) -> None:
         try:
-            await self._quorum(said)
+            await self._wait_for_quorum(task_log)
             await self.settle()
-            await self._delay(said)
+            await self._wait_for_delay(task_log)
             # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry
             vmids = [vmid for vmid in registry.vmids() if starts_at_boot(self._manager, vmid)]
             if by_ha := await self._ha().starting_at_boot(vmids):
-                said.line(f"HA starts these guests: {', '.join(map(str, sorted(by_ha)))}")
+                task_log.line(f"HA starts these guests: {', '.join(map(str, sorted(by_ha)))}")
                 vmids = [vmid for vmid in vmids if vmid not in by_ha]
             elif not vmids:
-                said.line("no guest on this node starts at boot")
-            await start_in_order(self._manager, vmids, said)
+                task_log.line("no guest on this node starts at boot")
+            await start_in_order(self._manager, vmids, task_log)
         finally:
             self._start_upid = ""
-            if not self._leaving:
-                self._mark.unlink(missing_ok=True)
+            if not self._daemon_exiting:
+                self._marker.unlink(missing_ok=True)
 
-    async def _delay(self, said: TaskLog) -> None:
+    async def _wait_for_delay(self, task_log: TaskLog) -> None:
         """Sleep for the node's ``startall-onboot-delay``. If quorum was lost meanwhile, wait for it again."""
         store = self._manager.store
         file = store.read(f"nodes/{store.node}/config")
         text = OptionsFile.parse(file.text if file else "").values.get(DELAY) or "0"
         if not text.isdecimal() or int(text) > LONGEST_DELAY_S:
-            said.warn(f"{DELAY} '{text}' is ignored; set it to 0 to {LONGEST_DELAY_S} seconds")
+            task_log.warn(f"{DELAY} '{text}' is ignored; set it to 0 to {LONGEST_DELAY_S} seconds")
         elif seconds := int(text):
-            said.line(f"waiting {seconds} seconds ({DELAY})")
+            task_log.line(f"waiting {seconds} seconds ({DELAY})")
             await asyncio.sleep(seconds)
-            await self._quorum(said)
+            await self._wait_for_quorum(task_log)
 
-    async def _quorum(self, said: TaskLog) -> None:
+    async def _wait_for_quorum(self, task_log: TaskLog) -> None:
         membership = self._manager.store.membership
         if membership.quorate:
             return
-        said.line(f"waiting up to {QUORUM_DEADLINE_S / 60:g} minutes for quorum; {membership.reason}")
+        task_log.line(f"waiting up to {QUORUM_DEADLINE_S / 60:g} minutes for quorum; {membership.reason}")
         try:
             async with asyncio.timeout(QUORUM_DEADLINE_S):
                 async for membership in self._manager.store.watch_membership():
                     if membership.quorate:
-                        said.line("the cluster has quorum")
+                        task_log.line("the cluster has quorum")
                         return
         except TimeoutError:
             pass
@@ -138,11 +138,11 @@ class HostGuests:
             f"not started; when the cluster has quorum, run: pvesh create /nodes/{node}/startall"
         )
 
-    async def _stop(self, said: TaskLog) -> None:
+    async def _stop(self, task_log: TaskLog) -> None:
         if self._start_upid:
-            said.line("the start of guests at boot is cancelled")
+            task_log.line("the start of guests at boot is cancelled")
             with contextlib.suppress(KvorumError, DeadlineExceeded):
                 await self._tasks.stop(self._start_upid, USER)
-        self._mark.unlink(missing_ok=True)
+        self._marker.unlink(missing_ok=True)
         vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
-        await shut_down_in_order(self._manager, vmids, said, host_goes=True)
+        await shut_down_in_order(self._manager, vmids, task_log, host_shutdown=True)

@@ -46,8 +46,8 @@ log = logging.getLogger(__name__)
 
 SHUTDOWN_TIMEOUT_S = 60.0
 TRIM_S = 600.0
-Say = Callable[[str], None]
-Wake = Callable[[GuestConfig, Say], Awaitable[None]]
+LogLine = Callable[[str], None]
+Wake = Callable[[GuestConfig, LogLine], Awaitable[None]]
 
 
 class GuestManager:
@@ -61,15 +61,15 @@ class GuestManager:
         self._watchers: dict[int, asyncio.Task[None]] = {}
         self._mutexes = GuestMutexes()
         self._records = Records(self.registry, self._running, self._is_migrating_away)
-        self._elsewhere = StrayQemus(store)
-        starter.on_begin = self._elsewhere.check_none
+        self._strays = StrayQemus(store)
+        starter.on_begin = self._strays.check_none
         self._agents: dict[int, AgentChannel] = {}
         self._publisher = Publisher(store, self._records, lambda text: self._report_crash(text))
         self._wake: Wake | None = None
-        self._report_crash: Say = lambda text: None
+        self._report_crash: LogLine = lambda text: None
         self._on_adopt: Callable[[RunningGuest], None] = lambda guest: None
 
-    def on_crash(self, callback: Say) -> None:
+    def on_crash(self, callback: LogLine) -> None:
         """Set the callback that gets a message when a QEMU crashes or runs without a configuration."""
         self._report_crash = callback
 
@@ -118,7 +118,7 @@ class GuestManager:
             )
         return self._agents.setdefault(vmid, AgentChannel(self.starter.files.path(vmid, AGENT)))
 
-    async def trim(self, vmid: int, say: Say) -> None:
+    async def trim(self, vmid: int, log_line: LogLine) -> None:
         """Trim the guest's file systems after its disks were copied, if ``fstrim_cloned_disks`` is set.
 
         A failure is only reported, because the copy is complete.
@@ -128,9 +128,9 @@ class GuestManager:
             return
         try:
             await self.agent(vmid).ask("guest-fstrim", deadline_s=TRIM_S)
-            say(f"VM {vmid}: trimmed the guest's file systems")
+            log_line(f"VM {vmid}: trimmed the guest's file systems")
         except GuestError as error:
-            say(f"VM {vmid}: the guest's file systems could not be trimmed: {error}")
+            log_line(f"VM {vmid}: the guest's file systems could not be trimmed: {error}")
 
     def record(self, vmid: int) -> GuestRecord:
         """Returns a guest's status record. Raises ``GuestError`` if this node has no such guest."""
@@ -174,18 +174,18 @@ class GuestManager:
     def check_off(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest's QEMU runs on this node."""
         if (running := self._running.get(vmid)) is not None:
-            why = "" if running.responsive.is_set() else f": {running.unresponsive_message}"
-            raise GuestError(f"VM {vmid} already running{why}")
+            detail = "" if running.responsive.is_set() else f": {running.unresponsive_message}"
+            raise GuestError(f"VM {vmid} already running{detail}")
 
     async def check_not_elsewhere(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest runs on another node."""
-        await self._elsewhere.check_none(vmid)
+        await self._strays.check_none(vmid)
 
     def check_unused(self, vmid: int) -> None:
         """Raise ``GuestError`` if a guest with this id runs on any node, even if it has no configuration."""
         if vmid in self._running:
             raise GuestError(self._records.of(vmid).trouble or f"VM {vmid} is running on this node")
-        if node := self._elsewhere.node_of(vmid):
+        if node := self._strays.node_of(vmid):
             raise GuestError(stray_qemus.runs_there(vmid, node))
 
     def check_quorum_to_end(self, vmid: int, command: str) -> None:
@@ -196,8 +196,8 @@ class GuestManager:
         try:
             self.check_quorum()
         except NoQuorum as error:
-            way = f"root can stop VM {vmid} on this node with 'qm {command} {vmid} --without-quorum 1'"
-            raise NoQuorum(f"{error}; {way}") from None
+            hint = f"root can stop VM {vmid} on this node with 'qm {command} {vmid} --without-quorum 1'"
+            raise NoQuorum(f"{error}; {hint}") from None
 
     def check_quorum(self) -> None:
         """Raise ``NoQuorum`` if the cluster has no quorum. Without quorum, nothing may be changed."""
@@ -208,7 +208,12 @@ class GuestManager:
     # Operations
 
     async def start(
-        self, vmid: int, *, skiplock: bool = False, paused: bool = False, say: Say = lambda text: None
+        self,
+        vmid: int,
+        *,
+        skiplock: bool = False,
+        paused: bool = False,
+        log_line: LogLine = lambda text: None,
     ) -> None:
         """Start a guest. Raises ``GuestError`` if it is already running or can't be started.
 
@@ -216,20 +221,20 @@ class GuestManager:
         """
         async with self.exclusive(vmid, "start"):
             self.check_quorum()
-            wakes = self.registry.lock(vmid) == SUSPENDED and self._wake is not None
-            self.check_lock(vmid, skiplock or wakes)
+            hibernated = self.registry.lock(vmid) == SUSPENDED and self._wake is not None
+            self.check_lock(vmid, skiplock or hibernated)
             self.check_off(vmid)
             config = self.registry.config(vmid)
-            if wakes and self._wake is not None:
-                await self._wake(config, say)
+            if hibernated and self._wake is not None:
+                await self._wake(config, log_line)
                 return
-            config = await next_start.applied(self.registry, self.starter.storages, config, say)
+            config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
             facts = self.starter.facts
             if facts.accelerator != "kvm" and config.flag("kvm", True):
-                say(f"running without KVM: {facts.reason}")
-            if meaningless := ignored_iothread_warning(config):
-                say(meaningless)
-            await hooks.run(self.starter.storages, config, Phase.PRE_START, say)
+                log_line(f"running without KVM: {facts.reason}")
+            if iothread_warning := ignored_iothread_warning(config):
+                log_line(iothread_warning)
+            await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
             config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
             guest = await self.starter.start(config)
             self.adopt(guest)
@@ -240,11 +245,11 @@ class GuestManager:
             except KvorumError:
                 await self.end(vmid, "start failed")
                 raise
-            if lacking := self.starter.resources.unenforced_limits_warning(config):
-                say(lacking)
+            if limits_warning := self.starter.resources.unenforced_limits_warning(config):
+                log_line(limits_warning)
             record = guest.record
-            say(f"VM {vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
-            await hooks.run_or_warn(self.starter.storages, config, Phase.POST_START, say)
+            log_line(f"VM {vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
+            await hooks.run_or_warn(self.starter.storages, config, Phase.POST_START, log_line)
 
     async def _check_still_here(self, vmid: int) -> None:
         """Raise ``KvorumError`` unless this node still has quorum and still has the guest's configuration."""
@@ -254,7 +259,7 @@ class GuestManager:
 
     async def stop(
         self, vmid: int, *, skiplock: bool = False, without_quorum: bool = False,
-        say: Say = lambda text: None,
+        log_line: LogLine = lambda text: None,
     ) -> None:  # fmt: skip
         """End the guest's QEMU at once. Does nothing if it is not running.
 
@@ -266,43 +271,43 @@ class GuestManager:
                 self.check_quorum_to_end(vmid, "stop")
                 self.check_lock(vmid, skiplock)
             if guest := self._running.get(vmid):
-                await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, say)
+                await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, log_line)
                 await guest.stop("stopped by request")
                 await self._wait_for_cleanup(vmid)
-            elif node := self._elsewhere.node_of(vmid):
+            elif node := self._strays.node_of(vmid):
                 raise GuestError(stray_qemus.runs_there(vmid, node))
 
     async def shutdown(
         self, vmid: int, *, timeout: float | None = None, force: bool = False, skiplock: bool = False,
-        host_goes: bool = False, without_quorum: bool = False, say: Say = lambda text: None,
+        host_shutdown: bool = False, without_quorum: bool = False, log_line: LogLine = lambda text: None,
     ) -> None:  # fmt: skip
         """Ask the guest to shut down, and wait until it is off.
 
         If the guest is still running after the timeout, raises ``GuestError``. With ``force``, stops QEMU
         instead.
 
-        Set ``host_goes`` if the host is shutting down, which would end the guest anyway. Both ``host_goes``
-        and ``without_quorum`` skip the checks for quorum and for the guest's lock.
+        Set ``host_shutdown`` if the host is shutting down, which would end the guest anyway. Both
+        ``host_shutdown`` and ``without_quorum`` skip the checks for quorum and for the guest's lock.
         """
         async with self.exclusive(vmid, "shutdown"):
-            if not (host_goes or without_quorum):
+            if not (host_shutdown or without_quorum):
                 self.check_quorum_to_end(vmid, "shutdown")
                 self.check_lock(vmid, skiplock)
             guest = self.need_running(vmid)
-            seconds = SHUTDOWN_TIMEOUT_S if timeout is None else timeout
-            await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, say)
+            timeout_s = SHUTDOWN_TIMEOUT_S if timeout is None else timeout
+            await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, log_line)
             if not guest.responsive.is_set():
                 if not force:
                     raise DeadlineExceeded(guest.unresponsive_message)
-                say(f"VM {vmid}: QEMU does not answer; killing it")
-                seconds, off = 0.0, False
+                log_line(f"VM {vmid}: QEMU does not answer; killing it")
+                timeout_s, is_off = 0.0, False
             else:
                 agent = self.agent(vmid) if guest.config.agent.enabled else None
-                off = await switch_off(guest, agent, seconds)
-            if not off:
+                is_off = await switch_off(guest, agent, timeout_s)
+            if not is_off:
                 if not force:
                     raise GuestError(
-                        f"VM {vmid} quit/powerdown failed - got timeout after {seconds:g} s; run 'qm "
+                        f"VM {vmid} quit/powerdown failed - got timeout after {timeout_s:g} s; run 'qm "
                         f"stop {vmid}' to stop the VM at once"
                     )
                 await guest.stop("stopped by request")
@@ -353,9 +358,7 @@ class GuestManager:
         self._watchers.clear()
 
     async def publish_forever(self) -> None:
-        """Publish the status records of this node's guests, periodically and whenever ``notify_change`` is
-        called.
-        """
+        """Publish the guests' status records periodically, and whenever ``notify_change`` is called."""
         while True:
             for vmid in self._running:
                 self.starter.files.shorten_output(vmid)
@@ -402,9 +405,8 @@ class GuestManager:
         if not guest.record.incoming and self.registry.owner(guest.vmid) == self.store.node:
             await hooks.run_or_warn(self.starter.storages, guest.config, Phase.POST_STOP, lambda text: None)
         if self._watchers.get(guest.vmid) is asyncio.current_task():
-            del self._watchers[
-                guest.vmid
-            ]  # do this last: ``_wait_for_cleanup`` uses the entry to wait for this task
+            # Do this last, because ``_wait_for_cleanup`` uses the entry to wait for this task.
+            del self._watchers[guest.vmid]
 
     async def _wait_for_cleanup(self, vmid: int) -> None:
         """Wait until ``_watch`` has cleaned up after an ended guest."""

@@ -16,41 +16,47 @@ from kvorum.guests.volumes.in_use import guests_naming
 from kvorum.guests.volumes.references import volume_references
 from kvorum.storage import Storages
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 
 
-async def applied(registry: Registry, storages: Storages, config: GuestConfig, say: Say) -> GuestConfig:
+async def applied(
+    registry: Registry, storages: Storages, config: GuestConfig, log_line: LogLine
+) -> GuestConfig:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
     If a pending change destroys a disk, its volume is first listed as ``unusedN``. The volume is then
     removed, provided that no snapshot or guest needs it.
 
-    Reports each invalid setting through ``say``. If one of them prevents the start, raises
+    Reports each invalid setting through ``log_line``. If one of them prevents the start, raises
     ``GuestConfigError`` and writes nothing.
     """
     pending = config.pending
     after = config.applied() if pending else config
     after.check_complete()
     for fault in after.faults:
-        say(f"{fault}; the setting is ignored")
+        log_line(f"{fault}; the setting is ignored")
     if not pending:
         return config
     await registry.replace(config, after, who="root@pam")
-    doomed = {disk.file for key, disk in config.disks.items() if key in config.to_destroy}
-    await _free_cloudinit(storages, config, after, say)
+    to_destroy = {disk.file for key, disk in config.disks.items() if key in config.to_destroy}
+    await _free_cloudinit(storages, config, after, log_line)
     for key, disk in after.unused.items():
         volume = owned(config.vmid, disk)
-        if disk.file in doomed and volume is not None:
-            others = guests_naming(registry.store, storages, volume) - {registry.path(config.vmid)}
-            if others or any(each.volume == volume and each.key != key for each in volume_references(after)):
-                say(f"{key}: '{disk.file}' is kept as an unused disk, because a snapshot or a VM needs it")
+        if disk.file in to_destroy and volume is not None:
+            other_guests = guests_naming(registry.store, storages, volume) - {registry.path(config.vmid)}
+            if other_guests or any(
+                ref.volume == volume and ref.key != key for ref in volume_references(after)
+            ):
+                log_line(
+                    f"{key}: '{disk.file}' is kept as an unused disk, because a snapshot or a VM needs it"
+                )
                 continue
             try:
                 await storages.of(volume).free(volume)
             except KvorumError as error:
-                say(f"{key}: '{disk.file}' can't be removed now and is kept as an unused disk: {error}")
+                log_line(f"{key}: '{disk.file}' can't be removed now and is kept as an unused disk: {error}")
             else:
-                say(f"{key}: removed '{disk.file}'")
+                log_line(f"{key}: removed '{disk.file}'")
                 after = await registry.edit(config.vmid, {}, frozenset({key}), who="root@pam")
     return after
 
@@ -63,16 +69,18 @@ async def with_cloudinit(registry: Registry, storages: Storages, config: GuestCo
     return after
 
 
-async def _free_cloudinit(storages: Storages, before: GuestConfig, after: GuestConfig, say: Say) -> None:
+async def _free_cloudinit(
+    storages: Storages, before: GuestConfig, after: GuestConfig, log_line: LogLine
+) -> None:
     """Remove the volumes of the cloud-init drives that are in ``before`` but not in ``after``.
 
     Such volumes need not be kept, because their content can be generated again.
     """
-    kept = {disk.file for disk in after.disks.values()}
+    attached = {disk.file for disk in after.disks.values()}
     for key, disk in before.disks.items():
-        volume = owned(before.vmid, disk) if is_cloudinit(disk) and disk.file not in kept else None
+        volume = owned(before.vmid, disk) if is_cloudinit(disk) and disk.file not in attached else None
         if volume is not None:
             try:
                 await storages.of(volume).free(volume)
             except KvorumError as error:
-                say(f"{key}: '{volume}' can't be removed: {error}")
+                log_line(f"{key}: '{volume}' can't be removed: {error}")

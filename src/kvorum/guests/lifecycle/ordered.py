@@ -28,7 +28,7 @@ async def start_in_order(
 ) -> None:
     """Start guests. Skips those that are running, and those that have moved to another node meanwhile."""
 
-    async def one(vmid: int, log: TaskLog) -> None:
+    async def start(vmid: int, log: TaskLog) -> None:
         if manager.running(vmid) is not None:
             log.line(f"VM {vmid} is already running")
             return
@@ -40,7 +40,7 @@ async def start_in_order(
         await manager.start(vmid)
 
     steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, one, log)
+    await walk_groups(steps, workers, start, log)
 
 
 async def shut_down_in_order(
@@ -51,59 +51,59 @@ async def shut_down_in_order(
     *,
     timeout_s: float = SHUTDOWN_TIMEOUT_S,
     force: bool = True,
-    host_goes: bool = False,
+    host_shutdown: bool = False,
 ) -> None:
     """Shut down guests in reverse start order.
 
     Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
     If ``force`` is set, a guest that is still running after its time limit is stopped.
 
-    Set ``host_goes`` if the host is shutting down. This has two effects. Locks and missing quorum are
+    Set ``host_shutdown`` if the host is shutting down. This has two effects. Locks and missing quorum are
     ignored. And if a guest is busy with another operation, the shutdown is retried until the guest's time
     limit has passed.
     """
 
-    async def one(vmid: int, log: TaskLog) -> None:
-        own = _startup(manager, vmid).down_s
-        seconds = timeout_s if own is None else own
+    async def shut_down(vmid: int, log: TaskLog) -> None:
+        down_s = _startup(manager, vmid).down_s
+        seconds = timeout_s if down_s is None else down_s
         log.line(f"Stopping VM {vmid} (timeout = {seconds:g} seconds)")
         deadline = time.monotonic() + seconds
         while True:
             try:
-                await manager.shutdown(vmid, timeout=seconds, force=force, host_goes=host_goes)
+                await manager.shutdown(vmid, timeout=seconds, force=force, host_shutdown=host_shutdown)
                 return
             except GuestLocked as error:
-                if not host_goes or time.monotonic() > deadline:
+                if not host_shutdown or time.monotonic() > deadline:
                     raise
                 log.line(f"{error}")  # no sleep: the attempt has already waited 10 s
                 if manager.running(vmid) is None:
                     return
 
     steps = backwards({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, one, log)
+    await walk_groups(steps, workers, shut_down, log)
 
 
-async def walk_groups(steps: Sequence[Group], workers: int, one: GuestAction, log: TaskLog) -> None:
-    """Run ``one`` for each guest, one group after another."""
+async def walk_groups(steps: Sequence[Group], workers: int, action: GuestAction, log: TaskLog) -> None:
+    """Run ``action`` for each guest, one group after another."""
     for number, group in enumerate(steps):
-        await walk(group.vmids, workers, one, log)
+        await walk(group.vmids, workers, action, log)
         if group.pause_s and number + 1 < len(steps):
             log.line(f"waiting {group.pause_s} s before the next guests")
             await asyncio.sleep(group.pause_s)
 
 
-async def walk(vmids: Sequence[int], workers: int, one: GuestAction, log: TaskLog) -> None:
-    """Call the action ``one`` for each guest, for at most ``workers`` guests at a time.
+async def walk(vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog) -> None:
+    """Call ``action`` for each guest, for at most ``workers`` guests at a time.
 
     If the action raises ``KvorumError``, logs a warning and continues with the other guests.
     """
-    gate, done = asyncio.Semaphore(workers), 0
+    slots, done = asyncio.Semaphore(workers), 0
 
-    async def guarded(vmid: int) -> None:
+    async def run_action(vmid: int) -> None:
         nonlocal done
-        async with gate:
+        async with slots:
             try:
-                await one(vmid, log)
+                await action(vmid, log)
             except KvorumError as error:
                 log.warn(f"VM {vmid}: {error}")
         done += 1
@@ -111,7 +111,7 @@ async def walk(vmids: Sequence[int], workers: int, one: GuestAction, log: TaskLo
 
     async with asyncio.TaskGroup() as group:
         for vmid in vmids:
-            group.create_task(guarded(vmid), name=f"guest {vmid}")
+            group.create_task(run_action(vmid), name=f"guest {vmid}")
 
 
 def starts_at_boot(manager: GuestManager, vmid: int) -> bool:

@@ -26,13 +26,13 @@ class Group:
 def groups(startups: Mapping[int, Startup]) -> list[Group]:
     """Returns the groups in start order. The guests in each are sorted by id."""
 
-    def place(vmid: int) -> tuple[bool, int]:
+    def rank(vmid: int) -> tuple[bool, int]:
         order = startups[vmid].order
         return (order is None, order or 0)
 
-    ordered = sorted(startups, key=lambda vmid: (place(vmid), vmid))
-    found = [tuple(vmids) for _, vmids in itertools.groupby(ordered, key=place)]
-    return [Group(vmids, max(startups[vmid].up_s or 0 for vmid in vmids)) for vmids in found]
+    ordered = sorted(startups, key=lambda vmid: (rank(vmid), vmid))
+    vmids_by_rank = [tuple(vmids) for _, vmids in itertools.groupby(ordered, key=rank)]
+    return [Group(vmids, max(startups[vmid].up_s or 0 for vmid in vmids)) for vmids in vmids_by_rank]
 
 
 def backwards(startups: Mapping[int, Startup]) -> Sequence[Group]:

@@ -49,11 +49,11 @@ class StrayReporter:
         Each guest is reported only once. ``strays`` must list all guests that currently run without a
         configuration.
         """
-        now, troubles = time.monotonic(), {record.vmid: record.trouble for record in strays}
-        self._since = {vmid: self._since.get(vmid, now) for vmid in troubles}
+        now, messages = time.monotonic(), {record.vmid: record.trouble for record in strays}
+        self._since = {vmid: self._since.get(vmid, now) for vmid in messages}
         due = [vmid for vmid, since in self._since.items() if now - since >= STRAY_AFTER_S]
         self._since.update(dict.fromkeys(due, math.inf))
-        return [troubles[vmid] for vmid in due]
+        return [messages[vmid] for vmid in due]
 
 
 class StrayQemus:
@@ -69,8 +69,8 @@ class StrayQemus:
         """
         store = self._store
         others = set(store.membership.online) - {store.node, besides}
-        for told in (read_strays(store), read_records(store)):
-            for node, records in told.items():
+        for by_node in (read_strays(store), read_records(store)):
+            for node, records in by_node.items():
                 if node in others and any(r.vmid == vmid and r.status == "running" for r in records):
                     return node
         return ""

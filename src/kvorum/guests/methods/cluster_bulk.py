@@ -200,7 +200,7 @@ async def _start(manager: GuestManager, vmid: int, log: TaskLog) -> None:
     """Start a guest, or resume it if it is paused."""
     running = manager.running(vmid)
     if running is None:
-        await manager.start(vmid, say=log.line)
+        await manager.start(vmid, log_line=log.line)
     elif running.status == "paused":
         await manager.resume(vmid)
     else:

@@ -132,7 +132,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
         if p.start:
-            await manager.start(p.vmid, say=log.line)
+            await manager.start(p.vmid, log_line=log.line)
 
     return Work("qmcreate", str(p.vmid), run)
 

@@ -104,7 +104,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
 
     async def relay(socket: WebSocket) -> str:
         secret = password or console["ticket"]
-        return await display.relay_vnc(socket, manager, guest, secret, demanded=p.generate_password)
+        return await display.relay_vnc(socket, manager, guest, secret, password_required=p.generate_password)
 
     console = offer(ctx, ConsoleSettings(_path(p.vmid), relay, id=str(p.vmid), handshake=False))
     ca = ctx.store.read(_CA)

@@ -62,7 +62,7 @@ def check_change(
     Raises ``PermissionDenied``.
     """
     path, pending = f"/vms/{config.vmid}", config.pending
-    sources = (settings, config.settings, config.unread, pending.changes, pending.unread)
+    sources = (settings, config.settings, config.ignored, pending.changes, pending.ignored)
     for key in sorted({*settings, *removed}):
         values = [source[key] for source in sources if key in source] or [""]
         for privilege in sorted(frozenset[str]().union(*(privileges(key, value) for value in values))):

@@ -129,7 +129,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
         if (request := ha.work(start)) is not None:
             await request.run(log)
         else:
-            await manager.start(p.vmid, say=log.line)
+            await manager.start(p.vmid, log_line=log.line)
 
     return Work("qmrollback", str(p.vmid), run)
 

@@ -200,7 +200,7 @@ async def start(ctx: Context, p: StartParameters) -> Work:
     check_start(manager, p.vmid, skiplock=p.skiplock)
 
     async def run(log: TaskLog) -> None:
-        await manager.start(p.vmid, skiplock=p.skiplock, say=log.line)
+        await manager.start(p.vmid, skiplock=p.skiplock, log_line=log.line)
 
     return Work("qmstart", str(p.vmid), run)
 
@@ -220,7 +220,7 @@ async def stop(ctx: Context, p: StopParameters) -> Work:
     async def run(log: TaskLog) -> None:
         if p.overrule_shutdown:
             await _cancel_shutdowns(ctx, p, log)
-        await manager.stop(p.vmid, skiplock=p.skiplock, without_quorum=p.without_quorum, say=log.line)
+        await manager.stop(p.vmid, skiplock=p.skiplock, without_quorum=p.without_quorum, log_line=log.line)
 
     return Work("qmstop", str(p.vmid), run)
 
@@ -253,7 +253,7 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     async def run(log: TaskLog) -> None:
         await manager.shutdown(
             p.vmid, timeout=p.timeout, force=p.forceStop, skiplock=p.skiplock,
-            without_quorum=p.without_quorum, say=log.line,
+            without_quorum=p.without_quorum, log_line=log.line,
         )  # fmt: skip
 
     return Work("qmshutdown", str(p.vmid), run)
@@ -285,9 +285,9 @@ async def reboot(ctx: Context, p: RebootParameters) -> Work:
     manager.check_quorum()
 
     async def run(log: TaskLog) -> None:
-        await manager.shutdown(p.vmid, timeout=p.timeout, say=log.line)
+        await manager.shutdown(p.vmid, timeout=p.timeout, log_line=log.line)
         try:
-            await manager.start(p.vmid, say=log.line)
+            await manager.start(p.vmid, log_line=log.line)
         except GuestError:
             if manager.running(p.vmid) is None:
                 raise
@@ -331,7 +331,7 @@ async def resume(ctx: Context, p: ResumeParameters) -> Work:
         manager.check_quorum()
         if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
             return work
-        return Work("qmresume", str(p.vmid), lambda log: manager.start(p.vmid, say=log.line))
+        return Work("qmresume", str(p.vmid), lambda log: manager.start(p.vmid, log_line=log.line))
     check_running(manager, p.vmid, skiplock=p.skiplock)
 
     async def run(log: TaskLog) -> None:

@@ -103,7 +103,7 @@ class Outgoing:
         file = self._manager.registry.file(options.vmid)
         config = GuestConfig.parse(options.vmid, file.text, file.path)
         unreadable = [
-            fault for fault in config.faults if is_disk_key(fault.key) and fault.key in config.unread
+            fault for fault in config.faults if is_disk_key(fault.key) and fault.key in config.ignored
         ]
         if unreadable:
             raise GuestError(

@@ -134,7 +134,7 @@ class Preparation:
             guest = await starter.start(
                 config,
                 machine=request.machine,
-                pinned=request.accelerator,
+                accel_override=request.accelerator,
                 incoming=True,
                 only_disks=not request.online,
                 source=request.source,

@@ -193,7 +193,8 @@ class Incoming:
         if session.request.running and guest.status != "running":
             await guest.resume()
         self._manager.starter.update_record(
-            guest, msgspec.structs.replace(guest.record, incoming=False, begun=time.time(), may_wait=True)
+            guest,
+            msgspec.structs.replace(guest.record, incoming=False, running_since=time.time(), may_wait=True),
         )
 
     async def _close(self, session: Session) -> None:
@@ -349,7 +350,7 @@ class Incoming:
                 vmid,
                 source,
             )
-            await self._manager.start(vmid, say=log.info)
+            await self._manager.start(vmid, log_line=log.info)
         elif session.abandoned and committed and session.request.running:
             log.warning(
                 "VM %d: this node had stopped waiting for '%s' when it learned that the migration was "
@@ -357,7 +358,7 @@ class Incoming:
                 vmid,
                 source,
             )
-            await self._manager.start(vmid, say=log.info)
+            await self._manager.start(vmid, log_line=log.info)
 
     async def _commit(self, session: Session) -> None:
         """Commit the migration on the source's behalf, after somebody else has moved the configuration here.

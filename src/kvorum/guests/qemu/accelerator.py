@@ -52,9 +52,9 @@ async def find(binary: str, cache: Path) -> Accelerator:
     """
     boot, version = await asyncio.to_thread(_boot_and_binary, binary)
     try:
-        known = msgspec.json.decode(await asyncio.to_thread(cache.read_bytes), type=_Cached)
-        if (known.boot, known.binary) == (boot, version):
-            return known.result
+        cached = msgspec.json.decode(await asyncio.to_thread(cache.read_bytes), type=_Cached)
+        if (cached.boot, cached.binary) == (boot, version):
+            return cached.result
     except (OSError, msgspec.MsgspecError):
         pass
     result = await probe(binary)
@@ -85,26 +85,26 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
             )
         except OSError as error:
             return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}")
-        ending = asyncio.create_task(process.communicate())
+        kvm_test = asyncio.create_task(process.communicate())
         try:
-            await asyncio.wait({ending}, timeout=deadline_s)
-            if not ending.done() and accelerator == "kvm":
-                await _wait_while_busy(binary, ending)
-            if not ending.done():
-                late = f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s"
-                return Accelerator("tcg", late)
+            await asyncio.wait({kvm_test}, timeout=deadline_s)
+            if not kvm_test.done() and accelerator == "kvm":
+                await _wait_while_busy(binary, kvm_test)
+            if not kvm_test.done():
+                reason = f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s"
+                return Accelerator("tcg", reason)
         finally:
             if process.returncode is None:
                 process.kill()
             async with asyncio.timeout(10.0):
-                _, errors = await ending
+                _, errors = await kvm_test
     if process.returncode == _PROBE_STATUS:
         return Accelerator(accelerator)
     lines = errors.decode(errors="replace").strip().splitlines()
     return Accelerator("tcg", f"KVM does not work: {lines[-1] if lines else f'status {process.returncode}'}")
 
 
-async def _wait_while_busy(binary: str, ending: asyncio.Task[tuple[bytes, bytes]]) -> None:
+async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[tuple[bytes, bytes]]) -> None:
     """Give a KVM test that has missed its deadline more time, in case the node is just busy.
 
     Runs the same test without KVM, and waits until either test ends, for at most ``BUSY_S``. On a busy node,
@@ -113,7 +113,7 @@ async def _wait_while_busy(binary: str, ending: asyncio.Task[tuple[bytes, bytes]
     """
     emulated = asyncio.create_task(probe(binary, "tcg", BUSY_S))
     async with cancelled_on_exit(emulated):
-        await asyncio.wait((ending, emulated), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((kvm_test, emulated), return_when=asyncio.FIRST_COMPLETED)
 
 
 def firmware() -> bytes:
@@ -151,8 +151,8 @@ def firmware() -> bytes:
     image = bytearray(b"\xf4" * _SIZE)
     gdtr = struct.pack("<HI", len(gdt) - 1, _ALIAS + gdt_at)
     parts = {code16_at: code16, gdt_at: gdt, gdtr_at: gdtr, code32_at: code32, code64_at: code64}
-    for at, part in parts.items():
-        image[at : at + len(part)] = part
+    for offset, part in parts.items():
+        image[offset : offset + len(part)] = part
     image[0xFFF0:0xFFF3] = b"\xe9\x0d\x00"  # the reset vector: jump to offset 0
     return bytes(image)
 
@@ -168,15 +168,15 @@ def _boot_and_binary(binary: str) -> tuple[str, str]:
     The cached result of the KVM test is valid as long as both stay the same.
     """
     boot = current_boot_id()
-    found = shutil.which(binary)  # skips directories that this user can't read
-    if found is None:
+    path = shutil.which(binary)  # skips directories that this user can't read
+    if path is None:
         return boot, binary
-    stat = Path(found).stat()
-    return boot, f"{found}:{stat.st_size}:{stat.st_mtime_ns}"
+    stat = Path(path).stat()
+    return boot, f"{path}:{stat.st_size}:{stat.st_mtime_ns}"
 
 
 def _write_cache(cache: Path, data: bytes) -> None:
     cache.parent.mkdir(parents=True, exist_ok=True)
-    draft = cache.with_name(cache.name + ".new")
-    draft.write_bytes(data)
-    draft.replace(cache)
+    temp = cache.with_name(cache.name + ".new")
+    temp.write_bytes(data)
+    temp.replace(cache)

@@ -40,7 +40,7 @@ class AgentChannel:
 
         Raises ``GuestError`` if no agent answers, or if the agent refuses the command or takes too long.
         """
-        return await self._session(command, arguments, deadline_s, answers=True)
+        return await self._session(command, arguments, deadline_s, expects_answer=True)
 
     async def tell(
         self,
@@ -54,10 +54,10 @@ class AgentChannel:
         The command counts as successful when QEMU exits, or when the deadline passes without an error. Raises
         ``GuestError`` if the agent is not running or refuses the command.
         """
-        await self._session(command, arguments, deadline_s, answers=False)
+        await self._session(command, arguments, deadline_s, expects_answer=False)
 
     async def _session(
-        self, command: str, arguments: Mapping[str, object] | None, deadline_s: float, *, answers: bool
+        self, command: str, arguments: Mapping[str, object] | None, deadline_s: float, *, expects_answer: bool
     ) -> object:
         async with self._lock:
             try:
@@ -73,7 +73,7 @@ class AgentChannel:
                     async with asyncio.timeout(deadline_s):
                         return _result(command, await reader.readuntil(b"\n"))
                 except (TimeoutError, ConnectionError, asyncio.IncompleteReadError) as error:
-                    if not answers:
+                    if not expects_answer:
                         return None
                     if not isinstance(error, TimeoutError):
                         raise
@@ -120,5 +120,5 @@ def _result(command: str, line: bytes) -> object:
     if isinstance(answer, dict) and "return" in answer:
         return answer["return"]
     refusal = answer.get("error") if isinstance(answer, dict) else None
-    why = refusal.get("desc") if isinstance(refusal, dict) else None
-    raise GuestError(f"the guest agent refused '{command}': {str(why or 'no reason given')[:500]}")
+    reason = refusal.get("desc") if isinstance(refusal, dict) else None
+    raise GuestError(f"the guest agent refused '{command}': {str(reason or 'no reason given')[:500]}")

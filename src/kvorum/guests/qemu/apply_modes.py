@@ -35,36 +35,38 @@ class ApplyMode(Enum):
     """At the guest's next start."""
 
 
-def apply_mode(now: GuestConfig, key: str, value: str | None) -> ApplyMode:
+def apply_mode(before: GuestConfig, key: str, value: str | None) -> ApplyMode:
     """Returns when a change to a running guest's setting takes effect.
 
-    ``now`` is the current configuration. ``value`` is the new value, or ``None`` to delete the setting.
+    ``before`` is the current configuration. ``value`` is the new value, or ``None`` to delete the setting.
     """
     if key == "hotplug":
-        then = now.edit({key: value} if value is not None else {}, frozenset({key} if value is None else ()))
-        return ApplyMode.LATER if (now.hotplug ^ then.hotplug) & {"cpu", "memory"} else ApplyMode.FREE
-    if key in FREE or key.startswith(("unused", "ipconfig")) or now.settings.get(key) == value:
+        after = before.edit(
+            {key: value} if value is not None else {}, frozenset({key} if value is None else ())
+        )
+        return ApplyMode.LATER if (before.hotplug ^ after.hotplug) & {"cpu", "memory"} else ApplyMode.FREE
+    if key in FREE or key.startswith(("unused", "ipconfig")) or before.settings.get(key) == value:
         return ApplyMode.FREE
-    then = now.edit({key: value}) if value is not None else now.edit({}, frozenset({key}))
-    if key in now.disks or key in then.disks:
-        return _disk_apply_mode(now, then, key)
-    if key in now.nics or key in then.nics:
-        return _nic_apply_mode(now, then, key)
-    if key in now.usbs or key in then.usbs:
-        return _usb_apply_mode(now, now.usbs.get(key), then.usbs.get(key))
+    after = before.edit({key: value}) if value is not None else before.edit({}, frozenset({key}))
+    if key in before.disks or key in after.disks:
+        return _disk_apply_mode(before, after, key)
+    if key in before.nics or key in after.nics:
+        return _nic_apply_mode(before, after, key)
+    if key in before.usbs or key in after.usbs:
+        return _usb_apply_mode(before, before.usbs.get(key), after.usbs.get(key))
     if key in LIMITS or (key == "affinity" and value is not None):
         return ApplyMode.PLUG
-    if key == "vcpus" and "cpu" in now.hotplug:
+    if key == "vcpus" and "cpu" in before.hotplug:
         return ApplyMode.PLUG
-    if key == "memory" and "memory" in now.hotplug:
-        return ApplyMode.PLUG if min(now.memory_mib, then.memory_mib) >= STATIC_MIB else ApplyMode.LATER
-    if key == "balloon" and now.number("balloon", 1) and then.number("balloon", 1):
+    if key == "memory" and "memory" in before.hotplug:
+        return ApplyMode.PLUG if min(before.memory_mib, after.memory_mib) >= STATIC_MIB else ApplyMode.LATER
+    if key == "balloon" and before.number("balloon", 1) and after.number("balloon", 1):
         return ApplyMode.PLUG
     return ApplyMode.LATER
 
 
-def _disk_apply_mode(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
-    old, new = now.disks.get(key), then.disks.get(key)
+def _disk_apply_mode(before: GuestConfig, after: GuestConfig, key: str) -> ApplyMode:
+    old, new = before.disks.get(key), after.disks.get(key)
     if old and new and old.is_cdrom and new.is_cdrom:
         return ApplyMode.PLUG
     if old and new and old.file == new.file:
@@ -73,25 +75,25 @@ def _disk_apply_mode(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode
             return ApplyMode.FREE
         return ApplyMode.PLUG if changed <= _FREE_DISK | THROTTLES else ApplyMode.LATER
     pluggable = key.startswith("virtio") or (
-        key.startswith("scsi") and now.text("scsihw").startswith("virtio-scsi")
+        key.startswith("scsi") and before.text("scsihw").startswith("virtio-scsi")
     )
-    same = list(buses(now)) == list(buses(then))
-    return ApplyMode.PLUG if pluggable and same and "disk" in now.hotplug else ApplyMode.LATER
+    same_buses = list(buses(before)) == list(buses(after))
+    return ApplyMode.PLUG if pluggable and same_buses and "disk" in before.hotplug else ApplyMode.LATER
 
 
-def _nic_apply_mode(now: GuestConfig, then: GuestConfig, key: str) -> ApplyMode:
-    old, new = now.nics.get(key), then.nics.get(key)
+def _nic_apply_mode(before: GuestConfig, after: GuestConfig, key: str) -> ApplyMode:
+    old, new = before.nics.get(key), after.nics.get(key)
     if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
         return ApplyMode.PLUG
-    same = list(buses(now)) == list(buses(then))
-    return ApplyMode.PLUG if same and "network" in now.hotplug else ApplyMode.LATER
+    same_buses = list(buses(before)) == list(buses(after))
+    return ApplyMode.PLUG if same_buses and "network" in before.hotplug else ApplyMode.LATER
 
 
-def _usb_apply_mode(now: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
+def _usb_apply_mode(before: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
     if old == new:
         return ApplyMode.FREE
-    redirected = any(each and each.spice for each in (old, new))
-    return ApplyMode.PLUG if "usb" in now.hotplug and not redirected else ApplyMode.LATER
+    redirected = any(usb and usb.spice for usb in (old, new))
+    return ApplyMode.PLUG if "usb" in before.hotplug and not redirected else ApplyMode.LATER
 
 
 def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:

@@ -56,9 +56,9 @@ async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, obje
 
     QEMU can't grow a node that has this option. ``node`` contains the options with which the node was opened.
     """
-    whole = {key: value for key, value in node.items() if key not in ("size", "backing")}
-    below = name.replace("drive-", "file-", 1)
-    await monitor.execute("blockdev-reopen", {"options": [{**whole, "node-name": name, "file": below}]})
+    options = {key: value for key, value in node.items() if key not in ("size", "backing")}
+    file_node = name.replace("drive-", "file-", 1)
+    await monitor.execute("blockdev-reopen", {"options": [{**options, "node-name": name, "file": file_node}]})
 
 
 async def current_file(monitor: Monitor, key: str) -> str:

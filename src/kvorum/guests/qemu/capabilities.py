@@ -20,12 +20,14 @@ async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
     The result of the KVM test is cached in the directory ``run``. Raises ``StartFailed`` if QEMU is not
     installed or does not answer.
     """
-    found, asked = await asyncio.gather(accelerator.find(binary, run / "accelerator.json"), _ask(binary))
-    version, machines, types, has_spice = asked
-    return NodeFacts(binary, version, found.name, machines, found.reason, types, has_spice)
+    accel, features = await asyncio.gather(
+        accelerator.find(binary, run / "accelerator.json"), _query_features(binary)
+    )
+    version, machines, types, has_spice = features
+    return NodeFacts(binary, version, accel.name, machines, accel.reason, types, has_spice)
 
 
-async def _ask(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
+async def _query_features(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
     """Start a QEMU without a guest, and query its features by QMP over standard input and output.
 
     Returns four values: QEMU's version, the machine types that ``pc`` and ``q35`` stand for, all supported
@@ -38,8 +40,8 @@ async def _ask(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
         "quit": {},
     }
     script = "".join(
-        json.dumps({"execute": name, "id": name, "arguments": given}) + "\n"
-        for name, given in commands.items()
+        json.dumps({"execute": name, "id": name, "arguments": arguments}) + "\n"
+        for name, arguments in commands.items()
     )
     try:
         process = await asyncio.create_subprocess_exec(
@@ -76,5 +78,5 @@ async def _ask(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:
         raise StartFailed(
             f"'{binary}' does not report its capabilities: {errors.decode(errors='replace').strip()}"
         )
-    found = {alias: machines[alias] for alias in ("pc", "q35") if alias in machines}
-    return version, found, types, has_spice
+    aliases = {alias: machines[alias] for alias in ("pc", "q35") if alias in machines}
+    return version, aliases, types, has_spice

@@ -39,7 +39,7 @@ _DISPLAYS = {
     "cirrus": "cirrus-vga",
     "vmware": "vmware-svga",
 }
-_NO_DISK_OPTIONS = {
+_UNSUPPORTED_DISK_OPTIONS = {
     "snapshot": " (create a snapshot and roll back to it to discard changes)",
     "scsiblock": " (QEMU may not send commands to the host's disks)",
 }
@@ -105,16 +105,16 @@ def machine_type(config: GuestConfig, facts: NodeFacts, running: str = "") -> st
 
     Raises ``GuestConfigError`` if the configured type is used and QEMU does not support it.
     """
-    wanted = running or config.machine.type
-    found = facts.machines.get(wanted, wanted)
-    if not running and facts.machine_types and found not in facts.machine_types:
+    requested = running or config.machine.type
+    resolved = facts.machines.get(requested, requested)
+    if not running and facts.machine_types and resolved not in facts.machine_types:
         newest = facts.machines["q35" if config.machine.is_q35 else "pc"]
-        instead = _MACHINE_VERSION.sub(newest, config.text("machine"))
+        suggestion = _MACHINE_VERSION.sub(newest, config.text("machine"))
         raise GuestConfigError(
-            f"VM {config.vmid}: machine: QEMU {facts.version} has no '{found}'; its newest is '{newest}': "
-            f"run 'qm set {config.vmid} --machine {instead}'"
+            f"VM {config.vmid}: machine: QEMU {facts.version} has no '{resolved}'; its newest is '{newest}': "
+            f"run 'qm set {config.vmid} --machine {suggestion}'"
         )
-    return found
+    return resolved
 
 
 def command_line(
@@ -123,35 +123,35 @@ def command_line(
     wiring: Wiring,
     *,
     machine: str = "",
-    pinned: str = "",
+    accel_override: str = "",
     cpu: str = "",
     incoming: bool = False,
 ) -> list[str]:
     """Returns QEMU's arguments. QEMU starts with the guest paused (``-S``).
 
     A guest that is migrated or resumed from saved memory must keep its virtual hardware. So three parameters
-    can override the configuration: ``machine`` is the machine type, ``pinned`` is the accelerator, and
-    ``cpu`` is the value of ``-cpu``.
+    can override the configuration: ``machine`` is the machine type, ``accel_override`` is the accelerator,
+    and ``cpu`` is the value of ``-cpu``.
 
     Raises ``GuestConfigError`` for a setting that this version of Kvorum does not support.
     """
     _refuse_unsupported(config)
-    kind = pinned or accelerator(config, facts)
+    accel = accel_override or accelerator(config, facts)
     arguments = [facts.binary, "-name", f"{config.name.replace(',', ',,')},debug-threads=on"]
     arguments += ["-no-user-config", "-nodefaults", "-display", "none", "-S", "-sandbox", SANDBOX]
     arguments += ["-vnc", VNC_OPTIONS, *spice.server(config, facts.has_spice)]
     for name in MONITORS:
         arguments += _socket(wiring, name)
         arguments += ["-mon", f"chardev={name},mode=control"]
-    arguments += ["-machine", f"type={machine_type(config, facts, machine)}{machine_options(config, kind)}"]
-    arguments += ["-accel", kind]
-    arguments += ["-cpu", cpu or cpu_argument(config, kind)]
+    arguments += ["-machine", f"type={machine_type(config, facts, machine)}{machine_options(config, accel)}"]
+    arguments += ["-accel", accel]
+    arguments += ["-cpu", cpu or cpu_argument(config, accel)]
     arguments += ["-smp", f"{config.cpus},sockets={config.sockets},cores={config.cores},"
                   f"maxcpus={config.cores * config.sockets}"]  # fmt: skip
     arguments += [*memory(config), "-msg", "timestamp=on"]
     arguments += descriptors.arguments(wiring.drive_fds)
-    arguments += [*platform(config, kind), *uefi(config, _variables(config, wiring))]
-    arguments += iommu(config, kind)
+    arguments += [*platform(config, accel), *uefi(config, _uefi_variables(config, wiring))]
+    arguments += iommu(config, accel)
     for device in (*buses(config), *_display(config), *_balloon(config)):
         arguments += ["-device", device]
     arguments += _serials(config, wiring)
@@ -178,16 +178,16 @@ def _refuse_unsupported(config: GuestConfig) -> None:
         raise GuestConfigError(
             f"VM {config.vmid}: arch: {config.text('arch')}: this version runs x86_64 guests only"
         )
-    found = sorted(key for key in config.settings if unsupported(key))
-    if found:
+    keys = sorted(key for key in config.settings if unsupported(key))
+    if keys:
         raise GuestConfigError(
-            f"VM {config.vmid}: {', '.join(found)}: not supported by this version; remove it"
+            f"VM {config.vmid}: {', '.join(keys)}: not supported by this version; remove it"
         )
     for key, disk in config.disks.items():
-        for option, instead in _NO_DISK_OPTIONS.items():
+        for option, hint in _UNSUPPORTED_DISK_OPTIONS.items():
             if disk.flag(option):
                 raise GuestConfigError(
-                    f"VM {config.vmid}: {key}: {option}=1: not supported by this version; remove it{instead}"
+                    f"VM {config.vmid}: {key}: {option}=1: not supported by this version; remove it{hint}"
                 )
 
 
@@ -195,7 +195,7 @@ def _socket(wiring: Wiring, name: str) -> list[str]:
     return ["-chardev", f"socket,id={name},fd={wiring.sockets[name]},server=on,wait=off"]
 
 
-def _variables(config: GuestConfig, wiring: Wiring) -> dict[str, object] | None:
+def _uefi_variables(config: GuestConfig, wiring: Wiring) -> dict[str, object] | None:
     """Returns the definition of the block node for the UEFI variables, or ``None`` without ``efidisk0``."""
     disk, drive = config.disks.get("efidisk0"), wiring.drives.get("efidisk0")
     if disk is None or drive is None:

@@ -48,8 +48,8 @@ def cpu_argument(config: GuestConfig, accelerator: str) -> str:
 
 def _phys_bits_and_level(cpu: Cpu) -> tuple[str, ...]:
     """Returns the ``-cpu`` properties for the number of physical address bits and for the CPUID level."""
-    found = []
+    properties = []
     if bits := cpu.options.get("phys-bits"):
-        found.append("host-phys-bits=on" if bits == "host" else f"phys-bits={bits}")
-    found += [f"{key}={cpu.options[key]}" for key in ("guest-phys-bits", "level") if key in cpu.options]
-    return tuple(found)
+        properties.append("host-phys-bits=on" if bits == "host" else f"phys-bits={bits}")
+    properties += [f"{key}={cpu.options[key]}" for key in ("guest-phys-bits", "level") if key in cpu.options]
+    return tuple(properties)

@@ -14,9 +14,9 @@ def crash_message(vmid: int, pid: int, status: int | None, output: str) -> str:
     ``status`` is like ``Popen.returncode``: an exit status, or a signal as a negative number. It is ``None``
     if the daemon was restarted after it started QEMU, because the exit status is then unknown.
     """
-    words = " / ".join(line.strip() for line in output.splitlines() if line.strip())
-    said = f"its last output: {words[-OUTPUT_CHARACTERS:]}" if words else "it printed nothing"
-    return f"VM {vmid}: QEMU (pid {pid}) crashed{_describe_exit(status)}; {said}"
+    one_line = " / ".join(line.strip() for line in output.splitlines() if line.strip())
+    quote = f"its last output: {one_line[-OUTPUT_CHARACTERS:]}" if one_line else "it printed nothing"
+    return f"VM {vmid}: QEMU (pid {pid}) crashed{_describe_exit(status)}; {quote}"
 
 
 def _describe_exit(status: int | None) -> str:

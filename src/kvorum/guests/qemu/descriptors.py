@@ -27,21 +27,20 @@ _DENIED = re.compile(r"'(/[^']+)': Permission denied")
 
 
 def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) -> dict[str, int]:
-    """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key. This call
-    blocks.
+    """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key.
 
-    The caller closes the descriptors. Raises ``GuestError`` if a file can't be opened. The error names the
-    file. If permission was denied, the error also shows the file mode at fault and how to fix it.
+    This call blocks. The caller closes the descriptors. Raises ``GuestError`` if a file can't be opened. The
+    error names the file. If permission was denied, the error also shows the mode at fault and how to fix it.
     """
-    opened: dict[str, int] = {}
+    fds: dict[str, int] = {}
     try:
         for key, drive in drives.items():
-            if drive.handed:
-                opened[key] = open_one(vmid, key, disks[key], drive)
+            if drive.pass_fd:
+                fds[key] = open_one(vmid, key, disks[key], drive)
     except BaseException:
-        close_all(opened)
+        close_all(fds)
         raise
-    return opened
+    return fds
 
 
 def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
@@ -52,21 +51,21 @@ def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
     try:
         return os.open(drive.path, access | os.O_CLOEXEC)
     except OSError as error:
-        why = permission_hint(Path(drive.path), os.geteuid()) if isinstance(error, PermissionError) else ""
+        hint = permission_hint(Path(drive.path), os.geteuid()) if isinstance(error, PermissionError) else ""
         raise GuestError(
-            f"VM {vmid}: {key}: '{drive.path}' can't be opened: {error.strerror}{why and f'; {why}'}"
+            f"VM {vmid}: {key}: '{drive.path}' can't be opened: {error.strerror}{hint and f'; {hint}'}"
         ) from error
 
 
-def close_all(opened: Mapping[str, int]) -> None:
+def close_all(fds: Mapping[str, int]) -> None:
     """Close the daemon's descriptors once QEMU has inherited them or has failed to start."""
-    for descriptor in opened.values():
+    for descriptor in fds.values():
         os.close(descriptor)
 
 
-def arguments(opened: Mapping[str, int]) -> Iterator[str]:
+def arguments(fds: Mapping[str, int]) -> Iterator[str]:
     """Returns the ``-add-fd`` arguments that pass the opened drive files to QEMU."""
-    for key, descriptor in opened.items():
+    for key, descriptor in fds.items():
         yield from ("-add-fd", f"fd={descriptor},set={fd_set(key)},opaque={key}")
 
 
@@ -75,7 +74,7 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
 
     Raises ``GuestError`` on failure, and leaves neither a node nor a descriptor behind in QEMU.
     """
-    if drive.handed:
+    if drive.pass_fd:
         descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
         try:
             await remove_fd_set(monitor, key)  # a killed daemon may have left a descriptor in this fd set
@@ -85,7 +84,7 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
     try:
         await monitor.execute("blockdev-add", blockdev(key, disk, drive))
     except BaseException:
-        if drive.handed:
+        if drive.pass_fd:
             await remove_fd_set(monitor, key)
         raise
 
@@ -96,14 +95,14 @@ async def remove_fd_set(monitor: Monitor, key: str) -> None:
         await monitor.execute("remove-fd", {"fdset-id": fd_set(key)})
 
 
-def with_permission_hint(said: str, who: Identity | None) -> str:
+def with_permission_hint(message: str, identity: Identity | None) -> str:
     """Returns QEMU's error message, with the cause and the remedy appended if it says "Permission denied".
 
     See ``permission_hint`` for the appended text.
     """
-    match = _DENIED.search(said)
-    why = permission_hint(Path(match[1]), who.uid) if match and who else ""
-    return f"{said}; {why}" if why else said
+    match = _DENIED.search(message)
+    hint = permission_hint(Path(match[1]), identity.uid) if match and identity else ""
+    return f"{message}; {hint}" if hint else message
 
 
 def permission_hint(path: Path, uid: int) -> str:
@@ -113,18 +112,18 @@ def permission_hint(path: Path, uid: int) -> str:
     denies access. If all components allow access, the message is empty. Groups and access control lists are
     ignored.
     """
-    for each in (*reversed(path.parents), path):
+    for component in (*reversed(path.parents), path):
         try:
-            found = each.stat()
+            stat = component.stat()
         except OSError:
             return ""
-        folder = each != path
-        bits = 0o1 if folder else 0o4
-        wanted = bits << 6 if found.st_uid == uid else bits
-        if not found.st_mode & wanted:
-            mode, may = f"{found.st_mode & 0o7777:04o}", "enter" if folder else "read"
+        is_dir = component != path
+        bits = 0o1 if is_dir else 0o4
+        required = bits << 6 if stat.st_uid == uid else bits
+        if not stat.st_mode & required:
+            mode, verb = f"{stat.st_mode & 0o7777:04o}", "enter" if is_dir else "read"
             return (
-                f"uid {uid} may not {may} '{each}' (mode {mode}, owner {found.st_uid}); run: chmod "
-                f"o+{'x' if folder else 'r'} '{each}'"
+                f"uid {uid} may not {verb} '{component}' (mode {mode}, owner {stat.st_uid}); run: chmod "
+                f"o+{'x' if is_dir else 'r'} '{component}'"
             )
     return ""

@@ -46,7 +46,7 @@ class Drive:
 
     QEMU is told the base explicitly, so that it never trusts the path in the image's header.
     """
-    handed: bool = False
+    pass_fd: bool = False
     """Whether the daemon opens the file and passes the descriptor to QEMU (``descriptors.py``)."""
     size_bytes: int = 0
     """The size to which QEMU limits a raw volume; 0 if the guest sees the whole volume."""
@@ -101,7 +101,7 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
     protocol: dict[str, object] = {
         "driver": protocol_of(drive.path),
         "node-name": f"file-{key}",
-        "filename": f"/dev/fdset/{fd_set(key)}" if drive.handed else drive.path,
+        "filename": f"/dev/fdset/{fd_set(key)}" if drive.pass_fd else drive.path,
         "aio": aio if direct or aio != "native" else "threads",
         "cache": cache,
         "discard": discard,
@@ -147,22 +147,22 @@ def controllers(config: GuestConfig) -> Iterator[str]:
     """Returns the controllers of the disks, as values of ``-device``."""
     keys = config.bus_disks
     scsi = [key for key in keys if key.startswith("scsi")]
-    hardware = config.text("scsihw", "lsi")
-    model = _SCSI_CONTROLLERS[hardware]
-    many = f",num_queues={queues(config)}" if queues(config) and hardware.startswith("virtio") else ""
-    if hardware == "virtio-scsi-single":
+    scsihw = config.text("scsihw", "lsi")
+    model = _SCSI_CONTROLLERS[scsihw]
+    queue_option = f",num_queues={queues(config)}" if queues(config) and scsihw.startswith("virtio") else ""
+    if scsihw == "virtio-scsi-single":
         for key in scsi:
             number = int(key[4:])
-            own = keys[key].options.get("queues")
-            asked = f",num_queues={own}" if own else many
+            disk_queues = keys[key].options.get("queues")
+            disk_option = f",num_queues={disk_queues}" if disk_queues else queue_option
             thread = iothread_option(config, key)
-            yield f"{model},id=virtioscsi{number},bus=pci.3,addr={hex(number + 1)}{asked}{thread}"
+            yield f"{model},id=virtioscsi{number},bus=pci.3,addr={hex(number + 1)}{disk_option}{thread}"
     elif scsi:
-        wide = hardware.startswith("virtio")
-        per_controller = 31 if wide else 7
+        is_virtio = scsihw.startswith("virtio")
+        per_controller = 31 if is_virtio else 7
         for number in sorted({int(key[4:]) // per_controller for key in scsi}):
-            name = "virtioscsi" if wide else "scsihw"
-            yield f"{model},id={name}{number},bus=pci.0,addr={_scsi_address(config, number)}{many}"
+            name = "virtioscsi" if is_virtio else "scsihw"
+            yield f"{model},id={name}{number},bus=pci.0,addr={_scsi_address(config, number)}{queue_option}"
     if _has_sata(config):
         yield "ahci,id=ahci0,bus=pci.0,addr=0x7"
 
@@ -196,9 +196,9 @@ def disk_device(config: GuestConfig, key: str, disk: Disk, has_medium: bool) -> 
     rotation = ",rotation_rate=1" if disk.flag("ssd") and bus != "virtio" else ""
     tail = f"{drive},id={key}{cache}{_identity_and_error_properties(disk)}{rotation}"
     if bus == "virtio":
-        where = f"bus=pci.0,addr={hex(10 + number)}" if number < 6 else f"bus=pci.2,addr={hex(number - 5)}"
-        many = f",num-queues={queues(config)}" if queues(config) else ""
-        return f"virtio-blk-pci,{where}{tail}{many}{iothread_option(config, key)}"
+        address = f"bus=pci.0,addr={hex(10 + number)}" if number < 6 else f"bus=pci.2,addr={hex(number - 5)}"
+        queue_option = f",num-queues={queues(config)}" if queues(config) else ""
+        return f"virtio-blk-pci,{address}{tail}{queue_option}{iothread_option(config, key)}"
     if bus == "scsi":
         model = "scsi-cd" if disk.is_cdrom else "scsi-hd"
         return f"{model},{_scsi_disk_address(config.text('scsihw', 'lsi'), number)}{tail}"
@@ -217,9 +217,9 @@ def _identity_and_error_properties(disk: Disk) -> str:
     return "".join(f",{name}={value}" for name, value in (names | errors).items() if value)
 
 
-def _scsi_disk_address(hardware: str, number: int) -> str:
-    if hardware == "virtio-scsi-single":
+def _scsi_disk_address(scsihw: str, number: int) -> str:
+    if scsihw == "virtio-scsi-single":
         return f"bus=virtioscsi{number}.0,channel=0,scsi-id=0,lun={number}"
-    if hardware.startswith("virtio"):
+    if scsihw.startswith("virtio"):
         return f"bus=virtioscsi{number // 31}.0,channel=0,scsi-id=0,lun={number % 31}"
     return f"bus=scsihw{number // 7}.0,scsi-id={number % 7}"

@@ -79,8 +79,9 @@ class Uefi:
 
 
 def check_installed(config: GuestConfig) -> None:
-    """Raise ``GuestConfigError`` if the guest uses UEFI and the package ovmf is not installed. This call
-    blocks.
+    """Raise ``GuestConfigError`` if the guest uses UEFI and the package ovmf is not installed.
+
+    This call blocks.
     """
     if not config.efi:
         return
@@ -101,12 +102,12 @@ def guest_visible_bytes(key: str, size_bytes: int) -> int:
     return min(size_bytes, VARIABLES_BYTES) if key == "efidisk0" else size_bytes
 
 
-def machine_options(config: GuestConfig, kind: str) -> str:
+def machine_options(config: GuestConfig, accelerator: str) -> str:
     """Returns the options that follow the machine type in the value of ``-machine``."""
     text = "" if config.flag("acpi", True) else ",acpi=off"
     if not config.flag("allow-ksm", True):
         text += ",mem-merge=off"
-    if config.machine.viommu == "intel" and kind == "kvm":
+    if config.machine.viommu == "intel" and accelerator == "kvm":
         text += ",kernel-irqchip=split"
     efidisk = config.disks.get("efidisk0")
     if config.efi and efidisk is not None:
@@ -141,17 +142,20 @@ def uefi(config: GuestConfig, variables: dict[str, object] | None) -> list[str]:
     return arguments
 
 
-def platform(config: GuestConfig, kind: str) -> list[str]:
+def platform(config: GuestConfig, accelerator: str) -> list[str]:
     """Returns the arguments for SMBIOS, clock, sleep states, keyboard and boot."""
     arguments = []
     if fields := config.smbios.fields:
-        listed = ",".join(f"{key}={value.replace(',', ',,')}" for key, value in fields.items())
-        arguments += ["-smbios", f"type=1,{listed}"]
+        properties = ",".join(f"{key}={value.replace(',', ',,')}" for key, value in fields.items())
+        arguments += ["-smbios", f"type=1,{properties}"]
     guid = config.text("vmgenid")
     if len(guid) > 1:
         arguments += ["-device", f"vmgenid,guid={guid}"]
-    arguments += ["-rtc", _clock(config) + (",driftfix=slew" if kind == "kvm" or config.flag("tdf") else "")]
-    if kind == "kvm" and not config.machine.is_q35:
+    arguments += [
+        "-rtc",
+        _clock(config) + (",driftfix=slew" if accelerator == "kvm" or config.flag("tdf") else ""),
+    ]
+    if accelerator == "kvm" and not config.machine.is_q35:
         arguments += ["-global", "kvm-pit.lost_tick_policy=discard"]
     for setting in _sleep(config):
         arguments += ["-global", setting]

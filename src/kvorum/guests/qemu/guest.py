@@ -81,12 +81,12 @@ class RunningGuest:
 
     async def wait_until_responsive(self) -> bool:
         """Wait until QEMU answers. Returns false if the process ends first."""
-        waiting = [asyncio.create_task(event.wait()) for event in (self.responsive, self.process.ended)]
+        waiters = [asyncio.create_task(event.wait()) for event in (self.responsive, self.process.ended)]
         try:
-            await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
             return self.responsive.is_set()
         finally:
-            for task in waiting:
+            for task in waiters:
                 task.cancel()
 
     def mark_unresponsive(self) -> None:
@@ -177,15 +177,14 @@ class RunningGuest:
                         case "SHUTDOWN":
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
                         case "BLOCK_IO_ERROR":
-                            if (
-                                event.data["action"] == "stop" and not self.io_error_message
-                            ):  # a STOP event follows
+                            # If the action is "stop", a STOP event follows.
+                            if event.data["action"] == "stop" and not self.io_error_message:
                                 self._record_io_error(io_errors.message_from_event(self.config, event.data))
                         case "STOP" if self.io_error_message:
                             self.status = "io-error"
                         case status:
                             self.status, self.io_error_message = _STATUS_EVENTS[status], ""
 
-    def _record_io_error(self, why: str) -> None:
-        self.io_error_message = why
-        log.error("VM %d is paused: %s", self.vmid, why)
+    def _record_io_error(self, message: str) -> None:
+        self.io_error_message = message
+        log.error("VM %d is paused: %s", self.vmid, message)

@@ -59,7 +59,7 @@ async def run_heartbeat(guest: RunningGuest, address: str) -> None:
     """Keep ``guest.responsive`` up to date until the process ends. ``address`` is the QMP socket's path."""
     loop = asyncio.get_running_loop()
     while not guest.process.ended.is_set():
-        waiting = loop.call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
+        timer = loop.call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
         try:
             if guest.monitor.closed.is_set():
                 await guest.switch_monitor(await Monitor.connect(f"VM {guest.vmid}", address, _NO_DEADLINE_S))
@@ -71,5 +71,5 @@ async def run_heartbeat(guest: RunningGuest, address: str) -> None:
                 guest.mark_unresponsive()
             continue
         finally:
-            waiting.cancel()
+            timer.cancel()
         await guest.process.wait(ASK_EVERY_S)

@@ -58,15 +58,15 @@ def guest_uid(vmid: int) -> int:
     return UID_BASE + vmid % UID_COUNT
 
 
-def _vmid_of(uid: int, groups: str) -> int:
-    """Returns the VM id of a QEMU process. ``groups`` is the text of its /proc/PID/cgroup.
+def _vmid_of(uid: int, cgroups: str) -> int:
+    """Returns the VM id of a QEMU process. ``cgroups`` is the text of its /proc/PID/cgroup.
 
     The id is taken from the name of the process's systemd scope. If the process has no scope yet, the id is
     computed from its uid. The uid is only the fallback, because a guest with a very large id can have the
     same uid as another guest.
     """
-    named = (int(vmid) for vmid in re.findall(r"/(\d+)\.scope\b", groups))
-    return next((vmid for vmid in named if guest_uid(vmid) == uid), uid - UID_BASE)
+    scope_ids = (int(vmid) for vmid in re.findall(r"/(\d+)\.scope\b", cgroups))
+    return next((vmid for vmid in scope_ids if guest_uid(vmid) == uid), uid - UID_BASE)
 
 
 class HostResources(ABC):
@@ -127,8 +127,8 @@ class HostResources(ABC):
 
     def unenforced_limits_warning(self, config: GuestConfig) -> str:
         """Returns a warning if this node can't enforce the guest's CPU or network limits, else ``""``."""
-        wanted = [key for key in LIMITS if key in config.settings]
-        return f"{' and '.join(wanted)} need a node with systemd" if wanted else ""
+        limits = [key for key in LIMITS if key in config.settings]
+        return f"{' and '.join(limits)} need a node with systemd" if limits else ""
 
     def chown_volume_to_guest(self, vmid: int, volume: VolumeId, path: Path) -> None:
         """Make the guest's uid the owner of a volume's file.
@@ -148,8 +148,8 @@ class HostResources(ABC):
                 os.chown(path, identity.uid, identity.gid)
             path.chmod(mode)
         except OSError as error:
-            squashed = "; an NFS server must export it with no_root_squash" if os.geteuid() == 0 else ""
-            hint = squashed if isinstance(error, PermissionError) else ""
+            nfs_hint = "; an NFS server must export it with no_root_squash" if os.geteuid() == 0 else ""
+            hint = nfs_hint if isinstance(error, PermissionError) else ""
             raise GuestError(f"VM {vmid} can't get access to '{path}': {error.strerror}{hint}") from error
 
 
@@ -191,8 +191,8 @@ class SystemHostResources(HostResources):
         return Identity(uid, uid, groups)
 
     def qemu_pids(self) -> dict[int, int]:
-        found = find_by_uid_range(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
-        return {_vmid_of(uid, control_groups(pid)): pid for pid, uid in found.items()}
+        uids = find_by_uid_range(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
+        return {_vmid_of(uid, control_groups(pid)): pid for pid, uid in uids.items()}
 
     def bridge_exists(self, bridge: str) -> bool:
         return tap.bridge_exists(bridge)
@@ -243,25 +243,27 @@ class SystemHostResources(HostResources):
         await self._systemd.set_properties(f"{config.vmid}.scope", _limits(config))
 
     def unenforced_limits_warning(self, config: GuestConfig) -> str:
-        wanted = [key for key in LIMITS if key in config.settings]
-        sentences = []
-        if wanted and "cpu" not in _controllers():
-            why = "the host's control groups have no 'cpu' controller"
-            sentences.append(f"{' and '.join(wanted)} can't be enforced: {why}")
+        limits = [key for key in LIMITS if key in config.settings]
+        warnings = []
+        if limits and "cpu" not in _controllers():
+            reason = "the host's control groups have no 'cpu' controller"
+            warnings.append(f"{' and '.join(limits)} can't be enforced: {reason}")
         if self._one_way and (cards := [key for key, nic in config.nics.items() if nic.rate_bytes_s]):
-            why = "this node's kernel has no 'police' action"
-            sentences.append(f"the rate of {' and '.join(cards)} only limits what the guest receives: {why}")
-        return "; ".join(sentences)
+            reason = "this node's kernel has no 'police' action"
+            warnings.append(
+                f"the rate of {' and '.join(cards)} only limits what the guest receives: {reason}"
+            )
+        return "; ".join(warnings)
 
 
 def _limits(config: GuestConfig) -> dict[str, Variant]:
     """Returns the systemd properties for a guest's CPU limit and CPU weight (systemd.resource-control(5))."""
     from dbus_fast import Variant
 
-    most = float(config.text("cpulimit", "0"))
+    max_cores = float(config.text("cpulimit", "0"))
     weight = min(config.number("cpuunits", DEFAULT_WEIGHT), 10_000)
     return {
-        "CPUQuotaPerSecUSec": Variant("t", round(most * 1_000_000) if most else 2**64 - 1),
+        "CPUQuotaPerSecUSec": Variant("t", round(max_cores * 1_000_000) if max_cores else 2**64 - 1),
         "CPUWeight": Variant("t", weight),
     }
 

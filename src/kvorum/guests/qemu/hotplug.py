@@ -77,45 +77,45 @@ class Hotplug:
         self._monitor = guest.monitor
         self._catching_up = ""
 
-    async def change(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
+    async def change(self, before: GuestConfig, after: GuestConfig, key: str) -> None:
         """Apply a change of the setting ``key`` to the running QEMU.
 
-        ``now`` is the configuration before the change, and ``then`` is the configuration after it. Call this
-        only if ``apply_mode`` returns ``PLUG`` for the change.
+        ``before`` is the old configuration, and ``after`` is the new one. Call this only if ``apply_mode``
+        returns ``PLUG`` for the change.
         """
         if key in LIMITS:
-            await self._starter.resources.limit(then)
+            await self._starter.resources.limit(after)
         elif key == "affinity":
-            await asyncio.to_thread(set_affinity, self._guest.process.pid, then.affinity)
+            await asyncio.to_thread(set_affinity, self._guest.process.pid, after.affinity)
         elif key == "vcpus":
-            wanted = then.number("vcpus", 0) or then.cores * then.sockets
-            with self._leaving(key):
-                await change_cpus(self._monitor, wanted, self._guest.record.accelerator)
+            vcpus = after.number("vcpus", 0) or after.cores * after.sockets
+            with self._awaiting_release(key):
+                await change_cpus(self._monitor, vcpus, self._guest.record.accelerator)
         elif key == "memory":
-            with self._leaving(key):
-                await change_memory(self._monitor, now, then)
+            with self._awaiting_release(key):
+                await change_memory(self._monitor, before, after)
         elif key == "balloon":
-            await self._monitor.execute("balloon", {"value": then.number("balloon", then.memory_mib) << 20})
-        elif key in now.nics or key in then.nics:
-            await self._nic(key, now.nics.get(key), then.nics.get(key))
-        elif key in now.usbs or key in then.usbs:
-            await self._usb(then, key, now.usbs.get(key), then.usbs.get(key))
+            await self._monitor.execute("balloon", {"value": after.number("balloon", after.memory_mib) << 20})
+        elif key in before.nics or key in after.nics:
+            await self._change_nic(key, before.nics.get(key), after.nics.get(key))
+        elif key in before.usbs or key in after.usbs:
+            await self._change_usb(after, key, before.usbs.get(key), after.usbs.get(key))
         else:
-            await self._disk(now, then, key)
+            await self._change_disk(before, after, key)
 
     async def lost(self, config: GuestConfig) -> set[str]:
         """Returns the keys of configured devices that are missing from QEMU because the guest released them.
 
         The result includes ``memory`` if a DIMM is missing, and ``vcpus`` if a CPU is missing.
         """
-        present = await self._devices()
+        devices = await self._devices()
         keys = {*config.nics, *config.bus_disks, *config.host_usbs}
-        found = {key for key in keys if key not in present}
-        if any(dimm.name not in present for dimm in dimms(config)):
-            found.add("memory")
+        missing = {key for key in keys if key not in devices}
+        if any(dimm.name not in devices for dimm in dimms(config)):
+            missing.add("memory")
         if "cpu" in config.hotplug and await cpu_count(self._monitor) < config.cpus:
-            found.add("vcpus")
-        return found
+            missing.add("vcpus")
+        return missing
 
     async def clean(self, key: str) -> None:
         """Remove the leftover back end of a device that is no longer in the configuration.
@@ -131,38 +131,38 @@ class Hotplug:
         else:
             await self._remove_block_nodes(key)
             with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
-                await self._end_thread(thread_name(key))
+                await self._remove_thread(thread_name(key))
         self._set_leaving(key, False)
 
-    async def catch_up(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
+    async def catch_up(self, before: GuestConfig, after: GuestConfig, key: str) -> None:
         """Complete a hotplug that timed out because the guest was slow to release a device.
 
-        Call this once the guest has released the device. ``now`` is the old configuration, and ``then`` is
-        the new one. On failure, restores the old devices as far as possible and raises ``KvorumError``. If
+        Call this once the guest has released the device. ``before`` is the old configuration, and ``after``
+        is the new one. On failure, restores the old devices as far as possible and raises ``KvorumError``. If
         the daemon dies during this call, the next daemon completes the hotplug.
         """
         self._catching_up = key
         try:
-            if key == "memory" and then.memory_mib == now.memory_mib:
-                await replug_dimms(self._monitor, then, await self._devices())
+            if key == "memory" and after.memory_mib == before.memory_mib:
+                await replug_dimms(self._monitor, after, await self._devices())
             elif key in ("memory", "vcpus"):
-                await self.change(now, then, key)
+                await self.change(before, after, key)
             else:
-                await self._replace(now, then, key)
+                await self._replace(before, after, key)
         finally:
             self._catching_up = ""
         self._set_leaving(key, False)
 
-    async def _replace(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
+    async def _replace(self, before: GuestConfig, after: GuestConfig, key: str) -> None:
         """Remove the back end of a device that the guest has released, and plug in the new device, if any."""
-        without = now.edit({}, frozenset({key}))
-        await self.change(now, without, key)
-        if key in then.settings:
-            async with _restore_on_error(lambda: self.change(without, now, key)):
-                await self.change(without, then, key)
+        without = before.edit({}, frozenset({key}))
+        await self.change(before, without, key)
+        if key in after.settings:
+            async with _restore_on_error(lambda: self.change(without, before, key)):
+                await self.change(without, after, key)
 
     @contextlib.contextmanager
-    def _leaving(self, key: str) -> Iterator[None]:
+    def _awaiting_release(self, key: str) -> Iterator[None]:
         """List a device in ``RunRecord.leaving`` while the ``with`` block asks the guest to release it.
 
         The entry stays if the block raises ``RemovalRequested``, because the guest may still release the
@@ -182,8 +182,8 @@ class Hotplug:
         record = self._guest.record
         keys = {*record.leaving, key} if leaving else {*record.leaving} - {key}
         if keys != {*record.leaving}:
-            noted = msgspec.structs.replace(record, leaving=tuple(sorted(keys)))
-            self._starter.update_record(self._guest, noted)
+            updated = msgspec.structs.replace(record, leaving=tuple(sorted(keys)))
+            self._starter.update_record(self._guest, updated)
 
     @contextlib.asynccontextmanager
     async def _with_controllers(self, controllers: Iterable[str]) -> AsyncIterator[None]:
@@ -192,23 +192,23 @@ class Hotplug:
         If the guest does not release one of these controllers, a ``GuestError`` reports the block's error and
         names the controller. The controller stays in QEMU, and is reused for the next device that needs it.
         """
-        brought: list[str] = []
+        added: list[str] = []
         try:
-            present = await self._devices()
+            devices = await self._devices()
             for controller in map(_properties, controllers):
-                if controller["id"] not in present:
+                if controller["id"] not in devices:
                     await self._monitor.execute("device_add", controller)
-                    brought.append(str(controller["id"]))
+                    added.append(str(controller["id"]))
             yield
         except BaseException as error:
-            for device in reversed(brought):
+            for device in reversed(added):
                 try:
                     await unplug(self._monitor, device)
-                except KvorumError as kept:
+                except KvorumError as unplug_error:
                     if not isinstance(error, Exception):
                         break  # a cancellation must not become another error
                     raise GuestError(
-                        f"{error}; {device} stays in QEMU until the next start: {kept}"
+                        f"{error}; {device} stays in QEMU until the next start: {unplug_error}"
                     ) from error
             raise
 
@@ -216,20 +216,20 @@ class Hotplug:
         """Unplug a device after a failed hot-plug, because QEMU may have added it despite the error."""
         with contextlib.suppress(GuestError):
             if key in await self._devices():
-                with self._leaving(key):
+                with self._awaiting_release(key):
                     await unplug(self._monitor, key)
 
     async def _devices(self) -> set[str]:
         """Returns the ids of QEMU's devices. Devices without an id are left out."""
-        found = await self._monitor.execute("qom-list", {"path": "/machine/peripheral"})
-        return {str(entry["name"]) for entry in found}
+        entries = await self._monitor.execute("qom-list", {"path": "/machine/peripheral"})
+        return {str(entry["name"]) for entry in entries}
 
     # Disks
 
-    async def _disk(self, now: GuestConfig, then: GuestConfig, key: str) -> None:
-        old, new = now.disks.get(key), then.disks.get(key)
+    async def _change_disk(self, before: GuestConfig, after: GuestConfig, key: str) -> None:
+        old, new = before.disks.get(key), after.disks.get(key)
         if old and new and old.is_cdrom and new.is_cdrom:
-            await self._medium(key, old, new)
+            await self._change_medium(key, old, new)
             return
         if old and new and old.file == new.file:
             await self._guest.limit(key, new)
@@ -237,26 +237,26 @@ class Hotplug:
         if old:
             # A controller's last disk is removed by unplugging the controller. So if the guest refuses, the
             # disk and the controller both stay.
-            with self._leaving(key):
-                for device in sorted(_ids(now) - _ids(then)) or (key,):
+            with self._awaiting_release(key):
+                for device in sorted(_controller_ids(before) - _controller_ids(after)) or (key,):
                     await unplug(self._monitor, device)
             await self._remove_block_nodes(key)
-            await self._end_thread(thread_of(now, key))
+            await self._remove_thread(thread_of(before, key))
         if new:
-            async with _restore_on_error(lambda: self._plug_disk(now, key, old) if old else None):
-                await self._plug_disk(then, key, new)
+            async with _restore_on_error(lambda: self._plug_disk(before, key, old) if old else None):
+                await self._plug_disk(after, key, new)
 
-    async def _plug_disk(self, then: GuestConfig, key: str, disk: Disk) -> None:
+    async def _plug_disk(self, after: GuestConfig, key: str, disk: Disk) -> None:
         drive = await self._starter.drive(self._guest.vmid, key, disk)
-        thread = thread_of(then, key)
+        thread = thread_of(after, key)
         if thread is not None and not await self._has_thread(thread):
             await self._monitor.execute("object-add", {"qom-type": "iothread", "id": thread})
         try:
             if drive is not None:
                 await self._starter.add_drive(self._guest, key, disk, drive)
-            async with self._with_controllers(controllers(then)):
+            async with self._with_controllers(controllers(after)):
                 await self._monitor.execute(
-                    "device_add", _properties(disk_device(then, key, disk, drive is not None))
+                    "device_add", _properties(disk_device(after, key, disk, drive is not None))
                 )
                 if limited(disk):
                     await self._guest.limit(key, disk)
@@ -266,18 +266,18 @@ class Hotplug:
                 await self._monitor.execute("blockdev-del", {"node-name": node_name(key)})
                 await remove_fd_set(self._monitor, key)
             with contextlib.suppress(QmpError):  # fails if a leftover controller still uses the thread
-                await self._end_thread(thread)
+                await self._remove_thread(thread)
             raise
 
-    async def _end_thread(self, thread: str | None) -> None:
+    async def _remove_thread(self, thread: str | None) -> None:
         """Remove the I/O thread of an unplugged disk. Does nothing if the disk had no such thread."""
         if thread is not None and await self._has_thread(thread):
             await remove(self._monitor, "object-del", {"id": thread})
 
     async def _has_thread(self, thread: str) -> bool:
-        return any(each["id"] == thread for each in await self._monitor.execute("query-iothreads"))
+        return any(entry["id"] == thread for entry in await self._monitor.execute("query-iothreads"))
 
-    async def _medium(self, key: str, old: Disk, new: Disk) -> None:
+    async def _change_medium(self, key: str, old: Disk, new: Disk) -> None:
         async with _restore_on_error(lambda: self._insert(key, old)):
             if old.file not in _EMPTY:
                 await self._with_open_tray(key, "blockdev-remove-medium", {"id": key})
@@ -308,31 +308,31 @@ class Hotplug:
 
     async def _with_open_tray(self, key: str, command: str, arguments: dict[str, str]) -> None:
         """Open a CD drive's tray and run a QMP command. Retries if the guest closes the tray in between."""
-        for left in reversed(range(TRAY_TRIES)):
+        for tries_left in reversed(range(TRAY_TRIES)):
             await self._monitor.execute("blockdev-open-tray", {"id": key, "force": True})
             try:
                 await self._monitor.execute(command, arguments)
                 return
             except QmpError as error:
-                if not left or "is not open" not in str(error):
+                if not tries_left or "is not open" not in str(error):
                     raise
 
     async def _remove_block_nodes(self, key: str) -> None:
         """Have QEMU close a drive's file by removing its block nodes, if there are any."""
-        present = await block_nodes.query_nodes(self._monitor)
+        nodes = await block_nodes.query_nodes(self._monitor)
         for name in block_nodes.names(key):
-            if name in present:
+            if name in nodes:
                 await remove(self._monitor, "blockdev-del", {"node-name": name})
                 await remove_fd_set(self._monitor, key)
 
     # Network cards
 
-    async def _nic(self, key: str, old: Nic | None, new: Nic | None) -> None:
+    async def _change_nic(self, key: str, old: Nic | None, new: Nic | None) -> None:
         if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
             await self._guest.set_cable(key, new)
             return
         if old:
-            with self._leaving(key):
+            with self._awaiting_release(key):
                 await unplug(self._monitor, key)
             await remove(self._monitor, "netdev_del", {"id": key})
         if new:
@@ -344,11 +344,11 @@ class Hotplug:
         try:
             netdev: dict[str, object] = {"type": "tap" if link.fds else "user", "id": key}
             for name, descriptors in (("fd", link.fds), ("vhostfd", link.vhost_fds)):
-                given = [f"{key}-{name}{number}" for number in range(len(descriptors))]
-                for one, descriptor in zip(given, descriptors, strict=True):
-                    await self._monitor.send_fd(descriptor, "getfd", {"fdname": one})
-                if given:
-                    netdev[name if len(given) == 1 else f"{name}s"] = ":".join(given)
+                fd_names = [f"{key}-{name}{number}" for number in range(len(descriptors))]
+                for fd_name, descriptor in zip(fd_names, descriptors, strict=True):
+                    await self._monitor.send_fd(descriptor, "getfd", {"fdname": fd_name})
+                if fd_names:
+                    netdev[name if len(fd_names) == 1 else f"{name}s"] = ":".join(fd_names)
             if link.vhost_fds:
                 netdev["vhost"] = True
             await self._monitor.execute("netdev_add", netdev)
@@ -365,25 +365,27 @@ class Hotplug:
 
     # USB devices
 
-    async def _usb(self, then: GuestConfig, key: str, old: Usb | None, new: Usb | None) -> None:
-        opened = await asyncio.to_thread(usb.open_one, key, new) if new else None
+    async def _change_usb(self, after: GuestConfig, key: str, old: Usb | None, new: Usb | None) -> None:
+        descriptor = await asyncio.to_thread(usb.open_one, key, new) if new else None
         try:
             if old:
                 # The last USB device is removed by unplugging the controller. So if the guest refuses, the
                 # device and the controller both stay.
-                with self._leaving(key):
-                    await unplug(self._monitor, key if then.usbs else usb.CONTROLLER_ID)
+                with self._awaiting_release(key):
+                    await unplug(self._monitor, key if after.usbs else usb.CONTROLLER_ID)
                 await self._drop_descriptor(key)
-            if opened is not None:
-                async with _restore_on_error(lambda: self._usb(then, key, None, old) if old else None):
-                    await self._plug_usb(key, opened)
+            if descriptor is not None:
+                async with _restore_on_error(
+                    lambda: self._change_usb(after, key, None, old) if old else None
+                ):
+                    await self._plug_usb(key, descriptor)
         finally:
-            if opened is not None:
-                os.close(opened)
+            if descriptor is not None:
+                os.close(descriptor)
 
     async def _plug_usb(self, key: str, descriptor: int) -> None:
-        given = {"fdset-id": usb.fd_set(key), "opaque": key}
-        await self._monitor.send_fd(descriptor, "add-fd", given)
+        arguments = {"fdset-id": usb.fd_set(key), "opaque": key}
+        await self._monitor.send_fd(descriptor, "add-fd", arguments)
         try:
             async with self._with_controllers([usb.CONTROLLER]):
                 await self._monitor.execute("device_add", _properties(usb.device(key)))
@@ -399,18 +401,18 @@ class Hotplug:
 
 
 @contextlib.asynccontextmanager
-async def _restore_on_error(again: Callable[[], Awaitable[None] | None]) -> AsyncIterator[None]:
-    """If the ``with`` block fails, call ``again`` to plug the previous device back in, and re-raise."""
+async def _restore_on_error(restore: Callable[[], Awaitable[None] | None]) -> AsyncIterator[None]:
+    """If the ``with`` block fails, call ``restore`` to plug the previous device back in, and re-raise."""
     try:
         yield
     except BaseException:
         with contextlib.suppress(KvorumError):
-            if (plugging := again()) is not None:
+            if (plugging := restore()) is not None:
                 await plugging
         raise
 
 
-def _ids(config: GuestConfig) -> frozenset[str]:
+def _controller_ids(config: GuestConfig) -> frozenset[str]:
     return frozenset(str(_properties(controller)["id"]) for controller in controllers(config))
 
 

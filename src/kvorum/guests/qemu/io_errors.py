@@ -17,7 +17,7 @@ _NO_SPACE = "no space left"
 
 def message_from_event(config: GuestConfig, data: Mapping[str, Any]) -> str:
     """Returns a message that explains a BLOCK_IO_ERROR event and tells the admin what to do."""
-    key = _disk(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
+    key = _disk_key(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
     reason = f"{data.get('operation', 'an access')} failed: {data.get('reason', 'I/O error')}"
     return _format_message(config, key, _NO_SPACE if data.get("nospace") else reason)
 
@@ -32,19 +32,19 @@ def message_from_status(config: GuestConfig, devices: Sequence[Mapping[str, Any]
         status = device.get("io-status", "ok")
         if status != "ok":
             inserted = device.get("inserted") or {}
-            key = _disk(config, str(inserted.get("node-name", "")), str(device.get("qdev", "")))
+            key = _disk_key(config, str(inserted.get("node-name", "")), str(device.get("qdev", "")))
             return _format_message(config, key, _NO_SPACE if status == "nospace" else "I/O error")
     return _format_message(config, "", "I/O error")
 
 
-def _disk(config: GuestConfig, node: str, path: str) -> str:
+def _disk_key(config: GuestConfig, node: str, path: str) -> str:
     """Returns the key of the disk with this block node or device path; empty if there is no such disk."""
     parts = path.split("/")
     return next((key for key in config.disks if node in names(key) or key in parts), "")
 
 
-def _format_message(config: GuestConfig, key: str, what: str) -> str:
+def _format_message(config: GuestConfig, key: str, cause: str) -> str:
     disk = config.disks.get(key)
-    where = f"{key} ('{disk.file}')" if disk is not None else "one of its disks"
-    mend = "free some space on its storage" if what == _NO_SPACE else "check its storage"
-    return f"{what} at {where}; {mend}, then run 'qm resume {config.vmid}'"
+    location = f"{key} ('{disk.file}')" if disk is not None else "one of its disks"
+    remedy = "free some space on its storage" if cause == _NO_SPACE else "check its storage"
+    return f"{cause} at {location}; {remedy}, then run 'qm resume {config.vmid}'"

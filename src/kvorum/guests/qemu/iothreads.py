@@ -37,9 +37,9 @@ def iothread_option(config: GuestConfig, key: str) -> str:
 
 def ignored_iothread_warning(config: GuestConfig) -> str:
     """Returns a warning that lists the disks whose ``iothread`` has no effect; empty if there are none."""
-    asked = [key for key, disk in config.bus_disks.items() if disk.flag("iothread")]
-    lacking = [key for key in asked if thread_of(config, key) is None]
-    if not lacking:
+    requested = [key for key, disk in config.bus_disks.items() if disk.flag("iothread")]
+    ignored = [key for key in requested if thread_of(config, key) is None]
+    if not ignored:
         return ""
-    meant = "with virtio disks and with scsihw virtio-scsi-single"
-    return f"{', '.join(lacking)}: iothread only works {meant}"
+    condition = "with virtio disks and with scsihw virtio-scsi-single"
+    return f"{', '.join(ignored)}: iothread only works {condition}"

@@ -29,7 +29,7 @@ class LateRemovals:
     def __init__(self, manager: GuestManager, changes: Changes) -> None:
         self._manager = manager
         self._changes = changes
-        self._following: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         manager.on_adopt(self.follow)
 
     def follow(self, guest: RunningGuest) -> None:
@@ -38,12 +38,12 @@ class LateRemovals:
         This includes devices that the guest released while the daemon was not running.
         """
         task = asyncio.create_task(self._follow(guest), name=f"late removals of VM {guest.vmid}")
-        self._following.add(task)
-        task.add_done_callback(self._following.discard)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
         """Stop watching the guests. Changes that are still pending are applied after the daemon restarts."""
-        tasks = list(self._following)
+        tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -61,7 +61,7 @@ class LateRemovals:
 
     async def _catch_up(self, guest: RunningGuest) -> None:
         """Apply a guest's pending changes. Retries after errors, for example if the guest is locked."""
-        told = ""
+        last_error = ""
         while self._manager.running(guest.vmid) is guest:
             async for membership in self._manager.store.watch_membership():
                 if membership.quorate:
@@ -74,7 +74,7 @@ class LateRemovals:
             except QmpLost:
                 raise
             except KvorumError as error:
-                if told != (told := str(error)):
+                if last_error != (last_error := str(error)):
                     log.warning(
                         "VM %d: can't complete the removal of a device: %s; trying again", guest.vmid, error
                     )

@@ -17,13 +17,13 @@ from kvorum.guests.config.hardware import NumaNode
 from kvorum.guests.errors import GuestConfigError
 
 STATIC_MIB = 1024
-_FIRST_MIB, _EACH, _SIZES = 512, 32, 5
-SLOTS = _EACH * _SIZES
+_FIRST_MIB, _DIMMS_PER_SIZE, _SIZE_COUNT = 512, 32, 5
+SLOTS = _DIMMS_PER_SIZE * _SIZE_COUNT
 """The number of DIMM slots.
 
 Even with the gaps for alignment, all DIMMs fit below 1 TiB, which is the limit of a CPU with 40 address bits.
 """
-_MAX_MIB = STATIC_MIB + sum(_EACH * (_FIRST_MIB << size) for size in range(_SIZES))
+_MAX_MIB = STATIC_MIB + sum(_DIMMS_PER_SIZE * (_FIRST_MIB << size) for size in range(_SIZE_COUNT))
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,18 +46,18 @@ def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
     """
     if "memory" not in config.hotplug:
         return ()
-    found: list[Dimm] = []
-    left = max(0, config.memory_mib - STATIC_MIB)
-    while left > 0 and len(found) < SLOTS:
-        found.append(Dimm(len(found), _FIRST_MIB << (len(found) // _EACH)))
-        left -= found[-1].mib
-    if left:
-        possible = config.memory_mib - left if left < 0 else _MAX_MIB
+    modules: list[Dimm] = []
+    remaining_mib = max(0, config.memory_mib - STATIC_MIB)
+    while remaining_mib > 0 and len(modules) < SLOTS:
+        modules.append(Dimm(len(modules), _FIRST_MIB << (len(modules) // _DIMMS_PER_SIZE)))
+        remaining_mib -= modules[-1].mib
+    if remaining_mib:
+        nearest_mib = config.memory_mib - remaining_mib if remaining_mib < 0 else _MAX_MIB
         raise GuestConfigError(
             f"VM {config.vmid}: memory: {config.memory_mib} MiB is not possible with memory hotplug, "
-            f"which adds modules of at least {_FIRST_MIB} MiB to {STATIC_MIB} MiB; set {possible} MiB"
+            f"which adds modules of at least {_FIRST_MIB} MiB to {STATIC_MIB} MiB; set {nearest_mib} MiB"
         )
-    return tuple(found)
+    return tuple(modules)
 
 
 def memory(config: GuestConfig) -> list[str]:
@@ -81,8 +81,8 @@ def _nodes(config: GuestConfig, base_mib: int) -> Mapping[str, NumaNode]:
     """
     if not config.flag("numa"):
         return {}
-    written = config.numa_nodes
-    if not written:
+    configured = config.numa_nodes
+    if not configured:
         share, rest = divmod(base_mib, config.sockets)
         return {
             f"numa{number}": NumaNode(
@@ -93,19 +93,19 @@ def _nodes(config: GuestConfig, base_mib: int) -> Mapping[str, NumaNode]:
             )
             for number in range(config.sockets)
         }
-    total = sum(node.memory_mib for node in written.values())
+    total = sum(node.memory_mib for node in configured.values())
     if total != base_mib:
         raise GuestConfigError(
             f"VM {config.vmid}: the NUMA nodes have {total} MiB in total, but the VM has {base_mib} MiB; "
             "make both equal"
         )
-    cpus = [cpu for node in written.values() for cpu in node.cpus]
+    cpus = [cpu for node in configured.values() for cpu in node.cpus]
     if sorted(cpus) != list(range(config.cores * config.sockets)):
         raise GuestConfigError(
             f"VM {config.vmid}: each of the CPUs 0 to {config.cores * config.sockets - 1} must belong to "
             "exactly one NUMA node, and there must be no other CPUs"
         )
-    return written
+    return configured
 
 
 def _backend(name: str, node: NumaNode) -> str:

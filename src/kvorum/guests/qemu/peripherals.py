@@ -20,13 +20,13 @@ TPM = "tpm"
 TPM_BYTES = 4 << 20
 
 
-def iommu(config: GuestConfig, kind: str) -> list[str]:
+def iommu(config: GuestConfig, accelerator: str) -> list[str]:
     """Returns the arguments for the guest's IOMMU. They must come before all devices that use it."""
     machine = config.machine
     bits = f",aw-bits={machine.aw_bits}" if machine.aw_bits else ""
     match machine.viommu:
         case "intel":
-            remap = ",intremap=on,caching-mode=on" if kind == "kvm" else ""
+            remap = ",intremap=on,caching-mode=on" if accelerator == "kvm" else ""
             return ["-device", f"intel-iommu{remap}{bits}"]
         case "virtio":
             return ["-device", f"virtio-iommu-pci,bus=pcie.0,addr={VIOMMU}{bits}"]
@@ -40,8 +40,8 @@ def peripherals(config: GuestConfig, tpm_fd: int | None) -> list[str]:
 
 def _watchdog(config: GuestConfig) -> Iterator[str]:
     if watchdog := config.watchdog:
-        where = f",bus=pci.0,addr={WATCHDOG}" if watchdog.model == "i6300esb" else ""
-        yield from ("-device", f"{watchdog.model},id=watchdog{where}")
+        address = f",bus=pci.0,addr={WATCHDOG}" if watchdog.model == "i6300esb" else ""
+        yield from ("-device", f"{watchdog.model},id=watchdog{address}")
         yield from ("-action", f"watchdog={watchdog.action}")
 
 
@@ -62,11 +62,11 @@ def _audio(config: GuestConfig) -> Iterator[str]:
     if (audio := config.audio) is None:
         return
     yield from ("-audiodev", f"{audio.driver},id=audio0-backend")
-    where = f"id=audio0,bus=pci.0,addr={AUDIO}"
+    address = f"id=audio0,bus=pci.0,addr={AUDIO}"
     if audio.device == "AC97":
-        yield from ("-device", f"AC97,{where},audiodev=audio0-backend")
+        yield from ("-device", f"AC97,{address},audiodev=audio0-backend")
         return
-    yield from ("-device", f"{audio.device},{where}")
+    yield from ("-device", f"{audio.device},{address}")
     for number, codec in enumerate(("hda-micro", "hda-duplex")):
         yield from (
             "-device",

@@ -68,52 +68,58 @@ async def remove(monitor: Monitor, command: str, arguments: dict[str, object]) -
     try:
         await monitor.execute(command, arguments)
     except QmpRefused as error:
-        if error.kind != "DeviceNotFound" and not any(words in str(error) for words in _ABSENT):
+        if error.kind != "DeviceNotFound" and not any(phrase in str(error) for phrase in _ABSENT):
             raise
 
 
-async def change_cpus(monitor: Monitor, wanted: int, accelerator: str) -> None:
+async def change_cpus(monitor: Monitor, new_count: int, accelerator: str) -> None:
     """Change the number of CPUs.
 
     If a CPU can't be added or removed, restores the previous number as far as possible. Then raises
     ``GuestError``, which names the number of CPUs that the guest has.
     """
     slots = await _cpu_slots(monitor)
-    had = sum("qom-path" in slot for slot in slots)
-    if not 1 <= wanted <= len(slots):
+    old_count = sum("qom-path" in slot for slot in slots)
+    if not 1 <= new_count <= len(slots):
         raise GuestError(
-            f"vcpus: the running VM can have at most {len(slots)} CPUs; {wanted} CPUs need a restart"
+            f"vcpus: the running VM can have at most {len(slots)} CPUs; {new_count} CPUs need a restart"
         )
-    if wanted < had and accelerator == "tcg":
+    if new_count < old_count and accelerator == "tcg":
         # Without KVM, QEMU 10 keeps counting the TCG thread of a removed CPU. It would then abort when
         # another CPU is plugged.
-        raise GuestError(f"vcpus: the VM keeps its {had} CPUs, because QEMU can't remove a CPU without KVM")
+        raise GuestError(
+            f"vcpus: the VM keeps its {old_count} CPUs, because QEMU can't remove a CPU without KVM"
+        )
     try:
-        for slot in slots[had:wanted]:
+        for slot in slots[old_count:new_count]:
             await _plug_cpu(monitor, slot)
-        for slot in reversed(slots[wanted:had]):
+        for slot in reversed(slots[new_count:old_count]):
             await unplug(monitor, str(slot["qom-path"]))
     except GuestError as error:
         with contextlib.suppress(GuestError):
-            await _restore_cpus(monitor, had, accelerator)
-        has = had
+            await _restore_cpus(monitor, old_count, accelerator)
+        count = old_count
         with contextlib.suppress(QmpError):
-            has = await cpu_count(monitor)
-        state = f"keeps its {had} CPUs" if has == had else f"now has {has} CPUs instead of {wanted}"
-        kind = RemovalRequested if isinstance(error, RemovalRequested) else GuestError
-        raise kind(f"vcpus: the VM {state}: {error}") from error
+            count = await cpu_count(monitor)
+        state = (
+            f"keeps its {old_count} CPUs"
+            if count == old_count
+            else f"now has {count} CPUs instead of {new_count}"
+        )
+        error_type = RemovalRequested if isinstance(error, RemovalRequested) else GuestError
+        raise error_type(f"vcpus: the VM {state}: {error}") from error
 
 
-async def _restore_cpus(monitor: Monitor, had: int, accelerator: str) -> None:
-    """Restore the previous number of CPUs (``had``) after a failed change. Raises ``GuestError``.
+async def _restore_cpus(monitor: Monitor, old_count: int, accelerator: str) -> None:
+    """Restore the previous number of CPUs (``old_count``) after a failed change. Raises ``GuestError``.
 
     Without KVM, CPUs that were already added are not removed again.
     """
     slots = await _cpu_slots(monitor)
-    for slot in slots[:had]:
+    for slot in slots[:old_count]:
         if "qom-path" not in slot:
             await _plug_cpu(monitor, slot)
-    for slot in reversed(slots[had:]):
+    for slot in reversed(slots[old_count:]):
         if "qom-path" in slot and accelerator != "tcg":
             await unplug(monitor, str(slot["qom-path"]))
 
@@ -129,49 +135,49 @@ async def _cpu_slots(monitor: Monitor) -> list[dict[str, object]]:
 
 
 async def _plug_cpu(monitor: Monitor, slot: dict[str, object]) -> None:
-    place = slot["props"]
-    assert isinstance(place, dict)
+    props = slot["props"]
+    assert isinstance(props, dict)
     name = "cpu-" + "-".join(str(number) for number in _topology_ids(slot))
-    place = {key: value for key, value in place.items() if key != "node-id"}
-    await monitor.execute("device_add", {"driver": slot["type"], "id": name, **place})
+    props = {key: value for key, value in props.items() if key != "node-id"}
+    await monitor.execute("device_add", {"driver": slot["type"], "id": name, **props})
 
 
 def _topology_ids(slot: dict[str, object]) -> tuple[int, ...]:
-    place = slot["props"]
-    assert isinstance(place, dict)
+    props = slot["props"]
+    assert isinstance(props, dict)
     keys = ("socket-id", "die-id", "module-id", "core-id", "thread-id")
-    return tuple(int(place[key]) for key in keys if key in place)
+    return tuple(int(props[key]) for key in keys if key in props)
 
 
-async def change_memory(monitor: Monitor, now: GuestConfig, then: GuestConfig) -> None:
+async def change_memory(monitor: Monitor, old: GuestConfig, new: GuestConfig) -> None:
     """Plug or unplug DIMMs to change the guest's memory size.
 
-    ``now`` is the old configuration, and ``then`` is the new one. If the guest doesn't release a DIMM,
+    ``old`` is the old configuration, and ``new`` is the new one. If the guest doesn't release a DIMM,
     restores the previous size and raises ``GuestError``.
     """
-    before, after = dimms(now), dimms(then)
-    done: list[Dimm] = []
+    before, after = dimms(old), dimms(new)
+    changed: list[Dimm] = []
     try:
         for dimm in after[len(before) :]:
             await _plug_dimm(monitor, dimm)
-            done.append(dimm)
+            changed.append(dimm)
         for dimm in reversed(before[len(after) :]):
             await _unplug_dimm(monitor, dimm)
-            done.append(dimm)
+            changed.append(dimm)
     except GuestError:
-        for dimm in reversed(done):
+        for dimm in reversed(changed):
             with contextlib.suppress(GuestError):
                 await (_unplug_dimm if len(after) > len(before) else _plug_dimm)(monitor, dimm)
         raise
 
 
-async def replug_dimms(monitor: Monitor, config: GuestConfig, present: Container[str]) -> None:
+async def replug_dimms(monitor: Monitor, config: GuestConfig, devices: Container[str]) -> None:
     """Plug in again the DIMMs that the guest has released but ``config`` still requires.
 
-    ``present`` contains the ids of the devices that QEMU currently has. Raises ``GuestError``.
+    ``devices`` contains the ids of the devices that QEMU currently has. Raises ``GuestError``.
     """
     for dimm in dimms(config):
-        if dimm.name not in present:
+        if dimm.name not in devices:
             await remove(monitor, "object-del", {"id": f"mem-{dimm.name}"})
             await _plug_dimm(monitor, dimm)
 

@@ -25,18 +25,18 @@ async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s:
     the guest continues to run. Both methods are tried because some guests react to only one of them.
     """
     loop = asyncio.get_running_loop()
-    end, half = loop.time() + timeout_s, loop.time() + timeout_s * AGENT_SHARE
+    deadline, agent_deadline = loop.time() + timeout_s, loop.time() + timeout_s * AGENT_SHARE
     if agent is not None:
         try:
-            await agent.tell("guest-shutdown", deadline_s=half - loop.time())
-            if await guest.process.wait(max(END_S, half - loop.time())):
+            await agent.tell("guest-shutdown", deadline_s=agent_deadline - loop.time())
+            if await guest.process.wait(max(END_S, agent_deadline - loop.time())):
                 return True
-            why = "the guest is still running after its agent was asked to shut it down"
+            reason = "the guest is still running after its agent was asked to shut it down"
         except GuestError as error:
-            why = str(error)
-        log.info("VM %d: %s; pressing the power button", guest.vmid, why)
+            reason = str(error)
+        log.info("VM %d: %s; pressing the power button", guest.vmid, reason)
     try:
         await guest.monitor.execute("system_powerdown")
     except QmpError as error:  # QEMU may be exiting; if it isn't, the wait below times out
         log.info("VM %d: %s", guest.vmid, error)
-    return await guest.process.wait(max(0.0, end - loop.time()))
+    return await guest.process.wait(max(0.0, deadline - loop.time()))

@@ -47,7 +47,7 @@ class Process:
         """
         self._pidfd = pidfd
         self._log = log
-        asyncio.get_running_loop().add_reader(pidfd, self._exited)
+        asyncio.get_running_loop().add_reader(pidfd, self._on_exit)
 
     @classmethod
     async def start(
@@ -114,11 +114,11 @@ class Process:
             os.close(self._pidfd)
             self._pidfd = -1
 
-    def _exited(self) -> None:
+    def _on_exit(self) -> None:
         with contextlib.suppress(ChildProcessError):
-            end = os.waitid(os.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG)
-            if end is not None:
-                self.status = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
+            result = os.waitid(os.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG)
+            if result is not None:
+                self.status = result.si_status if result.si_code == os.CLD_EXITED else -result.si_status
         self.detach()
         self.ended.set()
 
@@ -152,14 +152,14 @@ def find_by_uid_range(first: int, last: int, name: str) -> dict[int, int]:
 
     A process is included only if its name begins with ``name``.
     """
-    found = {}
+    uids = {}
     for path in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             uid = path.stat().st_uid
-            named = first <= uid <= last and (path / "comm").read_text().startswith(name)
-            if named and start_time(int(path.name)):
-                found[int(path.name)] = uid
-    return found
+            matches = first <= uid <= last and (path / "comm").read_text().startswith(name)
+            if matches and start_time(int(path.name)):
+                uids[int(path.name)] = uid
+    return uids
 
 
 def control_groups(pid: int) -> str:
@@ -172,38 +172,38 @@ def control_groups(pid: int) -> str:
 
 def set_affinity(pid: int, cpus: Iterable[int]) -> None:
     """Restrict all threads of a process to these CPUs of the host. Raises ``GuestError``."""
-    wanted = frozenset(cpus)
+    cpu_set = frozenset(cpus)
     for task in Path(f"/proc/{pid}/task").iterdir():
         try:
-            os.sched_setaffinity(int(task.name), wanted)
+            os.sched_setaffinity(int(task.name), cpu_set)
         except ProcessLookupError:
             continue
         except OSError as error:
-            listed = ",".join(map(str, sorted(wanted)))
+            cpu_list = ",".join(map(str, sorted(cpu_set)))
             raise GuestError(
-                f"affinity: none of the CPUs {listed} is available on this node: {error.strerror}"
+                f"affinity: none of the CPUs {cpu_list} is available on this node: {error.strerror}"
             ) from error
 
 
-def left_over(proc: Path = Path("/proc"), own: int = 0) -> list[int]:
+def left_over(proc: Path = Path("/proc"), daemon_pid: int = 0) -> list[int]:
     """Returns the pids of processes that a killed daemon has left behind in the daemon's systemd service.
 
     None of these processes is a running guest, because each QEMU is moved from the service to its own scope
     before its guest runs. The list is empty if the daemon doesn't run as a service.
 
-    Call this before starting any child process, because children would be listed too. ``own`` is the daemon's
-    pid; 0 means ``os.getpid()``.
+    Call this before starting any child process, because children would be listed too. ``daemon_pid`` is the
+    daemon's pid; 0 means ``os.getpid()``.
     """
-    own = own or os.getpid()
-    ours = (proc / str(own) / "cgroup").read_text()
-    if not any(line.endswith(".service") for line in ours.splitlines()):
+    daemon_pid = daemon_pid or os.getpid()
+    daemon_cgroup = (proc / str(daemon_pid) / "cgroup").read_text()
+    if not any(line.endswith(".service") for line in daemon_cgroup.splitlines()):
         return []
-    found = []
+    pids = []
     for path in proc.glob("[0-9]*/cgroup"):
         with contextlib.suppress(OSError):
-            if int(path.parent.name) != own and path.read_text() == ours:
-                found.append(int(path.parent.name))
-    return sorted(found)
+            if int(path.parent.name) != daemon_pid and path.read_text() == daemon_cgroup:
+                pids.append(int(path.parent.name))
+    return sorted(pids)
 
 
 def end(pid: int) -> None:

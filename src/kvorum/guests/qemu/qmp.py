@@ -70,12 +70,12 @@ class Event:
 
 
 class Subscription:
-    """A queue of the QMP events listed in ``names``. ``who`` is the guest's name for error messages."""
+    """A queue of the QMP events listed in ``names``. ``guest_name`` is used in error messages."""
 
-    def __init__(self, names: frozenset[str], who: str = "the guest") -> None:
+    def __init__(self, names: frozenset[str], guest_name: str = "the guest") -> None:
         self.names = names
         self.queue: asyncio.Queue[Event | None] = asyncio.Queue(_EVENT_QUEUE)
-        self._who = who
+        self._guest_name = guest_name
 
     async def next(self, deadline_s: float | None = None) -> Event:
         """Wait for the next event, and return it.
@@ -86,11 +86,11 @@ class Subscription:
             event = await self.queue.get()
         if event is None:
             self.queue.put_nowait(None)
-            raise QmpLost(f"{self._who}: the connection to QEMU was lost; QEMU may have ended")
+            raise QmpLost(f"{self._guest_name}: the connection to QEMU was lost; QEMU may have ended")
         return event
 
-    async def until(self, wanted: Callable[[Event], bool], deadline_s: float) -> Event:
-        """Wait for the first event for which ``wanted`` returns true, and return it.
+    async def until(self, matches: Callable[[Event], bool], deadline_s: float) -> Event:
+        """Wait for the first event for which ``matches`` returns true, and return it.
 
         Raises ``QmpLost`` if the connection ends, and ``QmpLate`` if the deadline passes.
         """
@@ -98,11 +98,13 @@ class Subscription:
             async with asyncio.timeout(deadline_s):
                 while True:
                     event = await self.next()
-                    if wanted(event):
+                    if matches(event):
                         return event
         except TimeoutError:
             names = " or ".join(sorted(self.names)) or "anything"
-            raise QmpLate(f"{self._who}: QEMU did not report {names} within {deadline_s:g} s") from None
+            raise QmpLate(
+                f"{self._guest_name}: QEMU did not report {names} within {deadline_s:g} s"
+            ) from None
 
 
 class _Client(QMPClient):
@@ -126,7 +128,7 @@ class Monitor:
         self._client.logger.disabled = True  # callers get every failure as an exception
         self._subscriptions: set[Subscription] = set()
         self._tasks: list[asyncio.Task[None]] = []
-        self._ending = asyncio.Lock()
+        self._disconnect_lock = asyncio.Lock()
         self._send_fd_lock = asyncio.Lock()
         self._command_slots = asyncio.Semaphore(MAX_UNANSWERED)
         self._late: dict[asyncio.Task[Any], str] = {}
@@ -158,8 +160,8 @@ class Monitor:
             connection.close()
             raise QmpLost(f"{name}: QEMU can't be reached: {_reason(error)}") from error
         monitor._tasks = [
-            asyncio.create_task(monitor._pump(), name=f"qmp events {name}"),
-            asyncio.create_task(monitor._end(), name=f"qmp end {name}"),
+            asyncio.create_task(monitor._dispatch_events(), name=f"qmp events {name}"),
+            asyncio.create_task(monitor._watch_connection(), name=f"qmp end {name}"),
         ]
         return monitor
 
@@ -177,14 +179,14 @@ class Monitor:
             raise QmpLost(f"{self.name}: the connection to QEMU was lost; QEMU may have ended")
         if self._late and not oob and deadline_s >= DEADLINE_S:
             deadline_s = max(deadline_s, self._late_since + GRACE_PERIOD_S - time.monotonic())
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         try:
             if not oob:
                 async with asyncio.timeout(deadline_s):
                     await self._command_slots.acquire()
             answer = self._send(command, arguments, oob)
             try:
-                await asyncio.wait({answer}, timeout=max(0.0, end - time.monotonic()))
+                await asyncio.wait({answer}, timeout=max(0.0, deadline - time.monotonic()))
             finally:
                 if not answer.done():
                     self._await_late(answer, command, arguments or {})
@@ -254,29 +256,30 @@ class Monitor:
         If the command then succeeds and adds something to QEMU, such as a device, it is undone.
         """
 
-        def came(answer: asyncio.Task[Any]) -> None:
+        def on_answer(answer: asyncio.Task[Any]) -> None:
             del self._late[answer]
             if answer.cancelled() or answer.exception() is not None:
                 return
             log.info("%s: QEMU answered '%s' late", self.name, command)
             if command in _UNDO_COMMANDS:
-                undoing, name, given = _UNDO_COMMANDS[command]
-                told = answer.result()
-                value = told[given] if isinstance(told, dict) and given in told else arguments.get(given)
-                task = asyncio.create_task(self._undo(undoing, {name: value}))
+                undo_command, name, id_key = _UNDO_COMMANDS[command]
+                result = answer.result()
+                id_in_result = isinstance(result, dict) and id_key in result
+                value = result[id_key] if id_in_result else arguments.get(id_key)
+                task = asyncio.create_task(self._undo(undo_command, {name: value}))
                 self._undo_tasks.add(task)
                 task.add_done_callback(self._undo_tasks.discard)
 
         if not self._late:
             self._late_since = time.monotonic()
         self._late[answer] = command
-        answer.add_done_callback(came)
+        answer.add_done_callback(on_answer)
 
     async def _undo(self, command: str, arguments: Mapping[str, object]) -> None:
         with contextlib.suppress(QmpError):  # the caller may have removed it already
             await self.execute(command, arguments)
 
-    async def _pump(self) -> None:
+    async def _dispatch_events(self) -> None:
         async for message in self._client.events:
             event = Event(str(message["event"]), _mapping(message.get("data")), time.monotonic())
             for subscription in self._subscriptions:
@@ -284,7 +287,7 @@ class Monitor:
                     with contextlib.suppress(asyncio.QueueFull):
                         subscription.queue.put_nowait(event)
 
-    async def _end(self) -> None:
+    async def _watch_connection(self) -> None:
         while self._client.runstate == Runstate.RUNNING:
             await self._client.runstate_changed()
         await self._disconnect()
@@ -296,7 +299,7 @@ class Monitor:
                 while subscription.queue.full():
                     subscription.queue.get_nowait()
                 subscription.queue.put_nowait(None)
-        async with self._ending:
+        async with self._disconnect_lock:
             with contextlib.suppress(QMPError, OSError, EOFError):
                 await self._client.disconnect()
 

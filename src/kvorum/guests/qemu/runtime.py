@@ -44,7 +44,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     pid: int
     started: int
     """When the process started, in clock ticks since boot. Used to detect that the pid has been reused."""
-    begun: float
+    running_since: float = msgspec.field(name="begun")
     """When the guest was started on this node or migrated to it, as Unix time. Uptime counts from then."""
     machine: str
     accelerator: str
@@ -83,21 +83,21 @@ def decode_record(data: bytes) -> RunRecord:
 def rebuild_record(vmid: int, pid: int) -> RunRecord:
     """Rebuild the lost ``RunRecord`` of a running QEMU from its process data and command line."""
     process = psutil.Process(pid)
-    words = process.cmdline()
-    machine = re.search(r"(?:^|,)type=([^,]+)", _after("-machine", words))
+    argv = process.cmdline()
+    machine = re.search(r"(?:^|,)type=([^,]+)", _option_value("-machine", argv))
     return RunRecord(
         vmid=vmid,
         pid=pid,
         started=start_time(pid),
-        begun=process.create_time(),
+        running_since=process.create_time(),
         machine=machine[1] if machine else "",
-        accelerator=_after("-accel", words).partition(",")[0],
+        accelerator=_option_value("-accel", argv).partition(",")[0],
         version="",
     )
 
 
-def _after(option: str, words: list[str]) -> str:
-    return words[words.index(option) + 1] if option in words[:-1] else ""
+def _option_value(option: str, argv: list[str]) -> str:
+    return argv[argv.index(option) + 1] if option in argv[:-1] else ""
 
 
 class RunFiles:
@@ -137,9 +137,9 @@ class RunFiles:
         """Write a running guest's ``VMID.json`` and ``VMID.pid``. Each file is replaced atomically."""
         for name, data in (("json", msgspec.json.encode(record)), ("pid", f"{record.pid}\n".encode())):
             path = self.path(record.vmid, name)
-            draft = path.with_name(path.name + ".new")
-            draft.write_bytes(data)
-            draft.replace(path)
+            temp = path.with_name(path.name + ".new")
+            temp.write_bytes(data)
+            temp.replace(path)
 
     def read(self, vmid: int) -> RunRecord | None:
         """Returns a guest's record, or ``None`` if it can't be read or the guest's QEMU has exited."""
@@ -162,10 +162,10 @@ class RunFiles:
         for path in (self.path(vmid, "log"), self.path(vmid, "tpm.log")):
             with contextlib.suppress(OSError):
                 if path.stat().st_blocks * 512 > LONGEST_OUTPUT_BYTES:
-                    end = last_output(path)
+                    tail = last_output(path)
                     os.truncate(path, 0)
                     with path.open("a") as file:
-                        file.write(f"{end}\n")
+                        file.write(f"{tail}\n")
 
     def remove(self, vmid: int) -> None:
         """Remove a guest's files, except the log with QEMU's last output."""

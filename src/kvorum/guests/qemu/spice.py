@@ -48,10 +48,10 @@ def screens(config: GuestConfig) -> Iterator[str]:
     if count > 1 and not config.windows:
         # All screens share one framebuffer (``vgamem_mb``). As in QEMU's defaults, ``ram_size_mb`` and
         # ``vram_size_mb`` are four times as large.
-        each = memory or VGA_MIB * count
+        total_mib = memory or VGA_MIB * count
         yield (
-            f"qxl-vga,id=vga,max_outputs={count},bus=pci.0,addr=0x2,vgamem_mb={each},"
-            f"ram_size_mb={each * 4},vram_size_mb={each * 4}"
+            f"qxl-vga,id=vga,max_outputs={count},bus=pci.0,addr=0x2,vgamem_mb={total_mib},"
+            f"ram_size_mb={total_mib * 4},vram_size_mb={total_mib * 4}"
         )
         return
     size = f",vgamem_mb={memory}" if memory else ""

@@ -59,7 +59,7 @@ class StartOptions(TypedDict):
     """The arguments of ``command_line`` that differ between a normal start, a migration and a resume."""
 
     machine: str
-    pinned: str
+    accel_override: str
     cpu: str
     incoming: bool
 
@@ -86,7 +86,7 @@ class QemuStarter:
         config: GuestConfig,
         *,
         machine: str = "",
-        pinned: str = "",
+        accel_override: str = "",
         cpu: str = "",
         incoming: bool = False,
         only_disks: bool = False,
@@ -113,18 +113,18 @@ class QemuStarter:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
         drives = await self._drives(config, sizes)
         self.files.prepare()
-        files = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
+        drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
         try:
-            begun = await self._launch(
-                config, drives, files, only_disks, announcer,
-                machine=machine, pinned=pinned, cpu=cpu, incoming=incoming,
+            processes = await self._launch(
+                config, drives, drive_fds, only_disks, announcer,
+                machine=machine, accel_override=accel_override, cpu=cpu, incoming=incoming,
             )  # fmt: skip
         finally:
-            descriptors.close_all(files)
+            descriptors.close_all(drive_fds)
         try:
-            return await self._finish_start(config, begun, machine, pinned, incoming)
+            return await self._finish_start(config, processes, machine, accel_override, incoming)
         except BaseException:
-            await asyncio.shield(_kill(begun))
+            await asyncio.shield(_kill(processes))
             self.files.remove(config.vmid)
             raise
 
@@ -132,10 +132,10 @@ class QemuStarter:
         self,
         config: GuestConfig,
         drives: Mapping[str, Drive],
-        files: Mapping[str, int],
+        drive_fds: Mapping[str, int],
         only_disks: bool,
         announcer: Announcer | None,
-        **how: Unpack[StartOptions],
+        **options: Unpack[StartOptions],
     ) -> list[Process]:
         """Open the guest's taps, USB devices and sockets, and start QEMU. Returns the started processes.
 
@@ -143,42 +143,44 @@ class QemuStarter:
         """
         await asyncio.to_thread(check_installed, config)
         links = await self.resources.open_links(config)
-        devices = {} if only_disks else await self._usb(config, links)
+        usb_fds = {} if only_disks else await self._open_usb(config, links)
         sockets: dict[str, socket.socket] = {}
-        begun: list[Process] = []
+        processes: list[Process] = []
         try:
             sockets = self.files.listen(config.vmid, socket_names(config))
             if announcer is not None:
                 announcer.hold(config.nics, links)
-            numbers = {name: server.fileno() for name, server in sockets.items()}
+            socket_fds = {name: server.fileno() for name, server in sockets.items()}
             taps = [fd for link in links.values() for fd in (*link.fds, *link.vhost_fds)]
             identity = self.resources.identity(config.vmid)
-            with tpm.socket_pair() as (ours, theirs):
+            with tpm.socket_pair() as (qemu_end, swtpm_end):
                 has_tpm = "tpmstate0" in drives and not only_disks
-                wiring = Wiring(numbers, drives, links, ours.fileno() if has_tpm else None, devices, files)
-                arguments = command_line(config, self.facts, wiring, **how)
-                given = [*numbers.values(), *taps, *devices.values(), *files.values()]
+                wiring = Wiring(
+                    socket_fds, drives, links, qemu_end.fileno() if has_tpm else None, usb_fds, drive_fds
+                )
+                arguments = command_line(config, self.facts, wiring, **options)
+                inherited_fds = [*socket_fds.values(), *taps, *usb_fds.values(), *drive_fds.values()]
                 if has_tpm:
-                    given.append(ours.fileno())
+                    inherited_fds.append(qemu_end.fileno())
                     log, state = self.files.path(config.vmid, "tpm.log"), drives["tpmstate0"].path
-                    begun.append(await tpm.start(config.disks["tpmstate0"], state, theirs, log, identity))
+                    processes.append(
+                        await tpm.start(config.disks["tpmstate0"], state, swtpm_end, log, identity)
+                    )
                 log = self.files.path(config.vmid, "log")
-                begun.insert(0, await Process.start(arguments, given, log, identity))
+                processes.insert(0, await Process.start(arguments, inherited_fds, log, identity))
         except BaseException:
-            await asyncio.shield(_kill(begun))
+            await asyncio.shield(_kill(processes))
             self.files.remove(config.vmid)
             raise
         finally:
             close_links(links)
-            usb.close_all(devices)
+            usb.close_all(usb_fds)
             for server in sockets.values():
                 server.close()
-        return begun
+        return processes
 
     async def _check_not_running(self, vmid: int, source: str) -> None:
-        """Raise ``GuestError`` if the guest already has a QEMU, even one that hangs or has no
-        ``RunRecord``.
-        """
+        """Raise ``GuestError`` if the guest already has a QEMU, even a hung one or one without a record."""
         record = self.files.read(vmid)
         pid = record.pid if record else (await asyncio.to_thread(self.resources.qemu_pids)).get(vmid)
         if pid:
@@ -190,8 +192,9 @@ class QemuStarter:
             await self.on_begin(vmid, source)
 
     def rebuild_missing_records(self) -> None:
-        """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it. This call
-        blocks.
+        """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it.
+
+        This call blocks.
         """
         for vmid, pid in self.resources.qemu_pids().items():
             if self.files.read(vmid) is None:
@@ -211,7 +214,7 @@ class QemuStarter:
         if process is None:
             return None
         name, address = f"VM {record.vmid}", str(self.files.path(record.vmid, "qmp"))
-        helper = Process.attach(record.tpm_pid, record.tpm_started, log) if record.tpm_pid else None
+        swtpm = Process.attach(record.tpm_pid, record.tpm_started, log) if record.tpm_pid else None
         monitor: Monitor
         try:
             monitor = await Monitor.connect(name, address, ATTACH_DEADLINE_S)
@@ -220,7 +223,7 @@ class QemuStarter:
         except BaseException:
             process.detach()
             raise
-        guest = RunningGuest(config, record, process, monitor, helper, address)
+        guest = RunningGuest(config, record, process, monitor, swtpm, address)
         if guest.responsive.is_set():
             try:
                 await guest.refresh(ATTACH_DEADLINE_S)
@@ -234,45 +237,50 @@ class QemuStarter:
         self.files.write(record)
 
     async def _finish_start(
-        self, config: GuestConfig, begun: Sequence[Process], machine: str, pinned: str, incoming: bool
+        self,
+        config: GuestConfig,
+        processes: Sequence[Process],
+        machine: str,
+        accel_override: str,
+        incoming: bool,
     ) -> RunningGuest:
         """Complete a start: move QEMU and swtpm into the guest's systemd scope, and connect by QMP.
 
         Then applies the settings that are not on the command line: CPU affinity, disconnected network cards,
         I/O limits and the balloon size.
         """
-        vmid, process = config.vmid, begun[0]
-        helper = begun[1] if len(begun) > 1 else None
+        vmid, process = config.vmid, processes[0]
+        swtpm = processes[1] if len(processes) > 1 else None
         record = RunRecord(
             vmid=vmid,
             pid=process.pid,
             started=start_time(process.pid),
-            begun=time.time(),
+            running_since=time.time(),
             machine=machine_type(config, self.facts, machine),
-            accelerator=pinned or accelerator(config, self.facts),
+            accelerator=accel_override or accelerator(config, self.facts),
             version=self.facts.version,
             incoming=incoming,
-            tpm_pid=helper.pid if helper else 0,
-            tpm_started=start_time(helper.pid) if helper else 0,
+            tpm_pid=swtpm.pid if swtpm else 0,
+            tpm_started=start_time(swtpm.pid) if swtpm else 0,
         )
         self.files.write(record)
         try:
-            await self.resources.move_to_scope(config, [one.pid for one in begun])
+            await self.resources.move_to_scope(config, [child.pid for child in processes])
             address = str(self.files.path(vmid, "qmp"))
             monitor = await Monitor.connect(f"VM {vmid}", address, READY_DEADLINE_S)
         except Exception as error:
             if isinstance(error, QmpLost):
                 await process.wait(3.0)
             output = last_output(self.files.path(vmid, "log"))
-            if helper is not None and helper.ended.is_set():
+            if swtpm is not None and swtpm.ended.is_set():
                 output += "\nswtpm: " + last_output(self.files.path(vmid, "tpm.log"))
             if process.ended.is_set() or output:
-                said = descriptors.with_permission_hint(
-                    _brief(output) or str(error), self.resources.identity(vmid)
+                message = descriptors.with_permission_hint(
+                    _last_lines(output) or str(error), self.resources.identity(vmid)
                 )
-                raise StartFailed(f"VM {vmid}: QEMU did not start: {said}") from error
+                raise StartFailed(f"VM {vmid}: QEMU did not start: {message}") from error
             raise
-        guest = RunningGuest(config, record, process, monitor, helper, address)
+        guest = RunningGuest(config, record, process, monitor, swtpm, address)
         await guest.refresh()
         if config.affinity:
             await asyncio.to_thread(set_affinity, process.pid, config.affinity)
@@ -287,7 +295,7 @@ class QemuStarter:
             await monitor.execute("balloon", {"value": target_mib << 20})
         return guest
 
-    async def _usb(self, config: GuestConfig, links: dict[str, Link]) -> dict[str, int]:
+    async def _open_usb(self, config: GuestConfig, links: dict[str, Link]) -> dict[str, int]:
         """Open the guest's USB devices.
 
         On failure, closes the taps in ``links`` and raises ``GuestError``.
@@ -300,11 +308,11 @@ class QemuStarter:
 
     async def _drives(self, config: GuestConfig, sizes: Mapping[str, int]) -> dict[str, Drive]:
         """Prepare all disks for QEMU, like ``drive``."""
-        found = {
+        drives = {
             key: await self.drive(config.vmid, key, disk, sizes.get(key, 0))
             for key, disk in config.disks.items()
         }
-        return {key: drive for key, drive in found.items() if drive is not None}
+        return {key: drive for key, drive in drives.items() if drive is not None}
 
     async def drive(self, vmid: int, key: str, disk: Disk, size_bytes: int = 0) -> Drive | None:
         """Prepare one disk for QEMU. Returns ``None`` for an empty CD drive.
@@ -317,8 +325,8 @@ class QemuStarter:
         """
         if disk.file in ("none", "cdrom"):
             return None
-        if why := content_type_error(disk):
-            raise GuestError(f"VM {vmid}: {key}: {why}")
+        if type_error := content_type_error(disk):
+            raise GuestError(f"VM {vmid}: {key}: {type_error}")
         volume = disk.volume
         if volume is None:
             path, format = Path(disk.file), disk.options.get("format", "raw")
@@ -338,8 +346,8 @@ class QemuStarter:
                 f"VM {vmid}: {key}: '{volume}' is the disk of a template and can't be changed; clone the "
                 "template"
             )
-        handed = volume is None or owner(volume) != vmid or not kind.capabilities.owners
-        if volume is not None and not handed:
+        pass_fd = volume is None or owner(volume) != vmid or not kind.capabilities.owners
+        if volume is not None and not pass_fd:
             await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, path)
         elif key == "tpmstate0":
             raise GuestError(
@@ -355,15 +363,15 @@ class QemuStarter:
         if volume is not None and format == "qcow2" and (base := kind.parent(volume)) is not None:
             backing = await self.drive_of_base(vmid, key, base)
         size = await asyncio.to_thread(_size_limit, path, key, size_bytes) if format == "raw" else 0
-        return Drive(str(path), format, direct, backing, handed, size)
+        return Drive(str(path), format, direct, backing, pass_fd, size)
 
     async def add_drive(self, guest: RunningGuest, key: str, disk: Disk, drive: Drive) -> None:
         """Have a running guest's QEMU open a drive's file. Raises ``GuestError``."""
         try:
             await descriptors.add_node(guest.monitor, guest.vmid, key, disk, drive)
         except QmpRefused as error:
-            said = descriptors.with_permission_hint(str(error), self.resources.identity(guest.vmid))
-            raise QmpRefused(said, error.kind) from error
+            message = descriptors.with_permission_hint(str(error), self.resources.identity(guest.vmid))
+            raise QmpRefused(message, error.kind) from error
 
     async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
         """Prepare the read-only base volume of a linked clone's disk. Raises ``GuestError``."""
@@ -401,13 +409,14 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
 
 
 def _size_limit(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it. This call
-    blocks.
+    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it.
+
+    This call blocks.
     """
     with path.open("rb") as file:
-        whole = file.seek(0, os.SEEK_END)
-    seen = guest_visible_bytes(key, size_bytes or whole)
-    return seen if seen < whole else 0
+        file_bytes = file.seek(0, os.SEEK_END)
+    visible_bytes = guest_visible_bytes(key, size_bytes or file_bytes)
+    return visible_bytes if visible_bytes < file_bytes else 0
 
 
 def _direct_io(path: Path, format: str) -> bool | None:
@@ -415,6 +424,6 @@ def _direct_io(path: Path, format: str) -> bool | None:
     return supports_guest_direct_io(path, format) if path.exists() else None
 
 
-def _brief(output: str) -> str:
+def _last_lines(output: str) -> str:
     """Returns the last three lines of QEMU's output in one line."""
     return " / ".join(line for line in output.splitlines()[-3:] if line)

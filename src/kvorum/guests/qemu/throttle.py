@@ -15,16 +15,16 @@ def limits(disk: Disk) -> dict[str, int]:
     Limits and bursts are in bytes/s or operations/s, and burst lengths are in seconds. 0 means no limit. The
     disk's ``mbps`` options are in MiB/s, and are converted to bytes/s.
     """
-    found = dict.fromkeys(_REQUIRED_LIMITS, 0)
+    arguments = dict.fromkeys(_REQUIRED_LIMITS, 0)
     for name in THROTTLES & disk.options.keys():
         value = float(disk.options[name])
         if name.endswith(("_rd_length", "_wr_length")):  # an alias
             name = name.replace("_length", "_max_length")
         if name.startswith("mbps"):
-            found[f"bps{name.removeprefix('mbps')}"] = int(value * _MEGABYTE)
+            arguments[f"bps{name.removeprefix('mbps')}"] = int(value * _MEGABYTE)
         elif value or name in _REQUIRED_LIMITS:
-            found[name] = int(value)
-    return found
+            arguments[name] = int(value)
+    return arguments
 
 
 def limited(disk: Disk) -> bool:

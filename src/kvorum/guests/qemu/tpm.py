@@ -38,12 +38,14 @@ def socket_pair() -> Iterator[tuple[socket.socket, socket.socket]]:
     The daemon's copies of the sockets are closed after the ``with`` block. If they stayed open, swtpm would
     not notice when QEMU exits.
     """
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
-    with ours, theirs:
-        yield ours, theirs
+    qemu_end, swtpm_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
+    with qemu_end, swtpm_end:
+        yield qemu_end, swtpm_end
 
 
-async def start(disk: Disk, state: str, control: socket.socket, log: Path, who: Identity | None) -> Process:
+async def start(
+    disk: Disk, state: str, control: socket.socket, log: Path, identity: Identity | None
+) -> Process:
     """Start a guest's swtpm. Raises ``StartFailed`` if swtpm is not installed."""
-    words = arguments(disk, state, control.fileno())
-    return await Process.start(words, [control.fileno()], log, who)
+    argv = arguments(disk, state, control.fileno())
+    return await Process.start(argv, [control.fileno()], log, identity)

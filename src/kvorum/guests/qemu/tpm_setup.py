@@ -38,10 +38,10 @@ async def endorse(state: Path, authority: Path) -> str:
         )  # fmt: skip
     except OSError as error:
         return f"the TPM has no endorsement certificate: {error}"
-    said = f"it did not end within {DEADLINE_S:g} s".encode()
+    output = f"it did not end within {DEADLINE_S:g} s".encode()
     try:
         async with asyncio.timeout(DEADLINE_S):
-            said, _ = await process.communicate()
+            output, _ = await process.communicate()
     except TimeoutError:
         pass
     finally:
@@ -50,12 +50,12 @@ async def endorse(state: Path, authority: Path) -> str:
             await process.wait()
     if process.returncode == 0:
         return ""
-    await asyncio.to_thread(_empty, state)
-    last = (said.decode(errors="replace").strip().splitlines() or [f"status {process.returncode}"])[-1]
-    return f"the TPM has no endorsement certificate: {PROGRAM}: {last}"
+    await asyncio.to_thread(_erase_state, state)
+    last_line = (output.decode(errors="replace").strip().splitlines() or [f"status {process.returncode}"])[-1]
+    return f"the TPM has no endorsement certificate: {PROGRAM}: {last_line}"
 
 
-def _empty(state: Path) -> None:
+def _erase_state(state: Path) -> None:
     """Zero the first 64 KiB of a TPM's volume after ``swtpm_setup`` has failed.
 
     This discards the partly written state, so that swtpm creates a new state when the guest first starts.
@@ -85,7 +85,8 @@ def _configure(authority: Path, signer: str) -> None:
         },
     }
     texts = {
-        name: "".join(f"{key} = {value}\n" for key, value in each.items()) for name, each in files.items()
+        name: "".join(f"{key} = {value}\n" for key, value in settings.items())
+        for name, settings in files.items()
     }
     texts["platform.options"] = (
         "--platform-manufacturer Kvorum\n--platform-version 1.0\n--platform-model QEMU\n"

@@ -31,14 +31,14 @@ def open_all(
     The caller closes the descriptors. Raises ``GuestError`` if a ``usbN`` setting matches no device or more
     than one.
     """
-    opened: dict[str, int] = {}
+    fds: dict[str, int] = {}
     try:
         for key, usb in config.host_usbs.items():
-            opened[key] = open_one(key, usb, sysfs, devices)
+            fds[key] = open_one(key, usb, sysfs, devices)
     except BaseException:
-        close_all(opened)
+        close_all(fds)
         raise
-    return opened
+    return fds
 
 
 def open_one(key: str, usb: Usb, sysfs: Path = Path("/sys"), devices: Path = Path("/dev/bus/usb")) -> int:
@@ -47,9 +47,9 @@ def open_one(key: str, usb: Usb, sysfs: Path = Path("/sys"), devices: Path = Pat
     return _open(key, find(key, usb, sysfs, devices))
 
 
-def close_all(opened: Mapping[str, int]) -> None:
+def close_all(fds: Mapping[str, int]) -> None:
     """Close the daemon's descriptors once QEMU has inherited them or has failed to start."""
-    for descriptor in opened.values():
+    for descriptor in fds.values():
         os.close(descriptor)
 
 
@@ -63,36 +63,36 @@ def check(key: str, usb: Usb) -> None:
 
 def find(key: str, usb: Usb, sysfs: Path, devices: Path) -> Path:
     """Returns the file of a device, such as /dev/bus/usb/002/007. Raises ``GuestError``."""
-    found = [folder for folder in _folders(sysfs / "bus/usb/devices") if _fits(folder, usb)]
-    if not found:
+    matches = [folder for folder in _folders(sysfs / "bus/usb/devices") if _is_match(folder, usb)]
+    if not matches:
         raise GuestError(
             f"{key}: USB device {usb.host} is not connected to this node; connect it, or list the "
             "devices: pvesh get /nodes/NODE/hardware/usb"
         )
-    if len(found) > 1:
-        ports = ", ".join(sorted(f"host={folder.name}" for folder in found))
+    if len(matches) > 1:
+        ports = ", ".join(sorted(f"host={folder.name}" for folder in matches))
         raise GuestError(f"{key}: several USB devices match {usb.host}; choose one by its port: {ports}")
     try:
-        bus, number = (int((found[0] / name).read_text()) for name in ("busnum", "devnum"))
+        bus, number = (int((matches[0] / name).read_text()) for name in ("busnum", "devnum"))
     except (OSError, ValueError):
         raise GuestError(f"{key}: USB device {usb.host} was just disconnected") from None
     return devices / f"{bus:03d}" / f"{number:03d}"
 
 
-def arguments(config: GuestConfig, opened: Mapping[str, int]) -> Iterator[str]:
+def arguments(config: GuestConfig, fds: Mapping[str, int]) -> Iterator[str]:
     """Returns QEMU's arguments for the USB controller and for each USB device.
 
     A device is either passed through from the host, or redirected from a SPICE client. A host device that is
-    not in ``opened`` is left out.
+    not in ``fds`` is left out.
     """
-    if not opened and not any(usb.spice for usb in config.usbs.values()):
+    if not fds and not any(usb.spice for usb in config.usbs.values()):
         return
     yield from ("-device", CONTROLLER)
     for key, usb in config.usbs.items():
         if usb.spice:
             yield from redirected_usb(key, int(key[3:]) + 1)
-        elif key in opened:
-            yield from ("-add-fd", f"fd={opened[key]},set={fd_set(key)},opaque={key}")
+        elif key in fds:
+            yield from ("-add-fd", f"fd={fds[key]},set={fd_set(key)},opaque={key}")
             yield from ("-device", device(key))
 
 
@@ -106,7 +106,7 @@ def fd_set(key: str) -> int:
     return FIRST_SET + int(key[3:])
 
 
-def _fits(folder: Path, usb: Usb) -> bool:
+def _is_match(folder: Path, usb: Usb) -> bool:
     if usb.port:
         return folder.name == usb.port
     try:

@@ -24,8 +24,8 @@ async def yank_connections(monitor: Monitor, nodes: Collection[str] = (), *, mig
     """
     with contextlib.suppress(QmpError):
         for instance in await monitor.execute("query-yank", oob=True, deadline_s=YANK_DEADLINE_S):
-            wanted = migration if instance["type"] == "migration" else instance.get("node-name") in nodes
-            if wanted:
+            selected = migration if instance["type"] == "migration" else instance.get("node-name") in nodes
+            if selected:
                 with contextlib.suppress(QmpError):
                     arguments = {"instances": [instance]}
                     await monitor.execute("yank", arguments, oob=True, deadline_s=YANK_DEADLINE_S)

@@ -46,13 +46,13 @@ class Disks:
                     "is not on a storage; detach it first"
                 )
             kind = self._storages.of(volume)
-            small = key in STATE_DISKS
-            if kind.capabilities.snapshots_of(kind.format(volume), small=small) is None:
-                able = ", ".join(sorted(kind.capabilities.snapshots))
+            is_state_disk = key in STATE_DISKS
+            if kind.capabilities.snapshots_of(kind.format(volume), small=is_state_disk) is None:
+                formats = ", ".join(sorted(kind.capabilities.snapshots))
                 raise GuestError(
                     f"VM {self._vmid}: can't create a snapshot: {key} is '{volume}', and storage "
                     f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; "
-                    + (f"use format {able}" if able else "use a storage that supports snapshots")
+                    + (f"use format {formats}" if formats else "use a storage that supports snapshots")
                 )
 
     async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:
@@ -67,7 +67,7 @@ class Disks:
 
         No pause is needed if QEMU takes all the snapshots. It is needed if a storage takes any of them.
         """
-        return any(self._key(kind, volume) is None for kind, volume in self._volumes(disks))
+        return any(self._qemu_drive_key(kind, volume) is None for kind, volume in self._volumes(disks))
 
     async def take(self, disks: Mapping[str, Disk], name: str) -> None:
         """Take a snapshot of every disk.
@@ -76,7 +76,7 @@ class Disks:
         """
         actions = []
         for kind, volume in self._volumes(disks):
-            key = self._key(kind, volume)
+            key = self._qemu_drive_key(kind, volume)
             if key is None or self._guest is None:
                 await kind.snapshot(volume, name)
             else:
@@ -114,30 +114,30 @@ class Disks:
         if volume is None:
             return
         kind = self._storages.of(volume)
-        key = self._key(kind, volume)
+        key = self._qemu_drive_key(kind, volume)
         if key is None or self._guest is None:
             await kind.delete_snapshot(volume, name)
             return
         monitor = self._guest.monitor
-        node, present = await block_nodes.current(monitor, key), await block_nodes.query_nodes(monitor)
-        inside = present[node]["image"].get("snapshots", ())
-        if any(snapshot["name"] == name for snapshot in inside):
+        node, nodes = await block_nodes.current(monitor, key), await block_nodes.query_nodes(monitor)
+        snapshots = nodes[node]["image"].get("snapshots", ())
+        if any(snapshot["name"] == name for snapshot in snapshots):
             arguments = {"device": node, "name": name}
             await monitor.execute(
                 "blockdev-snapshot-delete-internal-sync", arguments, deadline_s=QEMU_DEADLINE_S
             )
 
     def _volumes(self, disks: Mapping[str, Disk]) -> list[tuple[StorageKind, VolumeId]]:
-        found = [disk.volume for disk in disks.values()]
-        return [(self._storages.of(volume), volume) for volume in found if volume is not None]
+        volumes = [disk.volume for disk in disks.values()]
+        return [(self._storages.of(volume), volume) for volume in volumes if volume is not None]
 
-    def _key(self, kind: StorageKind, volume: VolumeId) -> str | None:
+    def _qemu_drive_key(self, kind: StorageKind, volume: VolumeId) -> str | None:
         """Returns the key of the drive that uses a volume, but only if QEMU takes this volume's snapshots.
 
         Returns ``None`` if the storage takes them.
         """
-        by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
-        if self._guest is None or by is not SnapshotBy.QEMU:
+        taken_by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
+        if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None
         drives = self._guest.config.disks.items()
         return next((key for key, disk in drives if disk.file == str(volume)), None)

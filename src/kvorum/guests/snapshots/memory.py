@@ -37,8 +37,10 @@ that saving can finish.
 """
 _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
-_SAVING = {"events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,
-           "auto-converge": False}  # fmt: skip
+_CAPABILITIES_TO_SAVE = {
+    "events": True, "pause-before-switchover": True, "mapped-ram": True, "multifd": False,
+    "auto-converge": False,
+}  # fmt: skip
 _CAPABILITIES_TO_RESET = frozenset({"pause-before-switchover", "mapped-ram"})
 """The migration capabilities to switch off after saving or loading. Live migration expects them to be off."""
 
@@ -62,35 +64,35 @@ class MemorySaver:
         await monitor.execute(
             "migrate-set-parameters", {"tls-creds": "", "max-bandwidth": _FULL_RATE, "downtime-limit": 300}
         )
-        await _capabilities(monitor, _SAVING)
+        await _set_capabilities(monitor, _CAPABILITIES_TO_SAVE)
         async with monitor.listen("MIGRATION") as events:
             await monitor.execute("migrate", {"uri": f"file:{path}"})
-            moved, moved_at, stopped = 0, time.monotonic(), False
+            written, written_at, paused = 0, time.monotonic(), False
             while True:
                 try:
                     event = await events.next(TICK_S)
                 except TimeoutError:
                     answer = await monitor.execute("query-migrate")
-                    now = self._report_progress(answer)
-                    if now != moved:
-                        moved, moved_at = now, time.monotonic()
-                    elif time.monotonic() - moved_at > STALL_S:
+                    written_now = self._report_progress(answer)
+                    if written_now != written:
+                        written, written_at = written_now, time.monotonic()
+                    elif time.monotonic() - written_at > STALL_S:
                         raise GuestError(
                             f"the memory could not be saved: no data has reached '{path}' for {STALL_S:g} s"
                         ) from None
-                    if not stopped and _passes(answer) > MAX_PASSES:
+                    if not paused and _passes(answer) > MAX_PASSES:
                         self._log.line(
                             "the VM changes its memory faster than the storage can save it; the VM is paused "
                             "until its memory is saved"
                         )
                         await monitor.execute("stop")
-                        stopped = True
+                        paused = True
                     continue
                 status = str(event.data["status"])
                 if status == "pre-switchover":
                     return
                 if status in _ENDED:
-                    raise GuestError(await _why(monitor, "the memory could not be saved", status))
+                    raise GuestError(await _failure_message(monitor, "the memory could not be saved", status))
 
     async def finish(self) -> None:
         """Save the last pages, while the guest is paused. Raises ``GuestError``."""
@@ -99,18 +101,22 @@ class MemorySaver:
             end = await events.until(lambda e: e.data["status"] in _ENDED, FINISH_DEADLINE_S)
         if end.data["status"] != "completed":
             raise GuestError(
-                await _why(self._monitor, "the memory could not be saved", str(end.data["status"]))
+                await _failure_message(
+                    self._monitor, "the memory could not be saved", str(end.data["status"])
+                )
             )
         self._log.progress(1.0)
 
     def _report_progress(self, answer: dict[str, Any]) -> int:
         """Report the progress. Returns how many bytes have been written."""
         ram = answer.get("ram") or {}
-        total, left, moved = (int(ram.get(key, 0)) for key in ("total", "remaining", "transferred"))
+        total, remaining, written = (int(ram.get(key, 0)) for key in ("total", "remaining", "transferred"))
         if total:
-            self._log.line(f"saving memory: {_mib(moved)} written, {_mib(left)} of {_mib(total)} to go")
-            self._log.progress(1 - left / total)
-        return moved
+            self._log.line(
+                f"saving memory: {_mib(written)} written, {_mib(remaining)} of {_mib(total)} to go"
+            )
+            self._log.progress(1 - remaining / total)
+        return written
 
 
 async def cancel_and_reset(monitor: Monitor) -> None:
@@ -121,21 +127,23 @@ async def cancel_and_reset(monitor: Monitor) -> None:
             await monitor.execute("migrate_cancel")
             with contextlib.suppress(QmpLate):
                 await events.until(lambda e: e.data["status"] in _ENDED, CANCEL_DEADLINE_S)
-    now = await monitor.execute("query-migrate-capabilities")
-    left = [
-        each["capability"] for each in now if each["state"] and each["capability"] in _CAPABILITIES_TO_RESET
+    capabilities = await monitor.execute("query-migrate-capabilities")
+    enabled = [
+        entry["capability"]
+        for entry in capabilities
+        if entry["state"] and entry["capability"] in _CAPABILITIES_TO_RESET
     ]
-    if left:
-        await _capabilities(monitor, dict.fromkeys(left, False))
+    if enabled:
+        await _set_capabilities(monitor, dict.fromkeys(enabled, False))
 
 
-async def load(monitor: Monitor, path: Path, memory_mib: int, say: Callable[[str], None]) -> None:
+async def load(monitor: Monitor, path: Path, memory_mib: int, log_line: Callable[[str], None]) -> None:
     """Load saved memory into a QEMU that was started with ``-incoming defer``. The guest stays paused.
 
     Raises ``GuestError`` if QEMU fails or misses the deadline, which grows with the size of the memory.
     """
-    say("loading memory")
-    await _capabilities(monitor, {"events": True, "mapped-ram": True})
+    log_line("loading memory")
+    await _set_capabilities(monitor, {"events": True, "mapped-ram": True})
     deadline_s = LOAD_BASE_S + memory_mib / LOAD_MIB_S
     async with monitor.listen("MIGRATION") as events:
         await monitor.execute(
@@ -148,18 +156,20 @@ async def load(monitor: Monitor, path: Path, memory_mib: int, say: Callable[[str
                 f"the memory could not be loaded within {deadline_s:g} s from '{path}'"
             ) from None
     if end.data["status"] != "completed":
-        raise GuestError(await _why(monitor, "the memory could not be loaded", str(end.data["status"])))
+        raise GuestError(
+            await _failure_message(monitor, "the memory could not be loaded", str(end.data["status"]))
+        )
     await cancel_and_reset(monitor)
 
 
-async def _capabilities(monitor: Monitor, wanted: dict[str, bool]) -> None:
-    states = [{"capability": name, "state": state} for name, state in wanted.items()]
+async def _set_capabilities(monitor: Monitor, capabilities: dict[str, bool]) -> None:
+    states = [{"capability": name, "state": state} for name, state in capabilities.items()]
     await monitor.execute("migrate-set-capabilities", {"capabilities": states})
 
 
-async def _why(monitor: Monitor, what: str, status: str) -> str:
+async def _failure_message(monitor: Monitor, summary: str, status: str) -> str:
     answer = await asyncio.shield(monitor.execute("query-migrate"))
-    return f"{what}: QEMU says: {answer.get('error-desc', status)}"
+    return f"{summary}: QEMU says: {answer.get('error-desc', status)}"
 
 
 def _passes(answer: dict[str, Any]) -> int:

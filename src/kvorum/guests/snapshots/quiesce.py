@@ -41,12 +41,12 @@ class Quiesce:
         self._manager = manager
         self._guest = guest
         self._log = task_log
-        self._ran = False
+        self._will_resume = False
         self._frozen = False
 
     async def __aenter__(self) -> Quiesce:
-        self._ran = await self._guest.refresh() == "running"
-        if self._ran:
+        self._will_resume = await self._guest.refresh() == "running"
+        if self._will_resume:
             _set_flags(self._manager, self._guest, needs_resume=True)
         return self
 
@@ -56,11 +56,11 @@ class Quiesce:
     @property
     def runs(self) -> bool:
         """Whether the guest was running on entry, and will therefore be resumed on exit."""
-        return self._ran
+        return self._will_resume
 
     async def freeze(self) -> None:
         """Have the guest agent freeze the file systems. A missing or failing agent is not an error."""
-        if not (self._ran and self._guest.config.agent.freezes):
+        if not (self._will_resume and self._guest.config.agent.freezes):
             return
         self._frozen = True
         was_frozen = self._guest.record.needs_thaw
@@ -75,15 +75,15 @@ class Quiesce:
 
     async def pause(self) -> None:
         """Pause the guest now."""
-        if self._ran:
+        if self._will_resume:
             await self._guest.pause()
 
     def leave_paused(self) -> None:
         """Leave the guest paused when the ``with`` block ends. The caller must then resume or stop it."""
-        self._ran = False
+        self._will_resume = False
 
     async def _resume_and_thaw(self) -> None:
-        if self._ran:
+        if self._will_resume:
             await resume_or_retry(self._manager, self._guest, self._log)
         if self._frozen and not self._guest.monitor.closed.is_set():
             await _thaw_or_retry(self._manager, self._guest, self._log)
@@ -215,12 +215,12 @@ def _in_background(retries: Coroutine[None, None, None], name: str) -> None:
 
 async def retry_qmp(work: Callable[[], Awaitable[None]]) -> None:
     """Call ``work``, and retry if QEMU refuses or times out. Raises the error of the third failed attempt."""
-    for left in reversed(range(TRIES)):
+    for tries_left in reversed(range(TRIES)):
         try:
             await work()
             return
         except QmpLost:
             raise
         except QmpError:
-            if not left:
+            if not tries_left:
                 raise

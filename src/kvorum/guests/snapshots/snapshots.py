@@ -78,10 +78,10 @@ class Snapshots(Recoverer):
         """
         async with (
             self._manager.exclusive(vmid, f"snapshot '{name}'"),
-            self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as under_way,
+            self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as operation,
         ):
             config = self.check_taking(vmid, name)
-            noted = tree.begun(config, name, int(time.time()), description)
+            locked = tree.begun(config, name, int(time.time()), description)
             guest = self._manager.running(vmid)
             for key, disk in tree.left_out(config).items():
                 log.line(f"{key} is not part of the snapshot: '{disk.file}' does not belong to VM {vmid}")
@@ -90,17 +90,17 @@ class Snapshots(Recoverer):
             if with_memory and guest is None:
                 log.line(f"VM {vmid} is not running, so the snapshot has no memory")
             try:
-                await self._registry.replace(config, noted, who=who)
+                await self._registry.replace(config, locked, who=who)
                 disks = tree.disks(config)
                 if guest is None:
                     await Disks(self._storages, vmid, None).take(disks, name)
-                    kept: dict[str, str] = {}
+                    memory_settings: dict[str, str] = {}
                 elif with_memory:
-                    kept = await self._take_with_memory(guest, config, name, under_way, log)
+                    memory_settings = await self._take_with_memory(guest, config, name, operation, log)
                 else:
-                    kept = {}
+                    memory_settings = {}
                     await self._take_running(guest, config, name, log)
-                await self._registry.replace(noted, tree.taken(noted, name, kept), who=who)
+                await self._registry.replace(locked, tree.taken(locked, name, memory_settings), who=who)
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
@@ -124,31 +124,31 @@ class Snapshots(Recoverer):
         The guest agent freezes the file systems if it can.
         """
         disks = Disks(self._storages, guest.vmid, guest)
-        async with Quiesce(self._manager, guest, log) as still:
-            await still.freeze()
+        async with Quiesce(self._manager, guest, log) as quiesce:
+            await quiesce.freeze()
             if disks.needs_quiesce(tree.disks(config)):
-                await still.pause()
+                await quiesce.pause()
             await disks.take(tree.disks(config), name)
 
     async def _take_with_memory(
-        self, guest: RunningGuest, config: GuestConfig, name: str, under_way: VolumeOperation, log: TaskLog
+        self, guest: RunningGuest, config: GuestConfig, name: str, operation: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
         """Take a snapshot of a running guest's disks and memory. Returns the settings for the saved memory.
 
         Most of the memory is saved while the guest runs. Then the guest is paused, the disks are snapshotted,
         and the remaining memory is saved.
         """
-        volume, path = await make_state(self._manager, self._storages, config, name, under_way.reserving, log)
+        volume, path = await make_state(self._manager, self._storages, config, name, operation.reserving, log)
         disks = Disks(self._storages, guest.vmid, guest)
-        began = time.monotonic()
+        started_at = time.monotonic()
         async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
             await saver.save_until_paused(path)
-            still_at = time.monotonic()
+            paused_at = time.monotonic()
             await disks.take(tree.disks(config), name)
             await saver.finish()
         log.line(
-            f"memory saved in {time.monotonic() - began:.1f} s; the VM was paused for "
-            f"{(time.monotonic() - still_at) * 1000:.0f} ms of it"
+            f"memory saved in {time.monotonic() - started_at:.1f} s; the VM was paused for "
+            f"{(time.monotonic() - paused_at) * 1000:.0f} ms of it"
         )
         await asyncio.to_thread(make_durable, path)
         return state_settings(volume, guest, config)
@@ -162,17 +162,17 @@ class Snapshots(Recoverer):
         self._manager.check_unlocked(config)
         if config.template:
             raise GuestError(f"VM {vmid} is a template; templates can't be rolled back")
-        found = tree.snapshot(config, name)
-        if found.step is not None:
+        snapshot = tree.snapshot(config, name)
+        if snapshot.step is not None:
             raise GuestError(
-                f"snapshot '{name}' of VM {vmid} is incomplete (snapstate: {found.step.state}); choose "
+                f"snapshot '{name}' of VM {vmid} is incomplete (snapstate: {snapshot.step.state}); choose "
                 "another one"
             )
         tree.rolled_back(config, name, str(uuid.uuid4()))
-        await self._disks(vmid).check_rollback(found.disks, name)
-        if found.memory is not None:
-            await self._storages.of(found.memory).size(found.memory)
-        return config, found
+        await self._disks(vmid).check_rollback(snapshot.disks, name)
+        if snapshot.memory is not None:
+            await self._storages.of(snapshot.memory).size(snapshot.memory)
+        return config, snapshot
 
     async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
         """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
@@ -184,38 +184,40 @@ class Snapshots(Recoverer):
         a later failure, the rollback is retried until it is complete.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
-            config, found = await self.check_rollback(vmid, name)
+            config, snapshot = await self.check_rollback(vmid, name)
             try:
                 await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
                 await run_to_completion(self._finish_or_undo(vmid, log))
-            now = self._registry.config(vmid)
-            if now.lock == Step.ROLL_BACK.lock:
+            after = self._registry.config(vmid)
+            if after.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
-                    f"VM {vmid} is only partly rolled back to '{name}' and stays locked ({now.lock}); "
+                    f"VM {vmid} is only partly rolled back to '{name}' and stays locked ({after.lock}); "
                     "the node tries again every minute"
                 )
             log.line(f"VM {vmid} is rolled back to '{name}'")
-            if found.memory is not None and found.wakes:
-                await self._wake(now, found, found.memory, log)
-            for key in found.left_out if found.memory is not None else ():
+            if snapshot.memory is not None and snapshot.wakes:
+                await self._resume_from_memory(after, snapshot, snapshot.memory, log)
+            for key in snapshot.left_out if snapshot.memory is not None else ():
                 log.warn(
                     f"VM {vmid} stays off, and its saved memory is not loaded, because {key} does not belong "
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
-    async def _apply_rollback(self, config: GuestConfig, found: Snapshot, log: TaskLog) -> None:
+    async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
         if self._manager.running(vmid) is not None:
             log.line(f"stopping VM {vmid}")
-            await self._manager.end(vmid, f"going back to snapshot '{found.name}'")
-        await Disks(self._storages, vmid, None).roll_back(found.disks, found.name, log)
-        after = tree.rolled_back(config, found.name, str(uuid.uuid4()))
+            await self._manager.end(vmid, f"going back to snapshot '{snapshot.name}'")
+        await Disks(self._storages, vmid, None).roll_back(snapshot.disks, snapshot.name, log)
+        after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
         await self._registry.replace(config, after, who="root@pam")
 
-    async def _wake(self, config: GuestConfig, found: Snapshot, volume: VolumeId, log: TaskLog) -> None:
+    async def _resume_from_memory(
+        self, config: GuestConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog
+    ) -> None:
         """Start QEMU with the saved machine type and CPU, and resume the guest with the saved memory."""
         starter = self._manager.starter
         path = self._storages.of(volume).path(volume)
@@ -224,8 +226,8 @@ class Snapshots(Recoverer):
         guest = await start_incoming_qemu(
             self._manager,
             config,
-            found.settings.get("runningmachine", ""),
-            found.settings.get("runningcpu", ""),
+            snapshot.settings.get("runningmachine", ""),
+            snapshot.settings.get("runningcpu", ""),
         )
         try:
             await memory.load(guest.monitor, path, config.memory_mib, log.line)
@@ -233,7 +235,7 @@ class Snapshots(Recoverer):
         except BaseException:
             await run_to_completion(guest.stop("its memory could not be loaded"))
             log.warn(
-                f"VM {config.vmid} is rolled back to '{found.name}' and stopped: its "
+                f"VM {config.vmid} is rolled back to '{snapshot.name}' and stopped: its "
                 "memory could not be loaded"
             )
             raise
@@ -271,14 +273,14 @@ class Snapshots(Recoverer):
             log.line(f"snapshot '{name}' of VM {vmid} is deleted")
 
     async def _delete(
-        self, config: GuestConfig, found: Snapshot, log: TaskLog, *, force: bool = False
+        self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
     ) -> None:
-        own = [found.memory] if found.memory is not None else []
+        volumes = [snapshot.memory] if snapshot.memory is not None else []
         async with self._unfinished.operation(
-            config.vmid, f"deletion of snapshot '{found.name}'", volumes=own, log=log
+            config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
         ):
-            await self._disks(config.vmid).delete(found.disks, found.name, log, force=force)
-            await self._registry.replace(config, tree.deleted(config, found.name), who="root@pam")
+            await self._disks(config.vmid).delete(snapshot.disks, snapshot.name, log, force=force)
+            await self._registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
@@ -316,18 +318,20 @@ class Snapshots(Recoverer):
             # The operation's last write may still be in flight. The store acknowledges this empty transaction
             # after all earlier ones, so if that write isn't visible then, it has failed.
             await self._store.transact((), who="root@pam")
-            for found in tree.snapshots(self._registry.config(vmid)).values():
+            for snapshot in tree.snapshots(self._registry.config(vmid)).values():
                 config = self._registry.config(vmid)
-                match found.step:
+                match snapshot.step:
                     case Step.TAKE:
-                        await self._disks(vmid).delete(found.disks, found.name, log)
-                        after = tree.without_incomplete(config, found.name)
+                        await self._disks(vmid).delete(snapshot.disks, snapshot.name, log)
+                        after = tree.without_incomplete(config, snapshot.name)
                         await self._registry.replace(config, after, who="root@pam")
-                        log.line(f"snapshot '{found.name}' of VM {vmid} was not completed, so it was removed")
+                        log.line(
+                            f"snapshot '{snapshot.name}' of VM {vmid} was not completed, so it was removed"
+                        )
                     case Step.ROLL_BACK:
-                        await self._apply_rollback(config, found, log)
+                        await self._apply_rollback(config, snapshot, log)
                     case Step.DELETE:
-                        await self._delete(config, found, log)
+                        await self._delete(config, snapshot, log)
         except (KvorumError, TimeoutError) as error:
             log.warn(
                 f"VM {vmid}: can't finish or undo an operation on its snapshots: {error}; the node tries "

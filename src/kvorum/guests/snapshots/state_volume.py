@@ -31,7 +31,7 @@ async def make_state(
     storages: Storages,
     config: GuestConfig,
     name: str,
-    reserving: OnReserve,
+    on_reserve: OnReserve,
     log: TaskLog,
     storage: str = "",
 ) -> tuple[VolumeId, Path]:
@@ -47,7 +47,7 @@ async def make_state(
             "--vmstatestorage STORAGE"
         )
     size_bytes = (config.memory_mib + SPARE_MIB) << 20
-    volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", reserving)
+    volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", on_reserve)
     log.line(f"saving the memory of VM {vmid} to '{volume}'")
     path = kind.path(volume)
     await asyncio.to_thread(manager.starter.resources.chown_volume_to_guest, vmid, volume, path)

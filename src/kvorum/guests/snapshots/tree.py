@@ -26,12 +26,12 @@ from kvorum.storage import snapshot_name
 
 Row = dict[str, object]
 CURRENT = "current"
-_OWN = frozenset({
+_SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
     "vmstate",
 })  # fmt: skip
 """The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
-_LEFT_OUT = _OWN | {"lock", "template"}
+_NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
 
 
 class Step(Enum):
@@ -118,12 +118,12 @@ def left_out(config: GuestConfig) -> dict[str, Disk]:
 
 def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     """Returns a guest's snapshots by name."""
-    found = {}
+    by_name = {}
     for name in config.document.sections:
         if name != SECTION and ":" not in name:
-            settings = {key: each.value for key, each in config.document.settings(name).items()}
-            found[name] = Snapshot(config.vmid, name, settings, config.document.section_description(name))
-    return found
+            settings = {key: setting.value for key, setting in config.document.settings(name).items()}
+            by_name[name] = Snapshot(config.vmid, name, settings, config.document.section_description(name))
+    return by_name
 
 
 def unsettled(config: GuestConfig) -> bool:
@@ -137,11 +137,11 @@ def unsettled(config: GuestConfig) -> bool:
 
 def snapshot(config: GuestConfig, name: str) -> Snapshot:
     """Returns one snapshot. Raises ``GuestError`` if there is none with this name."""
-    found = snapshots(config)
-    if name not in found:
-        there = ", ".join(sorted(found)) or "none"
-        raise GuestError(f"snapshot '{name}' does not exist; VM {config.vmid} has: {there}")
-    return found[name]
+    by_name = snapshots(config)
+    if name not in by_name:
+        names = ", ".join(sorted(by_name)) or "none"
+        raise GuestError(f"snapshot '{name}' does not exist; VM {config.vmid} has: {names}")
+    return by_name[name]
 
 
 def check_name(config: GuestConfig, name: str) -> None:
@@ -160,19 +160,24 @@ def check_name(config: GuestConfig, name: str) -> None:
 
 def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
     """Returns the snapshots for the API, oldest first. The last row is the guest's present state."""
-    found: list[Row] = []
-    for each in sorted(snapshots(config).values(), key=lambda s: (s.taken_at, s.name)):
-        row: Row = {"name": each.name, "description": each.description, "vmstate": each.memory is not None}
-        if "snaptime" in each.settings:
-            row["snaptime"] = each.taken_at
+    result: list[Row] = []
+    for entry in sorted(snapshots(config).values(), key=lambda s: (s.taken_at, s.name)):
+        row: Row = {"name": entry.name, "description": entry.description, "vmstate": entry.memory is not None}
+        if "snaptime" in entry.settings:
+            row["snaptime"] = entry.taken_at
         for key in ("parent", "snapstate"):
-            if key in each.settings:
-                row[key] = each.settings[key]
-        found.append(row)
-    here: Row = {"name": CURRENT, "description": "You are here!", "digest": digest, "running": int(running)}
+            if key in entry.settings:
+                row[key] = entry.settings[key]
+        result.append(row)
+    current: Row = {
+        "name": CURRENT,
+        "description": "You are here!",
+        "digest": digest,
+        "running": int(running),
+    }
     if parent := config.text("parent"):
-        here["parent"] = parent
-    return [*found, here]
+        current["parent"] = parent
+    return [*result, current]
 
 
 # The configuration after each step
@@ -185,13 +190,13 @@ def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> Gu
     """
     settings = {
         key: value
-        for key, value in {**config.unread, **config.settings}.items()
-        if key not in _LEFT_OUT and not re.fullmatch(r"unused\d+", key)
+        for key, value in {**config.ignored, **config.settings}.items()
+        if key not in _NOT_COPIED and not re.fullmatch(r"unused\d+", key)
     }
     if parent := config.text("parent"):
         settings["parent"] = parent
     settings |= {"snapstate": Step.TAKE.state, "snaptime": str(taken_at)}
-    return _with(config, name, settings, description).edit({"lock": Step.TAKE.lock})
+    return _with_section(config, name, settings, description).edit({"lock": Step.TAKE.lock})
 
 
 def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestConfig:
@@ -200,14 +205,14 @@ def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestCon
     ``memory`` contains the settings that describe the saved memory, such as ``vmstate``. It is empty for a
     snapshot without memory.
     """
-    kept = {key: value for key, value in snapshot(config, name).settings.items() if key != "snapstate"}
-    whole = _with(config, name, {**kept, **memory}, snapshot(config, name).description)
-    return whole.edit({"parent": name}, _locked(whole, Step.TAKE))
+    settings = {key: value for key, value in snapshot(config, name).settings.items() if key != "snapstate"}
+    completed = _with_section(config, name, {**settings, **memory}, snapshot(config, name).description)
+    return completed.edit({"parent": name}, _lock_keys(completed, Step.TAKE))
 
 
 def without_incomplete(config: GuestConfig, name: str) -> GuestConfig:
     """Returns the configuration without an incomplete snapshot, and without the lock."""
-    return _with(config, name, {}, "").edit({}, _locked(config, Step.TAKE))
+    return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
 
 
 def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
@@ -215,15 +220,15 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
 
     The operation ``step`` is recorded in the snapshot's ``snapstate`` and in the guest's lock.
     """
-    found = snapshot(config, name)
-    return _with(config, name, {**found.settings, "snapstate": step.state}, found.description).edit(
+    target = snapshot(config, name)
+    return _with_section(config, name, {**target.settings, "snapstate": step.state}, target.description).edit(
         {"lock": step.lock}
     )
 
 
 def unlocked(config: GuestConfig) -> GuestConfig:
     """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
-    return config.edit({}, _locked(config, *Step))
+    return config.edit({}, _lock_keys(config, *Step))
 
 
 def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
@@ -235,23 +240,27 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
     If the guest has a ``vmgenid``, it is set to ``generation``. The new value tells the guest's operating
     system that it was rolled back. Raises ``GuestConfigError`` if the snapshot's section has errors.
     """
-    found = snapshot(config, name)
-    if wrong := next((fault for fault in read(config.document, name).faults if fault.essential), None):
+    target = snapshot(config, name)
+    if blocker := next((fault for fault in read(config.document, name).faults if fault.essential), None):
         raise GuestConfigError(
-            f"VM {config.vmid} can't be rolled back to '{name}': {wrong}; correct it in the file"
+            f"VM {config.vmid} can't be rolled back to '{name}': {blocker}; correct it in the file"
         )
-    settings = {k: v for k, v in found.settings.items() if k not in _LEFT_OUT | {"protection"}}
+    settings = {k: v for k, v in target.settings.items() if k not in _NOT_COPIED | {"protection"}}
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = generation
     settings["parent"] = name
-    kept = dict(config.unused)
-    going = frozenset(config.settings) - frozenset(settings) - frozenset(kept) - {"protection"}
-    section = {key: value for key, value in found.settings.items() if key != "snapstate"}
-    after = _with(config, name, section, found.description).with_pending(Pending()).edit(settings, going)
-    there = {disk.file for disk in after.disks.values()}
-    after = after.edit({}, frozenset(key for key, disk in kept.items() if disk.file in there))
-    waiting = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
-    return _with_unused(after, [*config.disks.values(), *waiting])
+    unused = dict(config.unused)
+    removed_keys = frozenset(config.settings) - frozenset(settings) - frozenset(unused) - {"protection"}
+    section = {key: value for key, value in target.settings.items() if key != "snapstate"}
+    after = (
+        _with_section(config, name, section, target.description)
+        .with_pending(Pending())
+        .edit(settings, removed_keys)
+    )
+    attached = {disk.file for disk in after.disks.values()}
+    after = after.edit({}, frozenset(key for key, disk in unused.items() if disk.file in attached))
+    pending_disks = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
+    return _with_unused(after, [*config.disks.values(), *pending_disks])
 
 
 def deleted(config: GuestConfig, name: str) -> GuestConfig:
@@ -260,40 +269,44 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
     Its child snapshots are attached to its parent. Volumes that appeared only in this snapshot become
     ``unused``.
     """
-    found = snapshot(config, name)
-    after = _with(config, name, {}, "")
-    for each in snapshots(after).values():
-        if each.parent == name:
-            after = _with(after, each.name, _child_of(each.settings, found.parent), each.description)
-    parent = {"parent": found.parent} if found.parent and config.text("parent") == name else {}
-    orphan = frozenset({"parent"} if config.text("parent") == name and not parent else ())
-    after = after.edit(parent, orphan | _locked(config, Step.DELETE))
-    others = [disk for each in snapshots(after).values() for disk in each.disks.values()]
-    named = {disk.file for disk in others}
-    return _with_unused(after, [disk for disk in found.disks.values() if disk.file not in named])
+    target = snapshot(config, name)
+    after = _with_section(config, name, {}, "")
+    for other in snapshots(after).values():
+        if other.parent == name:
+            after = _with_section(
+                after, other.name, _child_of(other.settings, target.parent), other.description
+            )
+    parent = {"parent": target.parent} if target.parent and config.text("parent") == name else {}
+    removed_keys = frozenset({"parent"} if config.text("parent") == name and not parent else ())
+    after = after.edit(parent, removed_keys | _lock_keys(config, Step.DELETE))
+    other_disks = [disk for other in snapshots(after).values() for disk in other.disks.values()]
+    referenced = {disk.file for disk in other_disks}
+    return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
 
 
 def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
     """Returns the configuration with new notes for a snapshot."""
-    return _with(config, name, snapshot(config, name).settings, description)
+    return _with_section(config, name, snapshot(config, name).settings, description)
 
 
 def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str, Disk]:
-    written = {
+    writable = {
         k: d
         for k, d in parse_drives(settings).items()
         if not (d.is_cdrom or d.flag("ro")) and d.file != "none"
     }
-    return {key: disk for key, disk in written.items() if is_foreign(vmid, disk) == foreign}
+    return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
 
 
-def _with(config: GuestConfig, name: str, settings: Mapping[str, str], description: str) -> GuestConfig:
+def _with_section(
+    config: GuestConfig, name: str, settings: Mapping[str, str], description: str
+) -> GuestConfig:
     return config.with_document(
         config.document.with_section(name, dict(sorted(settings.items())), description)
     )
 
 
-def _locked(config: GuestConfig, *steps: Step) -> frozenset[str]:
+def _lock_keys(config: GuestConfig, *steps: Step) -> frozenset[str]:
     """Returns ``{"lock"}`` if the guest is locked by one of the operations in ``steps``, else an empty set.
 
     The caller deletes the returned keys to unlock the guest. This way, an operation that is completed late
@@ -312,10 +325,10 @@ def _with_unused(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
 
     Skips a volume if the guest does not own it, or if a setting already names it.
     """
-    waiting = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
-    named = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *waiting)}
+    pending_disks = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
+    referenced = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *pending_disks)}
     for disk in drives:
-        if disk.file not in named and owned(config.vmid, disk) is not None:
+        if disk.file not in referenced and owned(config.vmid, disk) is not None:
             config = config.with_unused(disk)
-            named.add(disk.file)
+            referenced.add(disk.file)
     return config

@@ -27,29 +27,32 @@ SILENT = "does not answer"
 class Records:
     """The status records of one node's guests.
 
-    ``running`` contains the guests that have a QEMU on this node. The callback ``leaves`` returns whether a
-    guest is migrating to another node.
+    ``running`` contains the guests that have a QEMU on this node. The callback ``is_migrating_away`` returns
+    whether a guest is migrating to another node.
     """
 
     def __init__(
-        self, registry: Registry, running: Mapping[int, RunningGuest], leaves: Callable[[int], bool]
+        self,
+        registry: Registry,
+        running: Mapping[int, RunningGuest],
+        is_migrating_away: Callable[[int], bool],
     ) -> None:
         self._registry = registry
         self._running = running
-        self._is_migrating_away = leaves
+        self._is_migrating_away = is_migrating_away
         self._usage: dict[int, ProcessUsage] = {}
-        self._shares: dict[int, float] = {}
+        self._cpu_shares: dict[int, float] = {}
         self._traffic: dict[int, Traffic] = {}
         self._switched_off: MemoEach[int, GuestConfig, GuestRecord] = MemoEach(_switched_off)
         self._rows: MemoEach[int, GuestRecord, bytes] = MemoEach(encoded_row)
 
     def of(self, vmid: int) -> GuestRecord:
         """Returns a guest's record. Raises ``GuestError`` if this node has no such guest."""
-        return self._stray(self._running[vmid]) if self._is_stray(vmid) else self._own(vmid)
+        return self._stray(self._running[vmid]) if self._is_stray(vmid) else self._configured(vmid)
 
     def all(self) -> list[GuestRecord]:
         """Returns the guests whose configurations are on this node, sorted by id."""
-        return [self._own(vmid) for vmid in self._registry.vmids()]
+        return [self._configured(vmid) for vmid in self._registry.vmids()]
 
     def strays(self) -> list[GuestRecord]:
         """Returns the guests that run on this node without their configuration, sorted by id."""
@@ -58,25 +61,25 @@ class Records:
     def rows(self) -> list[tuple[int, bytes]]:
         """Returns each guest's id and its JSON-encoded row for the API. Unchanged rows come from a cache."""
         records = sorted([*self.all(), *self.strays()], key=lambda record: record.vmid)
-        kept = frozenset(record.vmid for record in records)
-        for each in (self._switched_off, self._rows):
-            each.keep_only(kept)
+        vmids = frozenset(record.vmid for record in records)
+        for cache in (self._switched_off, self._rows):
+            cache.keep_only(vmids)
         return [(record.vmid, self._rows.of(record.vmid, record)) for record in records]
 
     def measure(self) -> None:
         """Measure the resource usage of each running guest. Records show these values until the next call."""
         for vmid, guest in self._running.items():
-            now = usage(guest.record.pid)
-            if now is not None:
-                self._shares[vmid] = cpu_share(self._usage.get(vmid), now, guest.config.cpus)
-                self._usage[vmid] = now
+            sample = usage(guest.record.pid)
+            if sample is not None:
+                self._cpu_shares[vmid] = cpu_share(self._usage.get(vmid), sample, guest.config.cpus)
+                self._usage[vmid] = sample
             numbers = (int(key.removeprefix("net")) for key in guest.config.nics)
             self._traffic[vmid] = traffic(tap_name(vmid, number) for number in numbers)
-        for kept in (self._usage, self._shares, self._traffic):
-            for vmid in kept.keys() - self._running.keys():
-                del kept[vmid]
+        for by_vmid in (self._usage, self._cpu_shares, self._traffic):
+            for vmid in by_vmid.keys() - self._running.keys():
+                del by_vmid[vmid]
 
-    def _own(self, vmid: int) -> GuestRecord:
+    def _configured(self, vmid: int) -> GuestRecord:
         guest = self._running.get(vmid)
         try:
             return self._record(self._registry.config(vmid), guest)
@@ -91,15 +94,17 @@ class Records:
             )  # fmt: skip
 
     def _stray(self, guest: RunningGuest) -> GuestRecord:
-        record = self._record(guest.config, guest, self._whereabouts(guest.vmid))
+        record = self._record(guest.config, guest, self._stray_message(guest.vmid))
         return msgspec.structs.replace(record, lock=self._registry.lock(guest.vmid))
 
     def _is_stray(self, vmid: int) -> bool:
         guest, registry = self._running.get(vmid), self._registry
-        waits = guest is None or guest.record.incoming  # it waits for memory from another node
-        return not (waits or registry.exists(vmid) or self._is_migrating_away(vmid))
+        absent_or_incoming = (
+            guest is None or guest.record.incoming
+        )  # an incoming guest belongs to its source node
+        return not (absent_or_incoming or registry.exists(vmid) or self._is_migrating_away(vmid))
 
-    def _whereabouts(self, vmid: int) -> str:
+    def _stray_message(self, vmid: int) -> str:
         """Returns the message for a guest that runs here while its configuration is missing or elsewhere."""
         path, node = self._registry.path(vmid), self._registry.owner(vmid)
         if node is None:
@@ -112,34 +117,38 @@ class Records:
             f"or stop the VM with 'qm stop {vmid}'"
         )
 
-    def _record(self, config: GuestConfig, guest: RunningGuest | None, wrong: str = "") -> GuestRecord:
+    def _record(self, config: GuestConfig, guest: RunningGuest | None, config_error: str = "") -> GuestRecord:
         record = self._switched_off.of(config.vmid, config)
         if guest is None:
             return record
-        silence = "" if self._answers(guest) else guest.unresponsive_message
-        troubles = [text for text in (silence, guest.io_error_message, wrong, config.fault_summary) if text]
-        used, moved = self._usage.get(config.vmid), self._traffic.get(config.vmid, Traffic())
+        unresponsive = "" if self._is_responsive(guest) else guest.unresponsive_message
+        problems = [
+            text
+            for text in (unresponsive, guest.io_error_message, config_error, config.fault_summary)
+            if text
+        ]
+        sample, net = self._usage.get(config.vmid), self._traffic.get(config.vmid, Traffic())
         return msgspec.structs.replace(
             record,
             status="running",
-            qmpstatus=SILENT if silence else guest.status,
-            trouble="; ".join(troubles),
-            cpu=self._shares.get(config.vmid, 0.0),
-            mem=min(used.resident_bytes, record.maxmem) if used else 0,
-            diskread=used.read_bytes if used else 0,
-            diskwrite=used.write_bytes if used else 0,
-            netin=moved.received,
-            netout=moved.sent,
-            uptime=max(0, int(time.time() - guest.record.begun)),
+            qmpstatus=SILENT if unresponsive else guest.status,
+            trouble="; ".join(problems),
+            cpu=self._cpu_shares.get(config.vmid, 0.0),
+            mem=min(sample.resident_bytes, record.maxmem) if sample else 0,
+            diskread=sample.read_bytes if sample else 0,
+            diskwrite=sample.write_bytes if sample else 0,
+            netin=net.received,
+            netout=net.sent,
+            uptime=max(0, int(time.time() - guest.record.running_since)),
             pid=guest.record.pid,
             machine=guest.record.machine,
             accelerator=guest.record.accelerator,
             version=guest.record.version,
         )
 
-    def _answers(self, guest: RunningGuest) -> bool:
-        used = self._usage.get(guest.vmid)
-        return guest.responsive.is_set() and not (used is not None and used.stopped)
+    def _is_responsive(self, guest: RunningGuest) -> bool:
+        sample = self._usage.get(guest.vmid)
+        return guest.responsive.is_set() and not (sample is not None and sample.stopped)
 
 
 def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:

@@ -105,16 +105,16 @@ def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes
     Set ``compressed`` only if all nodes can read compressed records.
     """
     encode = _compressed if compressed else _sparse
-    told = msgspec.msgpack.encode(records)
-    if len(told) > VALUE_BYTES:
-        told = encode(records)
-    if len(told) > VALUE_BYTES:
+    data = msgspec.msgpack.encode(records)
+    if len(data) > VALUE_BYTES:
+        data = encode(records)
+    if len(data) > VALUE_BYTES:
         records = [_shortened(record) for record in records]
-        told = encode(records)
-    while len(told) > VALUE_BYTES:
-        records = records[: int(0.95 * len(records) * VALUE_BYTES / len(told))]
-        told = encode(records)
-    return told
+        data = encode(records)
+    while len(data) > VALUE_BYTES:
+        records = records[: int(0.95 * len(records) * VALUE_BYTES / len(data))]
+        data = encode(records)
+    return data
 
 
 def decode_records(data: bytes) -> list[GuestRecord]:
@@ -137,10 +137,10 @@ def _sparse(records: Sequence[GuestRecord]) -> bytes:
         [
             {
                 key: value
-                for key, value in msgspec.structs.asdict(one).items()
+                for key, value in msgspec.structs.asdict(record).items()
                 if value != _DEFAULTS.get(key, ...)
             }
-            for one in records
+            for record in records
         ]
     )
 

@@ -57,7 +57,7 @@ class NodeGuests:
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._services.get(HostGuests).settle()
-        await self._manager.start(vmid, say=log.line)
+        await self._manager.start(vmid, log_line=log.line)
 
     async def stop(self, vmid: int, timeout: int | None, log: TaskLog) -> None:
         """Shut a guest down, and switch it off after ``timeout`` seconds. Does nothing if it is off."""
@@ -66,9 +66,9 @@ class NodeGuests:
         if timeout is None:
             timeout = guest.config.startup.down_s or STOP_S
         if timeout == 0:
-            await self._manager.stop(vmid, skiplock=True, without_quorum=True, say=log.line)
+            await self._manager.stop(vmid, skiplock=True, without_quorum=True, log_line=log.line)
         else:
-            await self._manager.shutdown(vmid, timeout=timeout, force=True, skiplock=True, say=log.line)
+            await self._manager.shutdown(vmid, timeout=timeout, force=True, skiplock=True, log_line=log.line)
 
     async def replicate(self, vmid: int, log: TaskLog) -> None:
         """Run the guest's replication jobs once more. An unreachable target only causes a warning."""

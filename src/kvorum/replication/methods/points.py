@@ -121,7 +121,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
         unfinished = ctx.service(Unfinished)
         await clone(manager, storages, unfinished, replicas, p.id, point.id, p.newid, who=who, log=log)
         if p.start:
-            await manager.start(p.newid, say=log.line)
+            await manager.start(p.newid, log_line=log.line)
 
     return Work("replicaclone", str(p.newid), work)
 

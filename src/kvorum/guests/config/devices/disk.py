@@ -194,8 +194,8 @@ class Disk:
 
     def with_volume(self, volume: VolumeId, size_bytes: int) -> Disk:
         """Returns a copy of the drive with this volume and size. Drops ``format`` and ``import-from``."""
-        kept = {k: v for k, v in self.options.items() if k not in ("size", "format", "import-from")}
-        return Disk(str(volume), {**kept, "size": render_size(size_bytes)})
+        options = {k: v for k, v in self.options.items() if k not in ("size", "format", "import-from")}
+        return Disk(str(volume), {**options, "size": render_size(size_bytes)})
 
 
 def _check_identity_and_queues(key: str, value: str) -> None:

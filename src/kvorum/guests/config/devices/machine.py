@@ -117,9 +117,9 @@ class Agent:
             raise ValueError(f"type={kind}: choose virtio or isa")
         enabled = property_string.boolean(parts.get("enabled", "0"))
         spellings = ("guest-fsfreeze", "freeze-fs", "freeze-fs-on-backup")
-        wanted = next((parts[key] for key in spellings if key in parts), "1")
+        freeze = next((parts[key] for key in spellings if key in parts), "1")
         trims = property_string.boolean(parts.get("fstrim_cloned_disks", "0"))
-        return cls(enabled, kind, enabled and property_string.boolean(wanted), enabled and trims)
+        return cls(enabled, kind, enabled and property_string.boolean(freeze), enabled and trims)
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,8 +190,8 @@ def boot_order(text: str) -> tuple[str, ...]:
     value such as ``cdn``.
     """
     words = [word for word in re.split(r"[,;\s]+", text.removeprefix("order=")) if word]
-    told = text.startswith("order=") and not re.search(r"[,\s]\S", text)
-    if words and not told and all(_BOOTABLE.fullmatch(word) for word in words):
+    well_formed = text.startswith("order=") and not re.search(r"[,\s]\S", text)
+    if words and not well_formed and all(_BOOTABLE.fullmatch(word) for word in words):
         raise ValueError(f"'{text}' is not a boot order; write order={';'.join(words)}")
     parts = property_string.parse(text, "legacy")
     if "order" in parts and len(parts) == 1:

@@ -25,7 +25,9 @@ NIC_MODELS = {
     "i82559er": "i82559er",
 }
 _NIC_KEYS = ("bridge", "firewall", "link_down", "macaddr", "model", "mtu", "queues", "rate", "tag", "trunks")
-_MAC_ELSEWHERE = re.compile(r"(?:[0-9A-F]{2}-){5}[0-9A-F]{2}|[0-9A-F]{4}(?:\.[0-9A-F]{4}){2}|[0-9A-F]{12}")
+_MAC_OTHER_NOTATIONS = re.compile(
+    r"(?:[0-9A-F]{2}-){5}[0-9A-F]{2}|[0-9A-F]{4}(?:\.[0-9A-F]{4}){2}|[0-9A-F]{12}"
+)
 """Other notations of a MAC address: ``BC-24-11-00-00-01``, ``BC24.1100.0001`` and ``BC2411000001``."""
 _MAC = re.compile(r"[0-9A-F]{2}(?::[0-9A-F]{2}){5}")
 _BRIDGE = re.compile(r"[-_.\w]{1,15}")
@@ -56,7 +58,7 @@ class Nic:
         if model not in NIC_MODELS:
             raise ValueError(f"'{model}' is not a model of a network card; known: {', '.join(NIC_MODELS)}")
         mac = mac.upper()
-        if _MAC_ELSEWHERE.fullmatch(mac):
+        if _MAC_OTHER_NOTATIONS.fullmatch(mac):
             mac = ":".join(re.findall(r"[0-9A-F]{2}", re.sub(r"[.-]", "", mac)))
         if mac and (not _MAC.fullmatch(mac) or int(mac[:2], 16) & 1):
             raise ValueError(
@@ -71,9 +73,9 @@ class Nic:
         for key in ("link_down", "firewall"):
             if key in parts:
                 property_string.boolean(parts[key])
-        made = cls(model, mac, bridge, parts)
-        _ = made.trunks, made.rate_bytes_s
-        return made
+        nic = cls(model, mac, bridge, parts)
+        _ = nic.trunks, nic.rate_bytes_s
+        return nic
 
     def __str__(self) -> str:
         head = f"{self.model}={self.mac}" if self.mac else self.model
@@ -97,7 +99,7 @@ class Nic:
         for word in (part for part in self.options.get("trunks", "").split(";") if part):
             first, dash, last = word.partition("-")
             numbers = [
-                int(each) if each.isdigit() else 0 for each in ((first, last) if dash else (first, first))
+                int(bound) if bound.isdigit() else 0 for bound in ((first, last) if dash else (first, first))
             ]
             if not all(1 <= number <= 4094 for number in numbers) or numbers[0] > numbers[1]:
                 raise ValueError(

@@ -36,9 +36,9 @@ _SHORTEST_FRAME = 60
 
 def announcement(mac: str) -> bytes:
     """Returns a broadcast frame with ``mac`` as its sender: a RARP request (RFC 903), which hosts ignore."""
-    own = bytes.fromhex(mac.replace(":", ""))
+    address = bytes.fromhex(mac.replace(":", ""))
     header = struct.pack("!HHHBBH", _RARP, _ETHERNET, _IPV4, 6, 4, _REVERSE_REQUEST)
-    return (_BROADCAST + own + header + (own + bytes(4)) * 2).ljust(_SHORTEST_FRAME, b"\0")
+    return (_BROADCAST + address + header + (address + bytes(4)) * 2).ljust(_SHORTEST_FRAME, b"\0")
 
 
 class Announcer:

@@ -45,20 +45,20 @@ def arguments(config: GuestConfig, links: Mapping[str, Link]) -> list[str]:
 def nic_device(key: str, nic: Nic, link: Link) -> str:
     """Returns the ``-device`` value for a network card. The card and its back end have the id ``key``."""
     number = int(key[3:])
-    where = f"bus=pci.0,addr={hex(0x12 + number)}" if number < 6 else f"bus=pci.1,addr={hex(number - 5)}"
+    address = f"bus=pci.0,addr={hex(0x12 + number)}" if number < 6 else f"bus=pci.1,addr={hex(number - 5)}"
     if nic.model == "ne2k_isa":
         port, interrupt = _ISA[number % len(_ISA)]
-        where = f"iobase={port:#x},irq={interrupt}"
-    tail = ""
+        address = f"iobase={port:#x},irq={interrupt}"
+    options = ""
     if nic.model == "virtio":
         mtu = int(nic.options.get("mtu", "0"))
         if mtu := link.mtu if mtu == 1 else mtu:
-            tail += f",host_mtu={mtu}"
+            options += f",host_mtu={mtu}"
         if len(link.fds) > 1:
             # Each queue needs two interrupt vectors. Two more are for configuration changes and for the
             # control queue.
-            tail += f",mq=on,vectors={2 * len(link.fds) + 2}"
-    return f"{NIC_MODELS[nic.model]},mac={nic.mac},netdev={key},{where},id={key}{tail}"
+            options += f",mq=on,vectors={2 * len(link.fds) + 2}"
+    return f"{NIC_MODELS[nic.model]},mac={nic.mac},netdev={key},{address},id={key}{options}"
 
 
 def _descriptors(name: str, numbers: Sequence[int]) -> str:

@@ -63,7 +63,7 @@ def set_vlans(route: Route, key: str, tap: int, plan: Cable) -> None:
             vlans = {"vid": first, "flags": 0} if first == last else {"vid": f"{first}-{last}"}
             route.vlan_filter("add", index=tap, vlan_info=vlans)
     except Exception as error:
-        raise _refused(error, f"{key}: can't set the VLANs on bridge '{plan.bridge}'") from error
+        raise _as_guest_error(error, f"{key}: can't set the VLANs on bridge '{plan.bridge}'") from error
 
 
 def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
@@ -74,17 +74,17 @@ def make_vlan_bridge(route: Route, key: str, plan: Cable) -> None:
     try:
         for carrier in plan.carriers:  # done first, because it fails on a kernel without VLANs
             if not route.link_lookup(ifname=carrier.name):
-                (raw,) = route.link_lookup(ifname=carrier.raw)
-                route.link("add", ifname=carrier.name, kind="vlan", link=raw, vlan_id=carrier.tag)
-        if not (found := route.link_lookup(ifname=plan.bridge)):
+                (parent,) = route.link_lookup(ifname=carrier.parent)
+                route.link("add", ifname=carrier.name, kind="vlan", link=parent, vlan_id=carrier.tag)
+        if not (bridges := route.link_lookup(ifname=plan.bridge)):
             route.link("add", ifname=plan.bridge, kind="bridge", br_stp_state=0, br_forward_delay=0)
-            found = route.link_lookup(ifname=plan.bridge)
+            bridges = route.link_lookup(ifname=plan.bridge)
         for carrier in plan.carriers:
             (device,) = route.link_lookup(ifname=carrier.name)
-            route.link("set", index=device, master=found[0], state="up")
-        route.link("set", index=found[0], state="up")
+            route.link("set", index=device, master=bridges[0], state="up")
+        route.link("set", index=bridges[0], state="up")
     except Exception as error:
-        raise _refused(error, f"{key}: can't create the bridge '{plan.bridge}' of the VLAN") from error
+        raise _as_guest_error(error, f"{key}: can't create the bridge '{plan.bridge}' of the VLAN") from error
 
 
 def set_rate(route: Route, tap: int, plan: Cable) -> bool:
@@ -114,15 +114,15 @@ def set_rate(route: Route, tap: int, plan: Cable) -> bool:
     return True
 
 
-def _refused(error: Exception, what: str) -> Exception:
+def _as_guest_error(error: Exception, summary: str) -> Exception:
     """Convert an error of the kernel to a ``GuestError``. Other errors are returned unchanged."""
     code = getattr(error, "code", None)
     if code is None:
         return error
     if code == errno.EOPNOTSUPP:
         return GuestError(
-            f"{what}: this node's kernel does not support VLANs (8021q, BRIDGE_VLAN_FILTERING), so the "
+            f"{summary}: this node's kernel does not support VLANs (8021q, BRIDGE_VLAN_FILTERING), so the "
             "VM would be connected to the wrong network; remove 'tag' and 'trunks' to connect it without "
             "VLAN"
         )
-    return GuestError(f"{what}: {error}")
+    return GuestError(f"{summary}: {error}")

@@ -85,11 +85,11 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
             "bridge for the VM's network card"
         )
     try:
-        aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"
+        vlan_aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"
     except OSError:
-        aware = False  # this kernel does not support VLAN filtering in bridges
+        vlan_aware = False  # this kernel does not support VLAN filtering in bridges
     ports = sorted(path.name for path in (folder / "brif").iterdir()) if (folder / "brif").is_dir() else []
-    return Bridge(name, aware, int((folder / "mtu").read_text()), tuple(ports))
+    return Bridge(name, vlan_aware, int((folder / "mtu").read_text()), tuple(ports))
 
 
 def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
@@ -97,7 +97,7 @@ def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
     descriptors: list[int] = []
     try:
         for _ in range(plan.queues):
-            descriptors.append(_queue(name, plan.queues > 1))
+            descriptors.append(_open_queue(name, plan.queues > 1))
         one_way = _plug(name, key, plan)
     except BaseException as error:
         for descriptor in descriptors:
@@ -108,12 +108,12 @@ def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
     return OpenTap(tuple(descriptors), plan.mtu, one_way)
 
 
-def _queue(name: str, many: bool) -> int:
+def _open_queue(name: str, multi_queue: bool) -> int:
     try:
         descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
         raise GuestError(f"'/dev/net/tun' can't be opened: {error.strerror}") from error
-    flags = _IFF_TAP | _IFF_NO_PI | _IFF_VNET_HDR | (_IFF_MULTI_QUEUE if many else 0)
+    flags = _IFF_TAP | _IFF_NO_PI | _IFF_VNET_HDR | (_IFF_MULTI_QUEUE if multi_queue else 0)
     try:
         fcntl.ioctl(descriptor, _TUNSETIFF, struct.pack("16sH22x", name.encode(), flags))
     except OSError:

@@ -39,13 +39,13 @@ class Bridge:
 class Carrier:
     """A VLAN device such as ``eno1.5``, which connects a per-VLAN bridge to the physical network."""
 
-    raw: str
+    parent: str
     tag: int
 
     @property
     def name(self) -> str:
         """The device's name, in the form that interfaces(5) uses."""
-        return f"{self.raw}.{self.tag}"
+        return f"{self.parent}.{self.tag}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,33 +69,33 @@ class Cable:
 def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
     """Returns how to connect a card's tap. Raises ``GuestError`` if the bridge can't support the card."""
     tag, trunks = nic.tag, nic.trunks
-    mtu, wanted = bridge.mtu, int(nic.options.get("mtu", "0"))
-    if wanted > mtu:
+    mtu, card_mtu = bridge.mtu, int(nic.options.get("mtu", "0"))
+    if card_mtu > mtu:
         raise GuestError(
-            f"{key}: mtu={wanted} is larger than the MTU of bridge '{bridge.name}' ({mtu}); raise the "
+            f"{key}: mtu={card_mtu} is larger than the MTU of bridge '{bridge.name}' ({mtu}); raise the "
             "MTU of the bridge and its ports, or lower that of the card"
         )
-    plain = Cable(bridge.name, mtu, _tap_address(nic.mac), rate_bytes_s=nic.rate_bytes_s, queues=nic.queues)
+    plan = Cable(bridge.name, mtu, _tap_address(nic.mac), rate_bytes_s=nic.rate_bytes_s, queues=nic.queues)
     if bridge.vlan_aware:
         untagged = tag or DEFAULT_VLAN
         tagged = trunks or (() if tag else ((FIRST_VLAN, LAST_VLAN),))
-        return replace(plain, untagged=untagged, tagged=_without(tagged, untagged))
+        return replace(plan, untagged=untagged, tagged=_without(tagged, untagged))
     if trunks:
         raise GuestError(
             f"{key}: trunks={nic.options['trunks']} needs a VLAN-aware bridge, but '{bridge.name}' is "
             "not VLAN-aware; set bridge_vlan_aware on it, or remove 'trunks'"
         )
     if not tag:
-        return plain
-    own = f"{bridge.name}v{tag}"
+        return plan
+    vlan_bridge = f"{bridge.name}v{tag}"
     carriers = tuple(Carrier(port, tag) for port in bridge.ports if not _GUEST_INTERFACE.fullmatch(port))
-    for name in (own, *(carrier.name for carrier in carriers)):
+    for name in (vlan_bridge, *(carrier.name for carrier in carriers)):
         if len(name) > NAME_MAX:
             raise GuestError(
                 f"{key}: tag={tag} needs an interface '{name}', whose name is longer than {NAME_MAX} "
                 f"characters; make bridge '{bridge.name}' VLAN-aware"
             )
-    return replace(plain, bridge=own, carriers=carriers)
+    return replace(plan, bridge=vlan_bridge, carriers=carriers)
 
 
 def _tap_address(mac: str) -> str:
@@ -115,10 +115,10 @@ def _tap_address(mac: str) -> str:
 
 def _without(ranges: tuple[tuple[int, int], ...], vlan: int) -> tuple[tuple[int, int], ...]:
     """Returns the ranges of tagged VLANs without ``vlan``, which is the port's untagged VLAN."""
-    left: list[tuple[int, int]] = []
+    remaining: list[tuple[int, int]] = []
     for first, last in ranges:
         if first <= vlan <= last:
-            left += [part for part in ((first, vlan - 1), (vlan + 1, last)) if part[0] <= part[1]]
+            remaining += [part for part in ((first, vlan - 1), (vlan + 1, last)) if part[0] <= part[1]]
         else:
-            left.append((first, last))
-    return tuple(left)
+            remaining.append((first, last))
+    return tuple(remaining)
