@@ -1,12 +1,16 @@
 """Opens websockets for clients, and connects each to an API method or relays it to another server.
 
 Only the current message is buffered, so a slow receiver also slows down the sender.
+
+A client's websocket must not be closed while a task is receiving on it. aiohttp would then drop the TCP
+connection without waiting for the client's close frame, and a browser may get a reset instead of the reason.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import aiohttp
@@ -52,15 +56,35 @@ class WebSocketAdapter(WebSocket):
 
     def __init__(self, socket: web.WebSocketResponse) -> None:
         self._socket = socket
+        self._receive_lock = asyncio.Lock()
+        self._receive_timeout: asyncio.Timeout | None = None
+        """The timeout of the ``receive`` in progress. It expires only when ``close`` triggers it."""
 
     async def receive(self) -> bytes | None:
-        message = await self._socket.receive()
+        async with self._receive_lock:
+            try:
+                async with asyncio.timeout(None) as self._receive_timeout:
+                    message = await self._socket.receive()
+            except TimeoutError:
+                return None
+            finally:
+                self._receive_timeout = None
         if message.type is WSMsgType.BINARY:
             return bytes(message.data)
         return str(message.data).encode() if message.type is WSMsgType.TEXT else None
 
     async def send(self, data: bytes) -> None:
         await self._socket.send_bytes(data)
+
+    async def close(self, code: int = aiohttp.WSCloseCode.OK, reason: str = "") -> None:
+        """Close the websocket, and wait for the client's close frame.
+
+        Another task, such as a console's, may still be waiting in ``receive``. That call returns ``None``.
+        """
+        if self._receive_timeout is not None:
+            self._receive_timeout.reschedule(0)
+        async with self._receive_lock:
+            await self._socket.close(code=code, message=_close_reason(reason))
 
 
 async def serve_websocket(
@@ -73,17 +97,17 @@ async def serve_websocket(
     """
     socket = websocket_response(request)
     await socket.prepare(request)
+    adapter = WebSocketAdapter(socket)
     try:
-        talking = asyncio.ensure_future(talk(WebSocketAdapter(socket)))
+        talking = asyncio.ensure_future(talk(adapter))
         for task in await until_first(talking, asyncio.create_task(_recheck_access(still))):
             task.result()
     except KvorumError as error:
-        reason = str(error).encode()[:REASON_BYTES].decode("utf-8", "ignore").encode()
-        await socket.close(code=aiohttp.WSCloseCode.POLICY_VIOLATION, message=reason)
+        await adapter.close(aiohttp.WSCloseCode.POLICY_VIOLATION, str(error))
     except ConnectionError:
         pass  # the client has disconnected
     else:
-        await socket.close()
+        await adapter.close()
     return socket
 
 
@@ -93,28 +117,34 @@ async def _recheck_access(still: Callable[[], None]) -> None:
         still()
 
 
-async def exchange(here: web.WebSocketResponse, there: aiohttp.ClientWebSocketResponse) -> None:
+async def exchange(client: web.WebSocketResponse, server: aiohttp.ClientWebSocketResponse) -> None:
     """Forward messages both ways until one side closes.
 
     The other side is then closed with the same close code and reason.
     """
-    await until_first(asyncio.create_task(_pass(here, there)), asyncio.create_task(_pass(there, here)))
+    to_server = asyncio.create_task(_forward_messages(client, server))
+    to_client = asyncio.create_task(_forward_messages(server, client))
+    finished = await until_first(to_server, to_client)
+    code, reason = (to_client if to_client in finished else to_server).result()
+    # Close only now that no task is receiving, so that aiohttp waits for the client's answer.
+    await client.close(code=code, message=reason)
+    await server.close(code=code, message=reason)
 
 
-async def _pass(source: Any, target: Any) -> None:
-    """Forward messages in one direction until ``source`` closes, then close ``target``."""
+async def _forward_messages(source: Any, target: Any) -> tuple[int, bytes]:
+    """Forward messages in one direction until ``source`` closes. Return its close code and reason."""
     reason = b""
-    try:
-        while True:
-            message = await source.receive()
-            if message.type is WSMsgType.BINARY:
-                await target.send_bytes(message.data)
-            elif message.type is WSMsgType.TEXT:
-                await target.send_str(message.data)
-            else:
-                if message.type is WSMsgType.CLOSE:
-                    reason = (message.extra or "").encode()[:REASON_BYTES]
-                break
-    except ConnectionError:
-        pass  # one side has disconnected, which ends both
-    await target.close(code=source.close_code or aiohttp.WSCloseCode.GOING_AWAY, message=reason)
+    with suppress(ConnectionError):
+        while (message := await source.receive()).type in (WSMsgType.BINARY, WSMsgType.TEXT):
+            send = target.send_bytes if message.type is WSMsgType.BINARY else target.send_str
+            # If ``target`` has closed, the other direction must end first, because it has the reason.
+            with suppress(ConnectionError):
+                await send(message.data)
+        if message.type is WSMsgType.CLOSE:
+            reason = _close_reason(message.extra or "")
+    return source.close_code or aiohttp.WSCloseCode.GOING_AWAY, reason
+
+
+def _close_reason(text: str) -> bytes:
+    """Returns ``text`` as UTF-8, cut to ``REASON_BYTES`` at the end of a character."""
+    return text.encode()[:REASON_BYTES].decode("utf-8", "ignore").encode()
