@@ -200,7 +200,7 @@ def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
     )
     assert not world.counts["reset"]
     world.side["n2"] = world.direct["n2"] = 1
-    world._device_side, world._device_since = frozenset({"n1"}), world.now
+    world.corosync._device_side, world.corosync._device_since = frozenset({"n1"}), world.now
     world.reconnect()
     paused.liveness = liveness
     world.run(30)

@@ -15,7 +15,7 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-``World.check`` tests the recovery only when ``RECOVERY_DEADLINE_SECONDS`` have passed without a new failure.
+The recovery is checked only when ``recovery.RECOVERY_DEADLINE_SECONDS`` have passed without a new failure.
 Only the longest pause allows that.
 """
 

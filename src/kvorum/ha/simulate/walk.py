@@ -4,7 +4,8 @@
     world.run(600)
 
 ``run`` raises ``Violation`` as soon as a guest runs twice, a guest that could run stays off, or a node is
-reset needlessly.
+reset needlessly. The module ``corosync`` forms the memberships, ``recovery`` checks that guests run again in
+time, and ``faults`` injects the failures.
 """
 
 from __future__ import annotations
@@ -18,24 +19,19 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn
 
-from kvorum.ha.ballots import Ballot, Ballots
+from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import Owner, Shown, Transaction
 from kvorum.ha.heartbeat import Beat
-from kvorum.ha.model import Resource, State
+from kvorum.ha.model import Resource
 from kvorum.ha.orders import Order
 from kvorum.ha.rules import Constraints
+from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.host import Host
-from kvorum.ha.simulate.store import Answer, Store, View
+from kvorum.ha.simulate.recovery import check_recovery
+from kvorum.ha.simulate.store import Answer, Store
 from kvorum.ha.timing import FAST, Timing
 
-FORMING_SECONDS = (1.5, 2.7)
-"""The minimum and maximum seconds that Corosync needs to form a new membership."""
-RECOVERY_DEADLINE_SECONDS = 35.0
-"""The deadline for recovery, in seconds after the last failure or repair.
-
-By then, every guest that can run must be running.
-"""
 AGENT_SECONDS = (0.2, 6.0)
 """The minimum and maximum seconds that a fence agent needs to switch a node off."""
 AGENT_FAILS = 0.3
@@ -109,14 +105,9 @@ class World:
         self._homes: Mapping[str, Owner] = {}
         self._located: dict[str, Resource] = {}
         self._last_unhealthy_at = dict.fromkeys(names, 0.0)
-        self._device_side = frozenset[str]()
-        """The nodes that have the quorum device's vote."""
-        self._device_since = 0.0
-        self._vote_loss_noticed_at: dict[str, float] = {}
-        """Maps each node that has lost the quorum device's vote to the time when it notices the loss."""
+        self.corosync = Corosync(self)
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
-        self._generation = 0
 
     # Time
 
@@ -138,7 +129,7 @@ class World:
             self.now, _, action = heapq.heappop(self._queue)
             action()
         self.now = end
-        self.check()
+        check_recovery(self)
 
     def log_event(self, kind: str, **facts: object) -> None:
         """Record an event."""
@@ -160,7 +151,7 @@ class World:
         if host.power and not host.frozen:
             host.tick()
 
-    # Messages
+    # The network
 
     def reaches(self, source: Host, target: Host) -> bool:
         """Returns whether ``source``'s heartbeats reach ``target``, directly or through the store."""
@@ -179,10 +170,8 @@ class World:
                 late = self.chance.choice((0.3, 2.0, 8.0))
                 self.at(late, partial(self._deliver, target, beat))
                 for host in (source, target):
-                    if host.has_short_times:
-                        self._last_unhealthy_at[host.name] = (
-                            self.now
-                        )  # short times need heartbeats without delays
+                    if host.has_short_times:  # short times need heartbeats without delays
+                        self._last_unhealthy_at[host.name] = self.now
             else:
                 self._deliver(target, beat)
 
@@ -206,79 +195,10 @@ class World:
             reached = [each for each in reached if each == host.name or 0 <= side == self.side[each]]
         self.store.send(host.name, host.life.boot, change, on_answer, reached)
 
-    # Membership
-
     def reconnect(self) -> None:
-        """Let Corosync form new memberships after a change."""
+        """Let Corosync form new memberships after a failure or a repair."""
         self.changed = self.now
-        self._generation += 1
-        generation = self._generation
-        groups: dict[tuple[int, str], set[str]] = {}
-        for name, host in self.hosts.items():
-            if host.power and not host.frozen:
-                side = self.side[name]
-                groups.setdefault((side, name if side < 0 else ""), set()).add(name)
-        for group in groups.values():
-            members = frozenset(group)
-            for name in members:
-                view = self.store.views[name]
-                if view is not None and not view.members <= members:
-                    self.store.broken.add(name)
-            self.at(self.chance.uniform(*FORMING_SECONDS), partial(self._form, members, generation))
-        for name in self.hosts.keys() - {name for group in groups.values() for name in group}:
-            self.store.broken.add(name)
-        if self.ballot.device_votes:
-            self._ask_device([frozenset(group) for (side, _), group in groups.items() if side >= 0])
-
-    def _form(self, members: frozenset[str], generation: int) -> None:
-        if generation != self._generation:
-            return
-        lives = {name: self.hosts[name].life.boot for name in members}
-        connected = all(self.side[name] >= 0 for name in members)
-        wait = max(self._vote_loss_noticed_at.get(name, 0.0) for name in members) - self.now
-        if connected and wait > 0 and all(self._keeps_view(name, members) for name in members):
-            self.at(wait, partial(self._form, members, generation))
-            return
-        if connected and self.ballot.device_votes and self._device_side < members:
-            self._device_side, self._device_since = members, self.now
-        ballots = Ballots([self.ballot])
-        alone = ballots.majority(members)
-        by_device = not alone and ballots.majority(members, device=True)
-        by_device = by_device and members <= self._device_side
-        alone, by_device = alone and connected, by_device and connected
-        if by_device:
-            since = self._device_since
-            if self.now < since + self.timing.qdevice:
-                wait = since + self.timing.qdevice - self.now
-                self.at(wait + 0.01, partial(self._form, members, generation))
-                return
-            self.store.form(View(members, True, self.now, True), lives)
-        else:
-            self.store.form(View(members, alone, self.now), lives)
-
-    def _ask_device(self, groups: list[frozenset[str]]) -> None:
-        """Let the quorum device give its vote to one partition.
-
-        Nodes that lose the vote notice this only after a delay.
-        """
-        side = self._device_side
-        if not side or not any(group >= side for group in groups):
-            winner = max(groups, key=lambda group: (len(group), self.chance.random()), default=frozenset())
-            for name in sorted(side - winner):
-                until = self.now + self.chance.uniform(0, FORMING_SECONDS[1] + self.timing.qdevice)
-                self._vote_loss_noticed_at[name] = until
-            self._device_side, self._device_since = winner, self.now + FORMING_SECONDS[1]
-
-    def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
-        """Returns whether the node ``name`` still believes that ``members`` have the quorum device's vote.
-
-        The node's view of the membership must consist of exactly these members, and must depend on that vote.
-        The node must also still be in contact with all of them.
-        """
-        view = self.store.views[name]
-        return (
-            view is not None and view.by_device and view.members == members and name not in self.store.broken
-        )
+        self.corosync.regroup()
 
     # Guests
 
@@ -403,51 +323,3 @@ class World:
         """Returns the state and the node of each resource."""
         resources = self.store.files.status.resources
         return {sid: {"state": str(each.state), "node": each.node} for sid, each in resources.items()}
-
-    # Guarantees
-
-    def check(self) -> None:
-        """Raise ``Violation`` if HA has not recovered in time.
-
-        The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
-        that can run must be running. A node in maintenance may only keep guests that can't move.
-        """
-        if self.now - self.changed < RECOVERY_DEADLINE_SECONDS:
-            return
-        members = frozenset[str]()
-        for name, host in self.hosts.items():
-            view = self.store.views[name]
-            works = host.power and not host.frozen and host.liveness is not None
-            if view is not None and view.quorate and name not in self.store.broken and works:
-                members = view.members
-        if self.store.files.status.disarm is not None or self.orders:
-            return
-        if not members or any(len(self.hosts[name].ballots) > 1 for name in members):
-            return  # no quorum, or an absent node does not know the latest votes yet
-        self.counts["checked"] += 1
-        running = Counter(sid for host in self.hosts.values() for sid in host.running)
-        leaving = {name for name in members if (agent := self.hosts[name].agent) and agent.leaving}
-        in_maintenance = members & self.store.files.status.maintenance
-        targets = members - in_maintenance - leaving
-        for sid in self.resources:
-            status = self.store.files.status.resources.get(sid)
-            possible = bool(targets) if self.disks is None else self.disks.has_data_on(sid, targets)
-            if status and status.node in in_maintenance and status.state is not State.RECOVERY:
-                if possible and not status.failed_moves:
-                    raise Violation(self, f"{sid} stays on {status.node}, which is in maintenance: {status}")
-            elif running[sid] == 0 and not possible:
-                continue
-            if running[sid] == 0 and status and not status.seen and status.node not in members:
-                continue  # its node was lost while HA was disarmed, so the guest may still run there
-            if running[sid] != 1 and not (status and self._may_keep_guests(status.node, members)):
-                much = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
-                raise Violation(self, f"{much}: {status}")
-
-    def _may_keep_guests(self, node: str, members: frozenset[str]) -> bool:
-        """Returns whether a node outside the quorate membership is allowed to keep its guests.
-
-        This is the case if the node runs at least one guest and its heartbeats still reach a member.
-        """
-        host = self.hosts[node]
-        heard = any(self.reaches(host, self.hosts[name]) for name in members)
-        return node not in members and heard and bool(host.running) and host.liveness is not None

@@ -1,0 +1,65 @@
+"""Checks that HA has recovered the guests of a simulated cluster in time."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from kvorum.ha.model import State
+
+if TYPE_CHECKING:
+    from kvorum.ha.simulate.walk import World
+
+RECOVERY_DEADLINE_SECONDS = 35.0
+"""The deadline for recovery, in seconds after the last failure or repair.
+
+By then, every guest that can run must be running.
+"""
+
+
+def check_recovery(world: World) -> None:
+    """Raise ``Violation`` if HA has not recovered in time.
+
+    The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
+    that can run must be running. A node in maintenance may only keep guests that can't move.
+    """
+    if world.now - world.changed < RECOVERY_DEADLINE_SECONDS:
+        return
+    members = frozenset[str]()
+    for name, host in world.hosts.items():
+        view = world.store.views[name]
+        works = host.power and not host.frozen and host.liveness is not None
+        if view is not None and view.quorate and name not in world.store.broken and works:
+            members = view.members
+    if world.store.files.status.disarm is not None or world.orders:
+        return
+    if not members or any(len(world.hosts[name].ballots) > 1 for name in members):
+        return  # no quorum, or an absent node does not know the latest votes yet
+    world.counts["checked"] += 1
+    running = Counter(sid for host in world.hosts.values() for sid in host.running)
+    leaving = {name for name in members if (agent := world.hosts[name].agent) and agent.leaving}
+    in_maintenance = members & world.store.files.status.maintenance
+    targets = members - in_maintenance - leaving
+    for sid in world.resources:
+        status = world.store.files.status.resources.get(sid)
+        possible = bool(targets) if world.disks is None else world.disks.has_data_on(sid, targets)
+        if status and status.node in in_maintenance and status.state is not State.RECOVERY:
+            if possible and not status.failed_moves:
+                world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")
+        elif running[sid] == 0 and not possible:
+            continue
+        if running[sid] == 0 and status and not status.seen and status.node not in members:
+            continue  # its node was lost while HA was disarmed, so the guest may still run there
+        if running[sid] != 1 and not (status and _may_keep_guests(world, status.node, members)):
+            much = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
+            world.fail(f"{much}: {status}")
+
+
+def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:
+    """Returns whether a node outside the quorate membership is allowed to keep its guests.
+
+    This is the case if the node runs at least one guest and its heartbeats still reach a member.
+    """
+    host = world.hosts[node]
+    heard = any(world.reaches(host, world.hosts[name]) for name in members)
+    return node not in members and heard and bool(host.running) and host.liveness is not None
