@@ -176,7 +176,7 @@ def test_a_majority_by_new_votes_alone_takes_nothing_over(monkeypatch: Patch) ->
     votes_changed_behind_the_back_of_one_node()
 
     def forget_the_old_votes(self: Ballots, ballot: Ballot) -> None:
-        self.kept = (max(self.newest, ballot, key=lambda each: each.version),)
+        self.active = (max(self.newest, ballot, key=lambda each: each.version),)
 
     monkeypatch.setattr(Ballots, "add", forget_the_old_votes)
     with pytest.raises(Violation, match="and runs on n3"):
@@ -193,7 +193,7 @@ def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
     paused, alone = world.hosts["n1"], world.hosts["n2"]
     liveness, paused.liveness = paused.liveness, None
     paused.running.clear()
-    paused.armed, world.changed = False, world.now
+    paused.armed, world.changed_at = False, world.now
     world.run(19)
     assert alone.liveness is not None and alone.liveness.lease.holds(alone.clock()), (
         "the device's vote is lost"
@@ -244,7 +244,7 @@ def test_a_takeover_that_arrives_late_is_refused(monkeypatch: Patch) -> None:
         takeover_delayed_by_a_partition(seed)
 
     def unconditional(*facts: Any) -> crm.Transaction:
-        return replace(crm.write(*facts), status_version=None, record_versions={}, home_versions={})
+        return replace(crm.write(*facts), status_version=None, record_versions={}, owner_versions={})
 
     monkeypatch.setattr(host, "write", unconditional)
     with pytest.raises(Violation, match="and runs on"):
@@ -262,7 +262,7 @@ def lease_returned_before_the_store(seed: int) -> None:
     node = world.hosts["n3"]
     node.stop_daemons()
     node.running.clear()
-    node.armed, world.changed = False, world.now
+    node.armed, world.changed_at = False, world.now
     world.run(6)
     node.start_daemons()
     node.tick()

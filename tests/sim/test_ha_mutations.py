@@ -32,7 +32,7 @@ def wait_too_short(patch: Patch) -> None:
 
 
 def confirm_a_fenced_node(patch: Patch) -> None:
-    patch.setattr(Echoes, "apply_records", lambda self, records: self._shown.update(records))
+    patch.setattr(Echoes, "apply_records", lambda self, records: self._stored_records.update(records))
 
 
 def obey_what_may_be_rolled_back(patch: Patch) -> None:
@@ -79,7 +79,7 @@ def believe_a_failed_agent(patch: Patch) -> None:
 def believe_an_agent_for_ever(patch: Patch) -> None:
     see = crm.observe_node
 
-    def forgetful(name: str, shown: crm.Shown, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
+    def forgetful(name: str, shown: crm.StoredState, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
         last = shown.records[name].version if powered_off and name in shown.records else 0
         return see(name, shown, *facts, powered_off=last, **more)
 

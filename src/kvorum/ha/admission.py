@@ -1,8 +1,8 @@
 """Predicts where a node's resources would go if the node failed, and whether they would fit there.
 
-    for found in admission(status, facts):
-        for sid, lack in found.shortages.items():
-            print(sid, lack.sentence)           # "vm:100 No other node has enough memory left. …"
+    for outlook in admission(status, facts):
+        for sid, shortage in outlook.shortages.items():
+            print(sid, shortage.sentence)       # "vm:100 No other node has enough memory left. …"
 
 The prediction uses the same placement code as a real failover (``placement.Board``).
 """
@@ -20,8 +20,8 @@ from kvorum.ha.placement import Board
 from kvorum.ha.round import Facts
 from kvorum.ha.transitions import NO_REPLICA
 
-_LEFT_ALONE = frozenset({State.ERROR, State.FREEZE})
-_RECOVERED = frozenset({Request.STARTED, Request.STOPPED})
+_UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
+_RECOVERED_REQUESTS = frozenset({Request.STARTED, Request.STOPPED})
 _GIB = 1 << 30
 
 
@@ -62,7 +62,7 @@ def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
 
     A shortage means that one of the node's resources would fit on no other node.
     """
-    return tuple(each for each in outlooks(status, facts) if each.shortages)
+    return tuple(prediction for prediction in outlooks(status, facts) if prediction.shortages)
 
 
 def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
@@ -77,8 +77,8 @@ def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
 def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
     """Returns what happens if a node fails now."""
     board, statuses = _survey(status, facts)
-    own = sorted(sid for sid, each in statuses.items() if each.node == node)
-    return _outlook(board, statuses, facts, node, own)
+    sids = sorted(sid for sid, entry in statuses.items() if entry.node == node)
+    return _outlook(board, statuses, facts, node, sids)
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
@@ -87,24 +87,28 @@ def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, St
     Resources that are about to start count as started.
     """
     board, statuses = survey(status, facts)
-    starting = {sid: each for sid, each in statuses.items() if each.state is State.REQUEST_START}
-    for sid, each in starting.items():
-        starting[sid] = replace(each, state=State.STARTED)
+    starting = {sid: entry for sid, entry in statuses.items() if entry.state is State.REQUEST_START}
+    for sid, entry in starting.items():
+        starting[sid] = replace(entry, state=State.STARTED)
         board.place(sid, starting[sid])
     return board, {**statuses, **starting}
 
 
 def _outlook(
-    board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, own: Iterable[str]
+    board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, sids: Iterable[str]
 ) -> Outlook:
     board = board.without(node)
     moves, shortages = {}, {}
-    for sid in own:
+    for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
-        if status.state in _LEFT_ALONE or resource is None or resource.request not in _RECOVERED:
+        if (
+            status.state in _UNTOUCHED_STATES
+            or resource is None
+            or resource.request not in _RECOVERED_REQUESTS
+        ):
             continue
-        lost = Status(State.RECOVERY, node, maintenance_node=status.maintenance_node)
-        target = board.recover(sid, lost)
+        recovering = Status(State.RECOVERY, node, maintenance_node=status.maintenance_node)
+        target = board.recover(sid, recovering)
         runs = resource.request is Request.STARTED
         if runs and (target is None or not board.fits(sid, target)):
             shortages[sid] = _find_shortage(board, sid)
@@ -118,8 +122,8 @@ def _find_shortage(board: Board, sid: str) -> Shortage:
     """Returns why no other node can take a resource."""
     if not board.nodes:
         return Shortage(Cause.ALONE, "No other node is online and runs HA.")
-    having = board.with_disks(sid)
-    if having is not None and not having & board.nodes.keys():
+    disk_nodes = board.with_disks(sid)
+    if disk_nodes is not None and not disk_nodes & board.nodes.keys():
         return Shortage(Cause.REPLICA, NO_REPLICA)
     allowed = {node for rank in board.ranks(sid) for node in rank}
     if not allowed:
@@ -128,5 +132,5 @@ def _find_shortage(board: Board, sid: str) -> Shortage:
     if not free:
         return Shortage(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
     best = max(free, key=lambda node: (free[node], node))
-    most = f"{best} has the most: {free[best] / _GIB:.3g} GiB."
-    return Shortage(Cause.MEMORY, f"No other node has enough memory left. {most}")
+    hint = f"{best} has the most: {free[best] / _GIB:.3g} GiB."
+    return Shortage(Cause.MEMORY, f"No other node has enough memory left. {hint}")

@@ -19,7 +19,7 @@ from enum import StrEnum
 from kvorum.ha.manager import IN_TRANSITION
 from kvorum.ha.model import MOVING, ManagerStatus, Mode, NodeState, Resource, Result, State, Status
 
-_IDLE = frozenset({State.STOPPED, State.FREEZE, State.ERROR, State.REQUEST_START})
+_IDLE_STATES = frozenset({State.STOPPED, State.FREEZE, State.ERROR, State.REQUEST_START})
 """In these states, the LRM has nothing to do for a resource."""
 
 
@@ -80,13 +80,13 @@ class Agent:
     """The number of failed starts of each resource on this node since its last successful start."""
 
 
-def leave(agent: Agent, why: Leaving, policy: Policy) -> Agent:
+def leave(agent: Agent, reason: Leaving, policy: Policy) -> Agent:
     """Returns the LRM's new state after it is told to exit, for a daemon restart or a node shutdown."""
-    leaving = replace(agent, leaving=why, policy=policy)
+    leaving = replace(agent, leaving=reason, policy=policy)
     if agent.mode is Mode.MAINTENANCE:
         return leaving
-    waits = why is Leaving.RESTART or policy is Policy.FREEZE
-    if waits or (why is Leaving.REBOOT and policy is Policy.CONDITIONAL):
+    waits = reason is Leaving.RESTART or policy is Policy.FREEZE
+    if waits or (reason is Leaving.REBOOT and policy is Policy.CONDITIONAL):
         return replace(leaving, mode=Mode.RESTART)
     return replace(leaving, mode=Mode.MAINTENANCE if policy is Policy.MIGRATE else Mode.SHUTDOWN)
 
@@ -107,34 +107,36 @@ def plan(
     ``running`` contains the ids of the resources whose guests run on this node.
     """
     agent = with_mode(agent, status)
-    own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
-    uids = {each.uid for each in own.values()}
+    local = {sid: entry for sid, entry in status.resources.items() if entry.node == agent.node}
+    uids = {entry.uid for entry in local.values()}
     results = {uid: result for uid, result in agent.results.items() if uid in uids}
     jobs: list[Job] = []
     if agent.leaving in (Leaving.REBOOT, Leaving.POWER_OFF) and agent.mode is not Mode.MAINTENANCE:
         jobs = [Job(Action.STOP, sid, "") for sid in sorted(running) if sid in status.resources]
         if agent.mode is Mode.RESTART:  # skip moves that have not begun, or the LRM could never exit
-            unmoved = [each.uid for sid, each in own.items() if each.state in MOVING and sid not in running]
+            unmoved = [
+                entry.uid for sid, entry in local.items() if entry.state in MOVING and sid not in running
+            ]
             results = dict.fromkeys(unmoved, Result.IGNORED) | results
     elif agent.mode is not Mode.DISARM:
-        for sid, each in sorted(own.items()):
+        for sid, entry in sorted(local.items()):
             if (resource := resources.get(sid)) is None:
                 continue  # HA no longer manages the guest, which keeps running
-            found = _next(agent, sid, each, resource.node, sid in running)
-            if isinstance(found, Job):
-                jobs.append(found)
-            elif found is not None:
-                results[each.uid] = found
+            step = _next_step(agent, sid, entry, resource.node, sid in running)
+            if isinstance(step, Job):
+                jobs.append(step)
+            elif step is not None:
+                results[entry.uid] = step
     return replace(agent, results=results), jobs
 
 
-def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
+def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
     """Returns the next job for a resource or, if no job is needed, the result to report to the manager.
 
     Returns ``None`` if there is nothing to do or report. ``owner`` is the node that has the guest's
     configuration, and ``runs`` is whether the guest runs on this node.
     """
-    done = agent.results.get(status.uid)
+    result = agent.results.get(status.uid)
     elsewhere = owner != agent.node
     match status.state:
         case State.STARTED if elsewhere:
@@ -144,14 +146,14 @@ def _next(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job
         case State.STARTED:
             if runs:
                 return Result.OK
-            return None if done is Result.FAILED else Job(Action.START, sid, status.uid)
+            return None if result is Result.FAILED else Job(Action.START, sid, status.uid)
         case State.REQUEST_STOP | State.STOPPED if runs:
-            if done is Result.FAILED and status.state is State.REQUEST_STOP:
+            if result is Result.FAILED and status.state is State.REQUEST_STOP:
                 return None
             return Job(Action.STOP, sid, status.uid, timeout=status.timeout)
         case State.REQUEST_STOP:
             return Result.WRONG_NODE if elsewhere else Result.OK
-        case state if state in MOVING and done is None:
+        case state if state in MOVING and result is None:
             if elsewhere and not runs:
                 return Result.WRONG_NODE
             if state is State.REQUEST_START_BALANCE and runs:
@@ -187,8 +189,8 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
     if agent.mode is Mode.DISARM:
         return False
     return any(
-        sid in running or (agent.node in (each.node, each.target) and each.state not in _IDLE)
-        for sid, each in status.resources.items()
+        sid in running or (agent.node in (entry.node, entry.target) and entry.state not in _IDLE_STATES)
+        for sid, entry in status.resources.items()
     )
 
 
@@ -207,22 +209,24 @@ def may_disarm(running: Collection[str], *, final: bool) -> bool:
 
 def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
     """Returns whether an exiting LRM has finished its work, so that its process may end now."""
-    own = {sid: each for sid, each in status.resources.items() if each.node == agent.node}
+    local = {sid: entry for sid, entry in status.resources.items() if entry.node == agent.node}
     if agent.leaving is not Leaving.RESTART and any(sid in running for sid in status.resources):
         return False
     if agent.mode is Mode.SHUTDOWN:
         return True
-    return all(each.state in _IDLE for each in own.values())
+    return all(entry.state in _IDLE_STATES for entry in local.values())
 
 
 def _mode(agent: Agent, status: ManagerStatus) -> Mode:
     if agent.leaving is not None:
-        nowhere = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
-        stay = nowhere or status.disarm is not None or _should_stop_waiting(agent, status)
-        if agent.mode is Mode.MAINTENANCE and stay:
+        no_node_online = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
+        must_stay = no_node_online or status.disarm is not None or _should_stop_waiting(agent, status)
+        if agent.mode is Mode.MAINTENANCE and must_stay:
             return Mode.RESTART  # the guests can't move away, so they wait for this node
         return agent.mode
-    if status.disarm is not None and not any(_relies_on_watchdog(each) for each in status.resources.values()):
+    if status.disarm is not None and not any(
+        _relies_on_watchdog(entry) for entry in status.resources.values()
+    ):
         return Mode.DISARM
     return Mode.MAINTENANCE if agent.node in status.maintenance else Mode.ACTIVE
 
@@ -238,10 +242,14 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
 
     Returns ``False`` if no active guests remain.
     """
-    left = [each for each in status.resources.values() if each.node == agent.node and each.state not in _IDLE]
+    remaining = [
+        entry
+        for entry in status.resources.values()
+        if entry.node == agent.node and entry.state not in _IDLE_STATES
+    ]
     if agent.leaving is Leaving.REBOOT and agent.node in status.maintenance:
-        return bool(left) and all(map(_has_no_target, left))
-    return bool(left) and agent.leaving is Leaving.RESTART
+        return bool(remaining) and all(map(_has_no_target, remaining))
+    return bool(remaining) and agent.leaving is Leaving.RESTART
 
 
 def _has_no_target(status: Status) -> bool:

@@ -47,8 +47,8 @@ def rebalance(round: Round) -> None:
         return
     board = round.board
     loads = {name: weighted_load(board.used(name), node.capacity) for name, node in board.nodes.items()}
-    now = imbalance(loads.values())
-    if now <= scheduler.threshold:
+    current = imbalance(loads.values())
+    if current <= scheduler.threshold:
         round.uneven_since = 0.0
         return
     round.uneven_since = round.uneven_since or round.facts.now
@@ -58,7 +58,7 @@ def rebalance(round: Round) -> None:
         return
     for source in sorted(loads, key=lambda node: (-loads[node], node)):
         best = min(_candidates(round, source, loads), default=None)
-        if best is not None and (now - best.imbalance) / now >= max(scheduler.margin, 1e-6):
+        if best is not None and (current - best.imbalance) / current >= max(scheduler.margin, 1e-6):
             _order(round, best)
             round.uneven_since = 0.0
             return
@@ -66,8 +66,8 @@ def rebalance(round: Round) -> None:
 
 def _order(round: Round, best: _Candidate) -> None:
     for sid in _bundle(round, best.leader):
-        how = State.MIGRATE if round.resources[sid].live else State.RELOCATE
-        round.amend(sid, order=Move(how, best.target))
+        move_state = State.MIGRATE if round.resources[sid].live else State.RELOCATE
+        round.amend(sid, order=Move(move_state, best.target))
         round.log_event("auto_rebalance", service=sid, target=best.target)
 
 
@@ -86,7 +86,7 @@ def _bundle(round: Round, leader: str) -> list[str]:
 
 def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Candidate]:
     """Returns the allowed moves away from node ``source``, each with the resulting imbalance."""
-    board, found = round.board, []
+    board, candidates = round.board, []
     total, squares = sum(loads.values()), sum(load * load for load in loads.values())
     mean = total / len(loads)
     for leader, status in round.statuses.items():
@@ -96,15 +96,20 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
         if not bundle or not ranks:
             continue
         needs = [board.need(sid, running=True) for sid in bundle]
-        need = Usage(sum(each.cpus for each in needs), sum(each.memory for each in needs))
-        less = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
-        having = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
-        for target in ranks[0].intersection(*having) - board.forbidden_nodes(leader):
+        need = Usage(sum(usage.cpus for usage in needs), sum(usage.memory for usage in needs))
+        source_load = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
+        disk_nodes = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
+        for target in ranks[0].intersection(*disk_nodes) - board.forbidden_nodes(leader):
             if loads[target] >= mean or not board.fits(leader, target):
                 continue
-            more = loads[target] + weighted_load(need, board.nodes[target].capacity)
-            moved = less + more - loads[source] - loads[target]
-            changed = less * less + more * more - loads[source] ** 2 - loads[target] ** 2
-            left = _imbalance(len(loads), total + moved, squares + changed)
-            found.append(_Candidate(left, leader, target))
-    return found
+            target_load = loads[target] + weighted_load(need, board.nodes[target].capacity)
+            total_delta = source_load + target_load - loads[source] - loads[target]
+            squares_delta = (
+                source_load * source_load
+                + target_load * target_load
+                - loads[source] ** 2
+                - loads[target] ** 2
+            )
+            new_imbalance = _imbalance(len(loads), total + total_delta, squares + squares_delta)
+            candidates.append(_Candidate(new_imbalance, leader, target))
+    return candidates

@@ -34,18 +34,18 @@ class Ballots:
     def __init__(self, ballots: Sequence[Ballot]) -> None:
         """Begin with ``ballots``: the current ballot, plus any older ones saved before a daemon restart."""
         assert ballots, "a cluster has a ballot"
-        self.kept = tuple(sorted(ballots, key=lambda ballot: ballot.version))
+        self.active = tuple(sorted(ballots, key=lambda ballot: ballot.version))
         """The ballots in use, oldest first.
 
         The caller must save them to disk, because other nodes may still use an old ballot after this daemon
         restarts.
         """
-        self._known: dict[str, int] = {}
+        self._applied_versions: dict[str, int] = {}
 
     @property
     def newest(self) -> Ballot:
         """The newest ballot. It replaces the older ones as soon as all nodes know it."""
-        return self.kept[-1]
+        return self.active[-1]
 
     def add(self, ballot: Ballot) -> None:
         """Add the ballot of a new corosync.conf.
@@ -53,25 +53,25 @@ class Ballots:
         Older ballots stay in force until all nodes have applied the new one.
         """
         if ballot.version > self.newest.version:
-            self.kept = (*self.kept, ballot)
+            self.active = (*self.active, ballot)
 
     def mark_applied(self, node: str, version: int) -> None:
         """Record that ``node`` has applied the ballot ``version``, and drop the ballots that no node uses."""
-        if self._known.get(node, 0) >= version:
+        if self._applied_versions.get(node, 0) >= version:
             return
-        self._known[node] = version
-        while len(self.kept) > 1:
-            following = self.kept[1].version
-            if any(self._known.get(each, 0) < following for each in self.newest.votes):
+        self._applied_versions[node] = version
+        while len(self.active) > 1:
+            next_version = self.active[1].version
+            if any(self._applied_versions.get(voter, 0) < next_version for voter in self.newest.votes):
                 return
-            self.kept = self.kept[1:]
+            self.active = self.active[1:]
 
     def majority(self, nodes: Collection[str], *, device: bool = False) -> bool:
         """Returns whether ``nodes`` have a majority under every ballot (distribution of votes) in use.
 
         If ``device`` is true, the quorum device's vote is added to their votes.
         """
-        for ballot in self.kept:
+        for ballot in self.active:
             votes = ballot.device_votes if device else 0
             for node in nodes:
                 votes += ballot.votes.get(node, 0)

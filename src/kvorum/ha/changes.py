@@ -46,9 +46,9 @@ class Draft:
         already has a rule with that name.
         """
         resources: list[Resource] = list(config.resources(self.resources).entries.values())
-        named = {section.id for section in self.rules.file.sections}
-        found = group_rules(config.groups(self.groups).entries.values(), resources)
-        return [rule for rule in found if rule.id not in named]
+        rule_names = {section.id for section in self.rules.file.sections}
+        rules = group_rules(config.groups(self.groups).entries.values(), resources)
+        return [rule for rule in rules if rule.id not in rule_names]
 
 
 def read(store: Store) -> Draft:
@@ -87,7 +87,7 @@ async def change(
     def plan() -> tuple[list[Operation], list[Expect], T]:
         if digest:
             expect_digest(store.read(path), path, digest)
-        expected = [Expect.as_read(each, store.read(each)) for each in (RESOURCES, RULES, GROUPS)]
+        expected = [Expect.as_read(ha_path, store.read(ha_path)) for ha_path in (RESOURCES, RULES, GROUPS)]
         draft = read(store)
         before = (draft.resources, draft.rules, draft.groups)
         result = edit(draft)
@@ -102,11 +102,11 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
     """Remove a resource. ``purge`` also removes it from all rules, and deletes rules that become empty."""
     files.resources = files.resources.removed(sid)
     for section in files.rules.file.sections if purge else ():
-        named = config.members(section)
-        if sid not in named:
+        sids = config.members(section)
+        if sid not in sids:
             continue
-        if left := ",".join(other for other in named if other != sid):
-            files.rules = files.rules.changed(section.id, {"resources": left})
+        if remaining := ",".join(other for other in sids if other != sid):
+            files.rules = files.rules.changed(section.id, {"resources": remaining})
         else:
             files.rules = files.rules.removed(section.id)
 
@@ -117,14 +117,14 @@ def is_arm_pending(store: Store) -> bool:
     return file is not None and render_order(ArmOrder(None)) in file.text.splitlines()
 
 
-def require_armed(store: Store, what: str) -> None:
+def require_armed(store: Store, action: str) -> None:
     """Raise ``KvorumError`` if HA is disarmed, except if an order to arm it is already queued.
 
-    Call this before you queue an order, because a disarmed manager would drop the order. ``what`` names the
+    Call this before you queue an order, because a disarmed manager would drop the order. ``action`` names the
     order for the error message, for example ``move vm:100``.
     """
     if read_status(store).disarm is not None and not is_arm_pending(store):
-        raise KvorumError(f"Can't {what} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
+        raise KvorumError(f"Can't {action} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
 
 
 async def queue_order(store: Store, order: Order, *, who: str) -> None:
@@ -135,10 +135,10 @@ async def queue_order(store: Store, order: Order, *, who: str) -> None:
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file = store.read(COMMANDS)
-        waiting = file.text if file is not None else ""
-        if waiting and not waiting.endswith("\n"):
-            waiting += "\n"
-        write = Write.of(COMMANDS, f"{waiting}{render_order(order)}\n")
+        queued = file.text if file is not None else ""
+        if queued and not queued.endswith("\n"):
+            queued += "\n"
+        write = Write.of(COMMANDS, f"{queued}{render_order(order)}\n")
         return [write], [Expect.as_read(COMMANDS, file)], None
 
     await transact_with_retry(store, plan, who=who)

@@ -104,10 +104,10 @@ class HaFile:
         return _sid(section) if self.path == RESOURCES else section.id
 
     def _checked(self, file: SectionFile, section: Section, settings: Collection[str]) -> HaFile:
-        complaints = _SectionReader(section)
-        complaints.unknown(_KEYS[self.path].get(section.type, ()))
-        _READERS[self.path](section, complaints)
-        for key, problem in complaints.found:
+        values = _SectionReader(section)
+        values.unknown(_KEYS[self.path].get(section.type, ()))
+        _READERS[self.path](section, values)
+        for key, problem in values.problems:
             if key in settings or key not in section.options:
                 raise KvorumError(f"{self._name(section)}: {problem.cause}")
         return replace(self, file=file)
@@ -160,18 +160,18 @@ class _SectionReader:
     """Reads the values of a section, and records those that are wrong."""
 
     def __init__(self, section: Section) -> None:
-        self.found: list[tuple[str, Problem]] = []
+        self.problems: list[tuple[str, Problem]] = []
         self._section = section
 
     def add_problem(self, key: str, cause: str) -> None:
         """Record what is wrong with an option."""
-        self.found.append((key, Problem(self._section.line_of(key), visible(f"{key}: {cause}"))))
+        self.problems.append((key, Problem(self._section.line_of(key), visible(f"{key}: {cause}"))))
 
-    def unknown(self, known: Collection[str]) -> None:
+    def unknown(self, known_keys: Collection[str]) -> None:
         """Record a problem for each unknown option."""
         for key in self._section.options:
-            if key not in known:
-                self.add_problem(key, f"it is unknown and ignored; known: {', '.join(known)}")
+            if key not in known_keys:
+                self.add_problem(key, f"it is unknown and ignored; known: {', '.join(known_keys)}")
 
     def flag(self, key: str, default: bool) -> bool:
         """Returns a boolean option."""
@@ -199,16 +199,16 @@ class _SectionReader:
 
     def nodes(self) -> dict[str, int]:
         """Parse the option ``nodes``, such as ``n1:2,n2``, into a mapping from node name to priority."""
-        found = {}
+        priorities = {}
         for word in self.names("nodes"):
             name, _, priority = word.partition(":")
             try:
-                found[ids.node_name(name)] = int(priority or 0)
+                priorities[ids.node_name(name)] = int(priority or 0)
             except ValueError:
                 self.add_problem(
                     "nodes", f"'{word}' is not a node with a priority; write for example n1:2,n2"
                 )
-        return found
+        return priorities
 
     def sids(self) -> frozenset[str]:
         """Returns the resource ids that a rule lists. A bare number such as ``100`` becomes ``vm:100``."""
@@ -223,7 +223,7 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
     entries: dict[str, T] = {}
     lines: dict[str, int] = {}
     problems = list(file.file.problems)
-    known = _KEYS[file.path]
+    keys_by_type = _KEYS[file.path]
     for section in file.file.sections:
         problems += section.problems
         name = file._name(section)
@@ -233,14 +233,14 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
             problems.append(duplicate_problem(section, lines[name]))
             continue
         lines[name] = section.line
-        if section.type not in known:
-            cause = f"'{section.type}' is not a type of entry; known: {', '.join(known)}"
+        if section.type not in keys_by_type:
+            cause = f"'{section.type}' is not a type of entry; known: {', '.join(keys_by_type)}"
             problems.append(Problem(section.line, visible(cause)))
             continue
-        complaints = _SectionReader(section)
-        complaints.unknown(known[section.type])
-        entry = reader(section, complaints)
-        problems += [problem for _, problem in complaints.found]
+        values = _SectionReader(section)
+        values.unknown(keys_by_type[section.type])
+        entry = reader(section, values)
+        problems += [problem for _, problem in values.problems]
         if entry is not None:
             entries[name] = entry
     return Found(entries, tuple(sorted(problems, key=lambda problem: problem.line)))
@@ -250,56 +250,56 @@ def _sid(section: Section) -> str:
     return f"{section.type}:{section.id}"
 
 
-def _resource(section: Section, complaints: _SectionReader) -> Resource | None:
+def _resource(section: Section, values: _SectionReader) -> Resource | None:
     try:
         ids.vmid(section.id)
     except ValueError as error:
-        complaints.add_problem("id", str(error))
+        values.add_problem("id", str(error))
         return None
     state = section.options.get("state", "started")
     try:
         request = Request.STARTED if state == "enabled" else Request(state)
     except ValueError:
-        complaints.add_problem("state", f"'{state}' is not one of {', '.join(Request)}; HA ignores the guest")
+        values.add_problem("state", f"'{state}' is not one of {', '.join(Request)}; HA ignores the guest")
         request = Request.IGNORED
     return Resource(
         _sid(section),
         request,
-        complaints.number("max_restart", 1),
-        complaints.number("max_relocate", 1),
-        complaints.flag("failback", True),
+        values.number("max_restart", 1),
+        values.number("max_relocate", 1),
+        values.flag("failback", True),
         section.options.get("group", ""),
     )
 
 
-def _rule(section: Section, complaints: _SectionReader) -> Rule | None:
-    members, disabled = complaints.sids(), complaints.flag("disable", False)
+def _rule(section: Section, values: _SectionReader) -> Rule | None:
+    members, disabled = values.sids(), values.flag("disable", False)
     if section.type == "node-affinity":
-        nodes, strict = complaints.nodes(), complaints.flag("strict", False)
+        nodes, strict = values.nodes(), values.flag("strict", False)
         return (
             NodeAffinity(section.id, members, nodes, strict) if members and nodes and not disabled else None
         )
     affinity = section.options.get("affinity", "")
     if affinity not in ("positive", "negative"):
-        complaints.add_problem(
+        values.add_problem(
             "affinity", f"'{affinity}' is not valid; use positive (together) or negative (apart)"
         )
         return None
     return ResourceAffinity(section.id, members, affinity == "positive") if members and not disabled else None
 
 
-def _group(section: Section, complaints: _SectionReader) -> Group | None:
-    restricted, stays = complaints.flag("restricted", False), complaints.flag("nofailback", False)
-    nodes = complaints.nodes()
-    return Group(section.id, nodes, restricted, not stays) if nodes else None
+def _group(section: Section, values: _SectionReader) -> Group | None:
+    restricted, nofailback = values.flag("restricted", False), values.flag("nofailback", False)
+    nodes = values.nodes()
+    return Group(section.id, nodes, restricted, not nofailback) if nodes else None
 
 
-def _fence_device(section: Section, complaints: _SectionReader) -> FenceDevice | None:
+def _fence_device(section: Section, values: _SectionReader) -> FenceDevice | None:
     node, agent = section.options.get("node", ""), section.options.get("agent", "")
     try:
         ids.node_name(node)
     except ValueError as error:
-        complaints.add_problem("node", str(error))
+        values.add_problem("node", str(error))
         return None
     try:
         return FenceDevice(
@@ -307,10 +307,10 @@ def _fence_device(section: Section, complaints: _SectionReader) -> FenceDevice |
             node,
             checked_agent(agent),
             parse_options(section.options.get("options", "")),
-            complaints.number("level", 1),
+            values.number("level", 1),
         )
     except ValueError as error:
-        complaints.add_problem("options" if AGENT_NAME.fullmatch(agent) else "agent", str(error))
+        values.add_problem("options" if AGENT_NAME.fullmatch(agent) else "agent", str(error))
         return None
 
 

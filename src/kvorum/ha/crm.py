@@ -1,8 +1,8 @@
 """Builds the input for a round of the CRM's decisions, and turns the decisions into a transaction.
 
-    nodes = {name: observe_node(name, shown, judge, view, clock(), ...) for name in all_nodes}
-    decisions = decide(shown.status, Facts(nodes, ...))
-    transaction = write(decisions, nodes, shown, judge)
+    nodes = {name: observe_node(name, stored, judge, view, clock(), ...) for name in all_nodes}
+    decisions = decide(stored.status, Facts(nodes, ...))
+    transaction = write(decisions, nodes, stored, judge)
 
 The transaction fails if the manager's record has changed since the round began. The same goes for the fencing
 records and guest configurations that the decisions affect. For example, if a lost node comes back, its
@@ -42,7 +42,7 @@ class Owner(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class StoredState:
     """HA's state as this node's store shows it. The latest changes may not be acknowledged yet."""
 
     version: int = 1
@@ -50,7 +50,9 @@ class Shown:
     status: ManagerStatus = field(default_factory=ManagerStatus)
     status_version: int = 1
     records: Mapping[str, Record] = field(default_factory=dict)
-    homes: Mapping[str, Owner] = field(default_factory=dict)
+    """The fencing records, by node."""
+    owners: Mapping[str, Owner] = field(default_factory=dict)
+    """The owner of each guest's configuration, by resource id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +69,8 @@ class Transaction:
     status_version: int | None = None
     record_versions: Mapping[str, int | None] = field(default_factory=dict)
     """The expected version of each node's fencing record. ``None`` means that the record must not exist."""
-    home_versions: Mapping[str, int] = field(default_factory=dict)
+    owner_versions: Mapping[str, int] = field(default_factory=dict)
+    """The expected version of each guest's configuration, by resource id."""
 
 
 EMPTY = Transaction()
@@ -75,7 +78,7 @@ EMPTY = Transaction()
 
 def observe_node(
     name: str,
-    shown: Shown,
+    stored: StoredState,
     judge: Judge,
     members: Collection[str],
     now: float,
@@ -94,7 +97,7 @@ def observe_node(
     - ``powered_off`` is the version of the fencing record for which a fence agent has switched the node off,
       or 0 if no agent has done so.
     """
-    record = shown.records.get(name)
+    record = stored.records.get(name)
     off = record is not None and (
         record.version == powered_off or judge.restarted(name, record.version, members)
     )
@@ -109,24 +112,24 @@ def observe_node(
     return Node(name, False, silent, fenced, off, mode, results or {})
 
 
-def write(decisions: Decisions, nodes: Mapping[str, Node], shown: Shown, judge: Judge) -> Transaction:
+def write(decisions: Decisions, nodes: Mapping[str, Node], stored: StoredState, judge: Judge) -> Transaction:
     """Returns the transaction that writes a round's decisions, or ``EMPTY`` if there is nothing to write."""
-    records, before = shown.records, shown.status.resources
-    lives = {name: judge.life(name) for name in decisions.fence if name not in records}
-    heard = {name for name in records if name not in nodes or nodes[name].member or not nodes[name].silent}
-    release = frozenset(heard - decisions.fence)
-    changed = decisions.status != shown.status
-    if not (changed or lives or release):
+    records, before = stored.records, stored.status.resources
+    incarnations = {name: judge.incarnation(name) for name in decisions.fence if name not in records}
+    returned = {name for name in records if name not in nodes or nodes[name].member or not nodes[name].silent}
+    release = frozenset(returned - decisions.fence)
+    changed = decisions.status != stored.status
+    if not (changed or incarnations or release):
         return EMPTY
     after = decisions.status.resources
-    moved = [sid for sid, each in after.items() if sid in before and each.node != before[sid].node]
-    sources = {each.source for each in decisions.takeovers}
+    moved = [sid for sid, status in after.items() if sid in before and status.node != before[sid].node]
+    sources = {takeover.source for takeover in decisions.takeovers}
     return Transaction(
         decisions.status if changed else None,
-        {name: life.boot if life else NEVER for name, life in lives.items()},
+        {name: incarnation.boot if incarnation else NEVER for name, incarnation in incarnations.items()},
         release,
-        {each.sid: each.target for each in decisions.takeovers},
-        shown.status_version,
+        {takeover.sid: takeover.target for takeover in decisions.takeovers},
+        stored.status_version,
         {name: records[name].version for name in (*release, *sources) if name in records},
-        {sid: shown.homes[sid].version for sid in moved if sid in shown.homes},
+        {sid: stored.owners[sid].version for sid in moved if sid in stored.owners},
     )

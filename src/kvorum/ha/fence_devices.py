@@ -44,7 +44,7 @@ def parse_options(text: str) -> dict[str, str]:
 
     A password among the options is refused. Passwords are stored separately, where only root can read them.
     """
-    found = {}
+    options = {}
     for word in filter(None, (part.strip() for part in text.split(","))):
         key, equals, value = word.partition("=")
         if not equals or not _OPTION.fullmatch(key) or not value.isprintable():
@@ -53,17 +53,17 @@ def parse_options(text: str) -> dict[str, str]:
             raise ValueError("HA sets 'action' itself; remove it")
         if _SECRET.search(key):
             raise ValueError(f"'{key}' must not be in a file that others can read; use --password")
-        found[key] = value
-    return found
+        options[key] = value
+    return options
 
 
 def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]:
     """Returns a node's fence devices as one list per level, starting with the lowest level."""
-    found: dict[int, list[FenceDevice]] = {}
+    by_level: dict[int, list[FenceDevice]] = {}
     for device in devices:
         if device.node == node:
-            found.setdefault(device.level, []).append(device)
-    return [found[level] for level in sorted(found)]
+            by_level.setdefault(device.level, []).append(device)
+    return [by_level[level] for level in sorted(by_level)]
 
 
 def agent_input(device: FenceDevice, action: str, secret: str) -> str:

@@ -40,28 +40,30 @@ class Judge:
 
     def receive_beat(self, beat: Beat, now: float) -> None:
         """Store a heartbeat, unless a newer one from the same sender has already arrived."""
-        known = self._latest.get(beat.node)
-        if known is None or (beat.life, beat.number) > (known[1].life, known[1].number):
+        latest = self._latest.get(beat.node)
+        if latest is None or (beat.incarnation, beat.number) > (latest[1].incarnation, latest[1].number):
             self._latest[beat.node] = (now, beat)
 
-    def life(self, node: str) -> Incarnation | None:
+    def incarnation(self, node: str) -> Incarnation | None:
         """Returns the newest known run of ``node``'s HA daemon, or ``None``.
 
-        Looks at heartbeats and echoes.
+        Both the node's own heartbeats and the other nodes' echoes are searched.
         """
-        known = self._latest.get(node)
-        lives = [known[1].life] if known else []
-        lives += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
-        return max(lives, default=None)
+        latest = self._latest.get(node)
+        incarnations = [latest[1].incarnation] if latest else []
+        incarnations += [beat.echoes[node][0] for _, beat in self._latest.values() if node in beat.echoes]
+        return max(incarnations, default=None)
 
     def age(self, node: str, now: float) -> float:
         """Returns the seconds since any node last received a heartbeat from ``node``, or 0 if unknown."""
         ages = [
-            beat.reports[node].heard + now - at for at, beat in self._latest.values() if node in beat.reports
+            beat.reports[node].silent_s + now - at
+            for at, beat in self._latest.values()
+            if node in beat.reports
         ]
         return min(ages, default=0.0)
 
-    def restarted(self, node: str, record: int, members: Collection[str]) -> bool:
+    def restarted(self, node: str, record_version: int, members: Collection[str]) -> bool:
         """Returns whether ``node`` has rebooted since it last had a lease, and so runs no HA guest.
 
         Each echo includes the boot number of the echoed heartbeat. Suppose that ``node`` now sends the boot
@@ -70,20 +72,20 @@ class Judge:
 
         Another node counts towards this majority only if it meets both conditions:
 
-        - It has seen the fencing record with the version ``record``. Only then has it stopped echoing new
-          heartbeats of ``node``.
+        - It has seen the fencing record with the version ``record_version``. Only then has it stopped
+          echoing new heartbeats of ``node``.
         - It still has an echo for ``node``. Otherwise, it may have sent an echo and forgotten it.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
             beat.node: beat.echoes[node][0].boot
             for beat in beats
-            if node in beat.echoes and node in beat.reports and beat.reports[node].record == record
+            if node in beat.echoes and node in beat.reports and beat.reports[node].record == record_version
         }
-        heard = self._latest.get(node)
-        if heard is None or not self._ballots.majority(echoing):
+        latest = self._latest.get(node)
+        if latest is None or not self._ballots.majority(echoing):
             return False
-        return heard[1].life.boot > max(echoing.values())
+        return latest[1].incarnation.boot > max(echoing.values())
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
         """Returns whether ``node`` counts as lost, according to the reports of a majority.
@@ -97,58 +99,76 @@ class Judge:
         quorate partition and can't start them.
         """
         reports = self._reports(node, members, now)
-        enough = self._ballots.majority(reports, device=True)
-        return enough and all(
-            max(report.heard, report.idle) >= self._timing.silence for report in reports.values()
+        has_majority = self._ballots.majority(reports, device=True)
+        return has_majority and all(
+            max(report.silent_s, report.idle) >= self._timing.silence for report in reports.values()
         )
 
     def fenced(
-        self, node: str, record: int, members: Collection[str], now: float, *, vote_since: float | None = None
+        self,
+        node: str,
+        record_version: int,
+        members: Collection[str],
+        now: float,
+        *,
+        vote_since: float | None = None,
     ) -> bool:
         """Returns whether the node's lease has ended and its watchdog has fired (``seconds_left``)."""
-        left = self.seconds_left(node, record, members, now, vote_since=vote_since)
-        return left is not None and left < 0
+        remaining = self.seconds_left(node, record_version, members, now, vote_since=vote_since)
+        return remaining is not None and remaining < 0
 
     def seconds_left(
-        self, node: str, record: int, members: Collection[str], now: float, *, vote_since: float | None = None
+        self,
+        node: str,
+        record_version: int,
+        members: Collection[str],
+        now: float,
+        *,
+        vote_since: float | None = None,
     ) -> float | None:
         """Returns how many seconds remain until a lost node has certainly been reset by its watchdog.
 
         The countdown begins when a majority has seen the node's fencing record and has stopped echoing the
-        node's heartbeats. Before that, the result is ``None``. ``record`` is the fencing record's version.
+        node's heartbeats. Before that, the result is ``None``. The record must have ``record_version``.
 
         If that majority depends on the quorum device's vote, ``vote_since`` must be the time when this
         partition got the vote. Until then, the lost node may have used the vote to renew its lease, so the
         countdown can't begin earlier.
         """
-        reports = [each for each in self._reports(node, members, now).items() if each[1].record == record]
-        usual = self._timing.fenced
-        left = max((_left(report, usual) for _, report in reports), default=usual)
+        reports = [
+            pair for pair in self._reports(node, members, now).items() if pair[1].record == record_version
+        ]
+        default_wait = self._timing.fenced
+        remaining = max(
+            (_seconds_until_reset(report, default_wait) for _, report in reports), default=default_wait
+        )
         confirmed = [member for member, _ in reports]
         if not self._ballots.majority(confirmed):
             if vote_since is None or not self._ballots.majority(confirmed, device=True):
                 return None
-            left = max(left, vote_since + usual - now)  # the lost node had the vote until vote_since
-        return left
+            remaining = max(
+                remaining, vote_since + default_wait - now
+            )  # the lost node had the vote until vote_since
+        return remaining
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:
         """Returns each member's latest report about ``node``, with the times adjusted to ``now``."""
-        found = {}
+        reports = {}
         for member in members:
-            known = self._latest.get(member)
-            report = known[1].reports.get(node) if known else None
-            if known is not None and report is not None:
-                passed = now - known[0]
-                found[member] = Report(
-                    report.heard + passed,
-                    report.confirmed + passed,
+            latest = self._latest.get(member)
+            report = latest[1].reports.get(node) if latest else None
+            if latest is not None and report is not None:
+                elapsed = now - latest[0]
+                reports[member] = Report(
+                    report.silent_s + elapsed,
+                    report.echo_age_s + elapsed,
                     report.record,
                     report.idle,
-                    None if report.certain is None else report.certain - passed,
+                    None if report.reset_in_s is None else report.reset_in_s - elapsed,
                 )
-        return found
+        return reports
 
 
-def _left(report: Report, usual: float) -> float:
+def _seconds_until_reset(report: Report, default_wait: float) -> float:
     """Returns the seconds until the lost node is certain to be reset, according to one member's report."""
-    return usual - report.confirmed if report.certain is None else report.certain
+    return default_wait - report.echo_age_s if report.reset_in_s is None else report.reset_in_s

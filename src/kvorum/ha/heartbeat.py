@@ -24,15 +24,15 @@ class Incarnation(NamedTuple):
     """The start number, which grows with each start of the daemon."""
 
 
-_NOTHING = (Incarnation(0, 0), 0)
+_NO_BEAT = (Incarnation(0, 0), 0)
 
 
 class Report(NamedTuple):
     """What one node (the reporter) knows about another node (the peer)."""
 
-    heard: float
+    silent_s: float
     """Seconds since the reporting node last received a heartbeat from the peer."""
-    confirmed: float
+    echo_age_s: float
     """Seconds since the reporter last echoed a new heartbeat of the peer."""
     record: int
     """The version of the peer's fencing record as known to the reporter, or 0 if there is none.
@@ -41,7 +41,7 @@ class Report(NamedTuple):
     """
     idle: float = 0.0
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
-    certain: float | None = None
+    reset_in_s: float | None = None
     """Seconds until the peer is certain to be reset by its watchdog, if the peer gets no further echoes.
 
     ``None`` if the reporter runs an earlier version of Kvorum.
@@ -52,7 +52,7 @@ class Beat(NamedTuple):
     """One heartbeat."""
 
     node: str
-    life: Incarnation
+    incarnation: Incarnation
     number: int
     echoes: Mapping[str, tuple[Incarnation, int]]
     reports: Mapping[str, Report]
@@ -74,50 +74,54 @@ class Echoes:
     The class reads no clock. The caller passes this node's monotonic time as ``now``.
     """
 
-    def __init__(self, others: Collection[str], records: Mapping[str, int], now: float, usual: float) -> None:
+    def __init__(
+        self, others: Collection[str], records: Mapping[str, int], now: float, default_wait: float
+    ) -> None:
         """Begin tracking the heartbeats of the nodes in ``others``.
 
         ``records`` maps nodes to the versions of their fencing records. The caller must read the records from
         the store before it sends the first heartbeat.
 
-        ``usual`` is the default time from a node's last echoed heartbeat to its reset (``Timing.fenced``). It
-        applies to nodes whose heartbeats don't announce this time.
+        ``default_wait`` is the default time from a node's last echoed heartbeat to its reset
+        (``Timing.fenced``). It applies to nodes whose heartbeats don't announce this time.
         """
-        self._usual = usual
-        self._reset_deadlines = dict.fromkeys(others, now + usual)
+        self._default_wait = default_wait
+        self._reset_deadlines = dict.fromkeys(others, now + default_wait)
         """For each node, the time by which it has certainly been reset, if it gets no further echoes."""
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
-        self._heard = dict.fromkeys(others, now)
+        self._received_at = dict.fromkeys(others, now)
         self._idle_since: dict[str, float] = {}
         self._echo_advanced_at = dict.fromkeys(others, now)
         self._records = dict(records)
-        self._shown = dict(records)
+        self._stored_records = dict(records)
 
     def receive_beat(self, beat: Beat, now: float) -> None:
         """Process another node's heartbeat. Duplicate and outdated heartbeats are ignored."""
-        if beat.node not in self._heard:
+        if beat.node not in self._received_at:
             return
-        if (beat.life, beat.number) <= self._latest.get(beat.node, _NOTHING):
+        if (beat.incarnation, beat.number) <= self._latest.get(beat.node, _NO_BEAT):
             return
-        self._latest[beat.node] = (beat.life, beat.number)
-        self._heard[beat.node] = now
+        self._latest[beat.node] = (beat.incarnation, beat.number)
+        self._received_at[beat.node] = now
         if not beat.idle:
             self._idle_since.pop(beat.node, None)
         elif beat.node not in self._idle_since:
             self._idle_since[beat.node] = now
         if beat.node not in self._records:
-            self.numbers[beat.node] = (beat.life, beat.number)
+            self.numbers[beat.node] = (beat.incarnation, beat.number)
             self._echo_advanced_at[beat.node] = now
             # Never shorten the wait: the sender's lease may stem from an earlier, longer timeout.
-            until = now + (beat.fenced or self._usual)
+            until = now + (beat.fenced or self._default_wait)
             self._reset_deadlines[beat.node] = max(self._reset_deadlines[beat.node], until)
 
     def set_nodes(self, others: Collection[str], now: float) -> None:
         """Set the nodes whose heartbeats this node confirms."""
-        self._heard = {node: self._heard.get(node, now) for node in others}
+        self._received_at = {node: self._received_at.get(node, now) for node in others}
         self._echo_advanced_at = {node: self._echo_advanced_at.get(node, now) for node in others}
-        self._reset_deadlines = {node: self._reset_deadlines.get(node, now + self._usual) for node in others}
+        self._reset_deadlines = {
+            node: self._reset_deadlines.get(node, now + self._default_wait) for node in others
+        }
         self.numbers = {node: self.numbers[node] for node in others if node in self.numbers}
 
     def apply_records(self, records: Mapping[str, int]) -> None:
@@ -126,7 +130,7 @@ class Echoes:
         A new record takes effect at once. A deleted record stays in effect until ``confirm_deletions`` is
         called for it.
         """
-        self._shown = dict(records)
+        self._stored_records = dict(records)
         self._records.update(records)
 
     @property
@@ -137,7 +141,7 @@ class Echoes:
         rule that out, the caller sends an empty transaction, waits for the acknowledgement, and then passes
         these records to ``confirm_deletions``.
         """
-        return {node: version for node, version in self._records.items() if node not in self._shown}
+        return {node: version for node, version in self._records.items() if node not in self._stored_records}
 
     def confirm_deletions(self, records: Mapping[str, int]) -> None:
         """Resume echoing the nodes in ``records``, because the deletion of their fencing records is final.
@@ -145,7 +149,7 @@ class Echoes:
         A node is skipped if it has a new fencing record by now.
         """
         for node, version in records.items():
-            if node not in self._shown and self._records.get(node) == version:
+            if node not in self._stored_records and self._records.get(node) == version:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
@@ -156,11 +160,11 @@ class Echoes:
         """Returns this node's report about each other node, by name, for the next heartbeat."""
         return {
             node: Report(
-                now - heard,
+                now - received_at,
                 now - self._echo_advanced_at[node],
                 self._records.get(node, 0),
                 now - self._idle_since.get(node, now),
                 self._reset_deadlines[node] - now,
             )
-            for node, heard in self._heard.items()
+            for node, received_at in self._received_at.items()
         }

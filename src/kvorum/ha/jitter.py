@@ -1,7 +1,7 @@
 """Measures how long a majority takes to echo this node's heartbeats, to decide if a short lease is safe.
 
     jitter.record_delay(clock(), lease.confirmed_beat_age(clock()) - interval)      # before each heartbeat
-    if why := jitter.obstacle():
+    if reason := jitter.obstacle():
         ...     # keep the default timeouts
 
 If the echoes arrive too late, a short lease would expire and the watchdog would reset a healthy node.
@@ -24,10 +24,7 @@ OUTAGE_S = 5.0
 
 
 class Jitter:
-    """Tracks how late heartbeats are echoed.
-
-    It keeps the longest delay of each minute for the last ``MINUTES`` minutes.
-    """
+    """Tracks how late heartbeats are echoed: the longest delay in each of the last ``MINUTES`` minutes."""
 
     def __init__(self) -> None:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)

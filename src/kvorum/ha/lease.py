@@ -1,6 +1,6 @@
 """Implements the lease that a node needs to run resources. The watchdog resets the node if the lease ends.
 
-    lease = Lease("n1", life, ballots, timing)
+    lease = Lease("n1", incarnation, ballots, timing)
     number = lease.send(clock())      # once a second, before the heartbeat is sent
     lease.receive_beat(beat)          # for each heartbeat received
     if lease.needs_device:            # too few nodes echo the heartbeats
@@ -12,9 +12,9 @@
             reset_the_node()
 
 The lease is renewed when nodes with a majority of the votes have confirmed ("echoed") a heartbeat. The lease
-then lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. The other nodes can
-be sure that the lease ends at most ``timing.lease`` seconds after their last echo, because an echo is always
-later than its heartbeat.
+then lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. The other nodes can be sure
+that the lease ends at most ``timing.lease`` seconds after their last echo, because an echo is always later
+than its heartbeat.
 
 A quorum device has a vote, but sends no echoes. If a node needs that vote, it sends an empty transaction to
 the store after the heartbeat. The acknowledgement proves that the node still had quorum, and counts as the
@@ -31,7 +31,7 @@ from kvorum.ha.ballots import Ballots
 from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.timing import Timing
 
-_KEPT = 16
+_MAX_SENT = 16
 """The number of sent heartbeats that are remembered. Older ones can't extend a lease any more."""
 
 
@@ -41,7 +41,7 @@ class Lease:
     def __init__(
         self,
         node: str,
-        life: Incarnation,
+        incarnation: Incarnation,
         ballots: Ballots,
         timing: Timing,
         *,
@@ -56,8 +56,8 @@ class Lease:
         self.until = until
         self.watchdog = watchdog or timing.watchdog
         """The longest allowed timeout of the watchdog while this lease runs, in seconds."""
-        self._node, self._life, self._ballots, self._timing = node, life, ballots, timing
-        self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_KEPT)
+        self._node, self._incarnation, self._ballots, self._timing = node, incarnation, ballots, timing
+        self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_MAX_SENT)
         """The recently sent heartbeats, each as (number, send time, lease end, watchdog timeout).
 
         The lease end applies only once a majority has confirmed the heartbeat.
@@ -84,8 +84,8 @@ class Lease:
 
         The lease is extended if a majority has now sent such an echo.
         """
-        life, number = beat.echoes.get(self._node, (None, 0))
-        if life == self._life and number > self._echoes.get(beat.node, 0):
+        incarnation, number = beat.echoes.get(self._node, (None, 0))
+        if incarnation == self._incarnation and number > self._echoes.get(beat.node, 0):
             self._echoes[beat.node] = number
             self._extend()
 

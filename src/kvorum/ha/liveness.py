@@ -1,6 +1,6 @@
 """Combines one node's heartbeats, lease and fencing decisions for its HA daemons.
 
-    liveness = Liveness("n1", life, ballots, timing, records, clock())
+    liveness = Liveness("n1", incarnation, ballots, timing, records, clock())
     liveness.apply_records(records)                 # whenever a fencing record changes in the store
     liveness.receive_beat(beat, clock())            # for each heartbeat that arrives
     send(liveness.beat(clock(), idle=not running))  # once a second
@@ -62,7 +62,7 @@ class Liveness:
     def __init__(
         self,
         node: str,
-        life: Incarnation,
+        incarnation: Incarnation,
         ballots: Sequence[Ballot],
         timing: Timing,
         records: Mapping[str, int],
@@ -81,22 +81,22 @@ class Liveness:
         ``until`` and its watchdog timeout as ``watchdog``.
         """
         self.ballots = Ballots(ballots)
-        self.lease = Lease(node, life, self.ballots, timing, until=until, watchdog=watchdog)
+        self.lease = Lease(node, incarnation, self.ballots, timing, until=until, watchdog=watchdog)
         self.judge = Judge(self.ballots, timing)
-        self._node, self._life, self._timing = node, life, timing
+        self._node, self._incarnation, self._timing = node, incarnation, timing
         self._echoes = Echoes(self._others(), records, now, timing.fenced)
         self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
-        self._last = now
+        self._last_beat_at = now
         self.ballots.mark_applied(node, self.ballots.newest.version)
 
     def _others(self) -> list[str]:
-        return [each for each in self.ballots.newest.votes if each != self._node]
+        return [node for node in self.ballots.newest.votes if node != self._node]
 
     def apply_ballot(self, ballot: Ballot, now: float) -> None:
         """Apply a change in the cluster's nodes or their votes.
 
-        The caller must write ``ballots.kept`` to disk before it sends the next heartbeat.
+        The caller must write ``ballots.active`` to disk before it sends the next heartbeat.
         """
         self.ballots.add(ballot)
         self.ballots.mark_applied(self._node, self.ballots.newest.version)
@@ -108,16 +108,16 @@ class Liveness:
         ``idle`` is whether no resource runs on this node. ``timing`` overrides the default timeouts.
         """
         timing = timing or self._timing
-        if now - self._last > 2 * self._timing.interval:
+        if now - self._last_beat_at > 2 * self._timing.interval:
             self._gaps += 1
-        self._last = now
-        held = self.lease.holds(now)
+        self._last_beat_at = now
+        had_lease = self.lease.holds(now)
         number = self.lease.send(now, timing)
-        self._note_new_lease(held, now)
+        self._note_new_lease(had_lease, now)
         echoes = self._echoes
         version = self.ballots.newest.version
-        told = dict(echoes.numbers), echoes.reports(now)
-        beat = Beat(self._node, self._life, number, *told, version, idle, timing.fenced)
+        echoes_and_reports = dict(echoes.numbers), echoes.reports(now)
+        beat = Beat(self._node, self._incarnation, number, *echoes_and_reports, version, idle, timing.fenced)
         self.judge.receive_beat(beat, now)
         return beat
 
@@ -125,17 +125,17 @@ class Liveness:
         """Receive another node's heartbeat."""
         self.ballots.mark_applied(beat.node, beat.ballot)
         self._echoes.receive_beat(beat, now)
-        held = self.lease.holds(now)
+        had_lease = self.lease.holds(now)
         self.lease.receive_beat(beat)
-        self._note_new_lease(held, now)
+        self._note_new_lease(had_lease, now)
         self.judge.receive_beat(beat, now)
 
-    def _note_new_lease(self, held: bool, now: float) -> None:
+    def _note_new_lease(self, had_lease: bool, now: float) -> None:
         """Count a gap (a period without a lease) if the node has just got a lease.
 
-        ``held`` is whether the node had a lease before.
+        ``had_lease`` is whether the node had a lease before.
         """
-        if not held and self.lease.holds(now):
+        if not had_lease and self.lease.holds(now):
             self._gaps += 1
 
     def apply_records(self, records: Mapping[str, int]) -> None:
@@ -149,12 +149,12 @@ class Liveness:
     @property
     def question(self) -> Question | None:
         """A ``Question`` if the LRM must send an empty transaction to the store now, or else ``None``."""
-        doubtful = self._echoes.unconfirmed_deletions
+        deletions = self._echoes.unconfirmed_deletions
         proven = self._proven_gaps == self._gaps and self._proven_version >= self._version
         beat = self.lease.number if self.lease.needs_device and self._echoes.confirms(self._node) else 0
-        if proven and not doubtful and not beat:
+        if proven and not deletions and not beat:
             return None
-        return Question(self._gaps, self._version, doubtful, beat)
+        return Question(self._gaps, self._version, deletions, beat)
 
     def answer(self, question: Question, version: int) -> None:
         """Record that the store has acknowledged the empty transaction that ``question`` asked for.

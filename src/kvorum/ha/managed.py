@@ -51,29 +51,33 @@ class ManagedGuests(HighAvailability):
         self._resources = Memo(_resources)
         self._states = GuestStates(store)
 
-    def work(self, wanted: HaRequest) -> Work | None:
+    def work(self, request: HaRequest) -> Work | None:
         """See ``HighAvailability``."""
-        store, sid = self._store, sid_of(wanted.vmid)
+        store, sid = self._store, sid_of(request.vmid)
         resource = self._resources.of(store.read(RESOURCES)).get(sid)
         if resource is None or not daemons_run(store):
             return None
         record = read_status(store)
         if not is_ha_managed(resource, record):
             return None
-        if wanted.action != "start":  # a start needs no check, because it is kept until HA is armed
-            verb = "shut down" if wanted.action == "shutdown" else wanted.action
-            require_armed(store, f"{verb} VM {wanted.vmid}")
-        if wanted.action == "start" and (status := record.resources.get(sid)) and status.state is State.ERROR:
+        if request.action != "start":  # a start needs no check, because it is kept until HA is armed
+            verb = "shut down" if request.action == "shutdown" else request.action
+            require_armed(store, f"{verb} VM {request.vmid}")
+        if (
+            request.action == "start"
+            and (status := record.resources.get(sid))
+            and status.state is State.ERROR
+        ):
             raise KvorumError(
                 f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "
                 f"(ha-manager set {sid} --state disabled) and start it again."
             )
 
         async def run(log: TaskLog) -> None:
-            log.line(f"Requesting HA {wanted.action} for VM {wanted.vmid}")
-            await self._submit_request(sid, wanted, log)
+            log.line(f"Requesting HA {request.action} for VM {request.vmid}")
+            await self._submit_request(sid, request, log)
 
-        return Work(f"ha{wanted.action}", str(wanted.vmid), run)
+        return Work(f"ha{request.action}", str(request.vmid), run)
 
     def status(self, vmid: int) -> dict[str, object]:
         """See ``HighAvailability``."""
@@ -103,14 +107,14 @@ class ManagedGuests(HighAvailability):
         while to arrive, so this method waits up to ``TTL_S`` seconds for the first report.
         """
         try:
-            known = read_status(self._store).resources
+            statuses = read_status(self._store).resources
         except KvorumError:
             return frozenset()
         resources = self._resources.of(self._store.read(RESOURCES))
-        found = frozenset(vmid for vmid in vmids if sid_of(vmid) in known and sid_of(vmid) in resources)
-        for _ in range(round(TTL_S / POLL_S) if found else 0):
+        managed = frozenset(vmid for vmid in vmids if sid_of(vmid) in statuses and sid_of(vmid) in resources)
+        for _ in range(round(TTL_S / POLL_S) if managed else 0):
             if daemons_run(self._store):
-                return found
+                return managed
             await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
         return frozenset()
 
@@ -127,9 +131,9 @@ class ManagedGuests(HighAvailability):
         if sid_of(vmid) in self._resources.of(self._store.read(RESOURCES)):
             await change(self._store, lambda files: forget(files, sid_of(vmid)), who=who)
 
-    async def _submit_request(self, sid: str, wanted: HaRequest, log: TaskLog) -> None:
-        store, who = self._store, wanted.who
-        match wanted.action:
+    async def _submit_request(self, sid: str, request: HaRequest, log: TaskLog) -> None:
+        store, who = self._store, request.who
+        match request.action:
             case "start":
 
                 def edit(files: Draft) -> None:
@@ -137,15 +141,15 @@ class ManagedGuests(HighAvailability):
 
                 await change(store, edit, who=who)
             case "migrate":
-                move = await ask_to_move(store, sid, Move(State.MIGRATE, wanted.target), who=who)
+                move = await ask_to_move(store, sid, Move(State.MIGRATE, request.target), who=who)
                 if move.blocking:
                     raise KvorumError(move.refusal)
-                for each in move.along:
-                    log.line(f"{each} moves to {wanted.target} too, because a rule keeps them together.")
+                for partner in move.along:
+                    log.line(f"{partner} moves to {request.target} too, because a rule keeps them together.")
             case "stop":
                 await queue_order(store, ResourceOrder(sid, Stop(0)), who=who)
             case "shutdown":
-                timeout = SHUTDOWN_S if wanted.timeout is None else wanted.timeout
+                timeout = SHUTDOWN_S if request.timeout is None else request.timeout
                 await queue_order(store, ResourceOrder(sid, Stop(timeout)), who=who)
 
 
@@ -158,21 +162,21 @@ class GuestStates:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._made = Memo(_states)
+        self._cache = Memo(_states)
 
     def all(self) -> Mapping[int, str]:
         """Returns the states of the VMs that HA manages, by their ids."""
-        return self._made.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
+        return self._cache.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
 
 
 def _states(files: tuple[File | None, File | None]) -> dict[int, str]:
     configured, record = files
     try:
-        known = status_file.parse_status(record.text if record is not None else "").resources
+        statuses = status_file.parse_status(record.text if record is not None else "").resources
     except ValueError:
-        known = {}  # the HA status API reports this error
+        statuses = {}  # the HA status API reports this error
     return {
-        vmid_of(sid): shown_state(resource, known.get(sid))
+        vmid_of(sid): shown_state(resource, statuses.get(sid))
         for sid, resource in _resources(configured).items()
         if sid.startswith("vm:")
     }

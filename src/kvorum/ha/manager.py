@@ -70,10 +70,10 @@ def _affected(round: Round, sids: Collection[str]) -> list[str]:
 
     These are the resources that have just changed, plus all that share an affinity rule with them.
     """
-    rules, found = round.facts.constraints, set(round.changed)
+    rules, affected = round.facts.constraints, set(round.changed)
     for sid in round.changed:
-        found |= rules.together.get(sid, set()) | rules.apart.get(sid, set())
-    return sorted(found.intersection(round.statuses if round.disarm is None else sids))
+        affected |= rules.together.get(sid, set()) | rules.apart.get(sid, set())
+    return sorted(affected.intersection(round.statuses if round.disarm is None else sids))
 
 
 def _update_nodes(round: Round) -> None:
@@ -87,8 +87,10 @@ def _update_nodes(round: Round) -> None:
             round.log_event("node_state", node=name, **{"from": str(before), "to": str(after)})
             if before is NodeState.FENCE:
                 _cancel_fencing(round, name)
-    used = {status.node for status in round.statuses.values()}
-    for name in [name for name, state in round.nodes.items() if state is NodeState.GONE and name not in used]:
+    occupied = {status.node for status in round.statuses.values()}
+    for name in [
+        name for name, state in round.nodes.items() if state is NodeState.GONE and name not in occupied
+    ]:
         del round.nodes[name]
 
 
@@ -131,8 +133,8 @@ def _sync_resources(round: Round) -> None:
         elif status is None:
             start = resource.request is Request.STARTED
             round.number += 1
-            first = State.REQUEST_START if start else State.REQUEST_STOP
-            round.statuses[sid] = Status(first, resource.node, f"{round.number:x}")
+            initial_state = State.REQUEST_START if start else State.REQUEST_STOP
+            round.statuses[sid] = Status(initial_state, resource.node, f"{round.number:x}")
             round.log_event("service_added", service=sid, node=resource.node)
 
 
@@ -144,13 +146,13 @@ def _drop(round: Round, sid: str, reason: str) -> None:
 def _handle_order(round: Round, order: Order) -> None:
     """Accept or refuse an order. An accepted order for a resource is carried out later, by a transition."""
     match order:
-        case ResourceOrder(sid, what):
+        case ResourceOrder(sid, action):
             if sid not in round.statuses:
                 _refuse(round, f"{sid} is not managed by HA.")
-            elif isinstance(what, Stop):
-                _handle_stop_order(round, sid, what)
+            elif isinstance(action, Stop):
+                _handle_stop_order(round, sid, action)
             else:
-                _handle_move_order(round, sid, what)
+                _handle_move_order(round, sid, action)
         case MaintenanceOrder(node, True):
             if round.disarm is not None:
                 _refuse(round, "HA is disarmed. Arm it first.")
@@ -219,10 +221,10 @@ def _handle_move_order(round: Round, sid: str, move: Move) -> None:
         _refuse(round, f"{sid} can't move to {target}: {blocker} is there, and a rule keeps them apart.")
         round.log_event("affinity_block", service=sid, target=target, blocker=blocker)
         return
-    for each in sorted({sid, *round.facts.constraints.together.get(sid, ())}):
-        if each in round.statuses and round.statuses[each].node != target:
-            round.amend(each, order=move)
-            round.log_event("crm_command", mode=str(move.state), service=each, target=target)
+    for member in sorted({sid, *round.facts.constraints.together.get(sid, ())}):
+        if member in round.statuses and round.statuses[member].node != target:
+            round.amend(member, order=move)
+            round.log_event("crm_command", mode=str(move.state), service=member, target=target)
 
 
 def _kept_apart(round: Round, sid: str) -> list[str]:
@@ -260,12 +262,12 @@ def _disarmed(round: Round) -> list[str]:
             round.change(sid, State.FREEZE)
         elif status.order is not None or status.seen:
             round.amend(sid, order=None, seen=False)  # no watchdog protects the guest any more
-    up = [
+    active_nodes = [
         node
         for name, node in round.facts.nodes.items()
         if node.member and round.nodes.get(name) in (NodeState.ONLINE, NodeState.MAINTENANCE)
     ]
-    if not round.disarm.complete and all(node.mode is Mode.DISARM for node in up):
+    if not round.disarm.complete and all(node.mode is Mode.DISARM for node in active_nodes):
         round.disarm = type(round.disarm)(round.disarm.freeze, complete=True)
         round.log_event("disarm_complete")
     return []

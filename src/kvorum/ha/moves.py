@@ -36,7 +36,7 @@ def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerS
     separates it from ``sid``.
     """
     statuses = record.resources
-    there = [
+    blocking = [
         other
         for other in sorted(rules.apart.get(sid, ()))
         if other in statuses
@@ -44,7 +44,7 @@ def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerS
         and target in (statuses[other].node, statuses[other].target)
     ]
     along = sorted(set(rules.together.get(sid, ())) & statuses.keys() - {sid})
-    return Affected(sid, target, tuple(there), tuple(along))
+    return Affected(sid, target, tuple(blocking), tuple(along))
 
 
 async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affected:
@@ -53,7 +53,7 @@ async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affect
     Raises the errors of ``Store.transact``.
     """
     rules = read(store).constraints(store.membership.nodes)
-    found = affected_by_move(sid, move.target, rules, read_status(store))
-    if not found.blocking:
+    affected = affected_by_move(sid, move.target, rules, read_status(store))
+    if not affected.blocking:
         await queue_order(store, ResourceOrder(sid, move), who=who)
-    return found
+    return affected

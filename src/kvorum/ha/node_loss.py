@@ -92,7 +92,7 @@ class Loss:
 
 
 def node_loss(
-    node: str, outlook: Outlook | None, running: Collection[int], now: Situation, *, quorate: bool
+    node: str, outlook: Outlook | None, running: Collection[int], situation: Situation, *, quorate: bool
 ) -> Loss:
     """Returns what would happen to a node's guests if the node were lost.
 
@@ -100,12 +100,16 @@ def node_loss(
     whose requested state is ``stopped`` or ``disabled``. ``quorate`` is whether the other nodes have a
     majority of the votes.
     """
-    on = {sid_of(vmid) for vmid in running}
-    resources = now.resources
-    own = {sid for sid in on if sid not in resources or resources[sid].request not in _KEPT_OFF}
-    own |= {sid for sid, each in resources.items() if each.node == node and each.request is Request.STARTED}
-    guests = tuple(_fate(sid, node, outlook, now, quorate) for sid in sorted(own, key=vmid_of))
-    shutdown, reboot = _POLICY_OUTCOMES[now.policy]
+    running_sids = {sid_of(vmid) for vmid in running}
+    resources = situation.resources
+    sids = {sid for sid in running_sids if sid not in resources or resources[sid].request not in _KEPT_OFF}
+    sids |= {
+        sid
+        for sid, resource in resources.items()
+        if resource.node == node and resource.request is Request.STARTED
+    }
+    guests = tuple(_fate(sid, node, outlook, situation, quorate) for sid in sorted(sids, key=vmid_of))
+    shutdown, reboot = _POLICY_OUTCOMES[situation.policy]
     if not quorate and shutdown is OnShutdown.RECOVER:
         shutdown = OnShutdown.WAIT
     if not quorate and reboot is OnShutdown.RECOVER:
@@ -113,14 +117,14 @@ def node_loss(
     return Loss(node, quorate, guests, shutdown, reboot)
 
 
-def _fate(sid: str, node: str, outlook: Outlook | None, now: Situation, quorate: bool) -> Consequence:
-    vmid, cause = vmid_of(sid), _why_off(sid, now, quorate)
+def _fate(sid: str, node: str, outlook: Outlook | None, situation: Situation, quorate: bool) -> Consequence:
+    vmid, cause = vmid_of(sid), _stay_off_cause(sid, situation, quorate)
     if cause:
         return Consequence(vmid, "", cause, _STAYS_OFF[cause].format(node=node))
     target = outlook.moves.get(sid, "") if outlook is not None else ""
-    lack = outlook.shortages.get(sid) if outlook is not None else None
-    if lack is not None:
-        return Consequence(vmid, target, lack.cause, lack.sentence)
+    shortage = outlook.shortages.get(sid) if outlook is not None else None
+    if shortage is not None:
+        return Consequence(vmid, target, shortage.cause, shortage.sentence)
     return (
         Consequence(vmid, target)
         if target
@@ -128,15 +132,15 @@ def _fate(sid: str, node: str, outlook: Outlook | None, now: Situation, quorate:
     )
 
 
-def _why_off(sid: str, now: Situation, quorate: bool) -> str:
-    resource, status = now.resources.get(sid), now.statuses.get(sid)
+def _stay_off_cause(sid: str, situation: Situation, quorate: bool) -> str:
+    resource, status = situation.resources.get(sid), situation.statuses.get(sid)
     if resource is None:
         return "unmanaged"
     if resource.request is Request.IGNORED:
         return "ignored"
-    if not now.daemons:
+    if not situation.daemons:
         return "daemons"
-    if now.disarmed:
+    if situation.disarmed:
         return "disarmed"
     if status is not None and status.state is State.ERROR:
         return "error"

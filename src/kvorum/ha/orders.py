@@ -19,7 +19,7 @@ class ResourceOrder:
     """An order to move or stop a resource."""
 
     sid: str
-    what: Move | Stop
+    action: Move | Stop
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,12 +58,12 @@ _FORMS = (
 def parse_order(line: str) -> Order:
     """Parse one line. Raises ``ValueError`` if it is invalid."""
     match line.split():
-        case ["migrate" | "relocate" as how, sid, node]:
-            return ResourceOrder(sid, Move(State(how), node))
+        case ["migrate" | "relocate" as state, sid, node]:
+            return ResourceOrder(sid, Move(State(state), node))
         case ["stop", sid, seconds] if seconds.isascii() and seconds.isdigit():
             return ResourceOrder(sid, Stop(int(seconds)))
-        case ["enable-node-maintenance" | "disable-node-maintenance" as what, node]:
-            return MaintenanceOrder(node, what.startswith("enable"))
+        case ["enable-node-maintenance" | "disable-node-maintenance" as command, node]:
+            return MaintenanceOrder(node, command.startswith("enable"))
         case ["disarm-ha", "freeze" | "ignore" as mode]:
             return ArmOrder(Disarm(freeze=mode == "freeze"))
         case ["arm-ha"]:

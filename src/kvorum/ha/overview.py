@@ -44,7 +44,7 @@ class Facts:
     scheduler: str = "basic"
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
-    lacks: Mapping[str, Shortage] = field(default_factory=dict)
+    shortages: Mapping[str, Shortage] = field(default_factory=dict)
     """The resources that no other node could take if their node failed. Maps each id to the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that were restarted from a replica and have not been fully replicated again since."""
@@ -64,7 +64,7 @@ def overview(facts: Facts) -> list[Row]:
         rows += [_master(facts), _fencing(facts)]
     if facts.master or facts.resources or facts.crms or facts.lrms:
         rows += [_lrm(node, facts) for node in sorted(facts.nodes)]
-    sids = sorted(facts.resources.keys() | facts.record.resources.keys(), key=_order)
+    sids = sorted(facts.resources.keys() | facts.record.resources.keys(), key=_sort_key)
     return rows + [_service(sid, facts) for sid in sids]
 
 
@@ -113,13 +113,15 @@ def _lrm(node: str, facts: Facts) -> Row:
 
 def _without_lrm(node: str, facts: Facts) -> str:
     """Returns the warning that an online node has no running LRM, including the command to start the LRM."""
-    waiting = [sid for sid, each in facts.resources.items() if each.node == node and _is_managed(each)]
-    what = (
-        f"{', '.join(sorted(waiting, key=_order))} waits there"
+    waiting = [
+        sid for sid, resource in facts.resources.items() if resource.node == node and _is_managed(resource)
+    ]
+    consequence = (
+        f"{', '.join(sorted(waiting, key=_sort_key))} waits there"
         if waiting
         else "no guest under HA starts there"
     )
-    return f"HA does not run on {node}, so {what}. Run on {node}: {ENABLE}"
+    return f"HA does not run on {node}, so {consequence}. Run on {node}: {ENABLE}"
 
 
 def _is_managed(resource: Resource) -> bool:
@@ -147,8 +149,8 @@ def _service(sid: str, facts: Facts) -> Row:
         row["failback"] = resource.failback
     if comment := facts.comments.get(sid):
         row["comment"] = comment
-    if (lack := facts.lacks.get(sid)) and "kvorum-waits" not in row:
-        row["kvorum-trouble"], row["kvorum-lacks"] = lack.sentence, str(lack.cause)
+    if (shortage := facts.shortages.get(sid)) and "kvorum-waits" not in row:
+        row["kvorum-trouble"], row["kvorum-lacks"] = shortage.sentence, str(shortage.cause)
     if record := facts.failovers.get(sid):
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
     return row
@@ -158,8 +160,8 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     """Add to ``row`` what the resource is waiting for and, if known, how many seconds are left."""
     now, manager = time.time(), facts.crms.get(facts.master, CrmReport(0))
     if wait := manager.waiting.get(sid):
-        left = {} if wait.until is None else {"left": max(0, int(wait.until - now))}
-        row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **left}
+        countdown = {} if wait.until is None else {"left": max(0, int(wait.until - now))}
+        row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **countdown}
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)
@@ -189,6 +191,6 @@ def shown_state(resource: Resource | None, status: Status | None) -> str:
     return str(status.state)
 
 
-def _order(sid: str) -> tuple[str, int, str]:
+def _sort_key(sid: str) -> tuple[str, int, str]:
     type, _, id = sid.partition(":")
     return type, int(id) if id.isdigit() else 0, id

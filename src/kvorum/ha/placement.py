@@ -25,14 +25,14 @@ from kvorum.ha.rules import Constraints
 MEMORY_WEIGHT = 4
 """The weight of memory relative to CPUs in a node's load. Guests can share CPUs, but not memory."""
 
-_NOWHERE = frozenset({State.STOPPED, State.REQUEST_START})
+_UNPLACED_STATES = frozenset({State.STOPPED, State.REQUEST_START})
 _NO_NODES: frozenset[str] = frozenset()
 
 
 class Prefer(Enum):
     """What ``Board.choose`` prefers among the nodes that the rules allow."""
 
-    PRESENT = auto()
+    CURRENT = auto()
     """The resource's current node."""
     BEST = auto()
     """The node with the lowest load."""
@@ -67,14 +67,14 @@ class Scheduler:
 
         def number(key: str, default: float) -> float:
             try:
-                found = float(str(options.get(f"ha-auto-rebalance-{key}", default)))
+                value = float(str(options.get(f"ha-auto-rebalance-{key}", default)))
             except ValueError:
                 return default
-            return found if 0 <= found < math.inf else default
+            return value if 0 <= value < math.inf else default
 
-        def part(key: str, default: float) -> float:
-            found = number(key, default)
-            return found / 100 if found >= 2 else found
+        def fraction(key: str, default: float) -> float:
+            value = number(key, default)
+            return value / 100 if value >= 2 else value
 
         def flag(key: str) -> bool:
             try:
@@ -82,15 +82,15 @@ class Scheduler:
             except ValueError:
                 return False
 
-        mode, usual = options.get("ha", "basic"), cls()
+        mode, defaults = options.get("ha", "basic"), cls()
         return cls(
             by_load=mode in ("static", "dynamic"),
             measured=mode == "dynamic",
             rebalance_on_start=flag("ha-rebalance-on-start"),
             auto_rebalance=flag("ha-auto-rebalance"),
-            threshold=part("threshold", usual.threshold),
-            hold=int(number("hold-duration", usual.hold)),
-            margin=part("margin", usual.margin),
+            threshold=fraction("threshold", defaults.threshold),
+            hold=int(number("hold-duration", defaults.hold)),
+            margin=fraction("margin", defaults.margin),
         )
 
 
@@ -116,19 +116,19 @@ class Board:
         self._memory = {name: node.others.memory for name, node in self.nodes.items()}
         self._limits = {name: node.capacity.memory or math.inf for name, node in self.nodes.items()}
         self._per_unit = {name: _per_unit(node.capacity) for name, node in self.nodes.items()}
-        self._places: dict[str, tuple[str, ...]] = {}
+        self._locations: dict[str, tuple[str, ...]] = {}
         self._needs: dict[str, Usage] = {}
 
     def without(self, node: str) -> Board:
         """Returns a copy of the board without ``node``, as if that node had failed."""
-        other = copy.copy(self)
-        other.nodes = {name: each for name, each in self.nodes.items() if name != node}
-        other._everywhere, other._ranks = (frozenset(other.nodes),), {}
+        board = copy.copy(self)
+        board.nodes = {name: other for name, other in self.nodes.items() if name != node}
+        board._everywhere, board._ranks = (frozenset(board.nodes),), {}
         for name in ("_counts", "_cpus", "_memory"):
-            kept = {each: value for each, value in getattr(self, name).items() if each != node}
-            setattr(other, name, kept)
-        other._places, other._needs = dict(self._places), dict(self._needs)
-        return other
+            remaining = {key: value for key, value in getattr(self, name).items() if key != node}
+            setattr(board, name, remaining)
+        board._locations, board._needs = dict(self._locations), dict(self._needs)
+        return board
 
     def place(self, sid: str, status: Status | None) -> None:
         """Record where a resource is, and update the usage of the affected nodes.
@@ -136,17 +136,17 @@ class Board:
         A migrating resource counts on both its source and its target. A stopped resource, or one whose
         ``status`` is ``None``, counts on no node.
         """
-        places, need = _places(status), self.need(sid, running=status is not None and status.running)
-        before, old = self._places.get(sid, ()), self._needs.get(sid, need)
-        if places == before and need == old:
+        locations, need = _locations(status), self.need(sid, running=status is not None and status.running)
+        before, old = self._locations.get(sid, ()), self._needs.get(sid, need)
+        if locations == before and need == old:
             return
-        for nodes, sign, usage in ((before, -1, old), (places, 1, need)):
+        for nodes, sign, usage in ((before, -1, old), (locations, 1, need)):
             for node in nodes:
                 if node in self._counts:
                     self._counts[node] += sign
                     self._cpus[node] += sign * usage.cpus
                     self._memory[node] += sign * usage.memory
-        self._places[sid], self._needs[sid] = places, need
+        self._locations[sid], self._needs[sid] = locations, need
 
     def need(self, sid: str, *, running: bool) -> Usage:
         """Returns the CPUs and memory to count for a resource.
@@ -177,14 +177,14 @@ class Board:
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
             return None
-        return frozenset({*resource.copies, resource.node, *self._places.get(sid, ())})
+        return frozenset({*resource.copies, resource.node, *self._locations.get(sid, ())})
 
     def fits(self, sid: str, node: str) -> bool:
         """Returns whether ``node`` has enough memory for the resource and its keep-together partners."""
         needed = self._memory[node]
-        for each in self._rules.together.get(sid) or (sid,):
-            if each in self._resources and node not in self._places.get(each, ()):
-                needed += self._resources[each].size.memory
+        for member in self._rules.together.get(sid) or (sid,):
+            if member in self._resources and node not in self._locations.get(member, ()):
+                needed += self._resources[member].size.memory
         return needed <= self._limits[node]
 
     def ranks(self, sid: str) -> tuple[frozenset[str], ...]:
@@ -192,10 +192,10 @@ class Board:
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
         """
-        ranks, having = self._ranks_of_rule(sid), self.with_disks(sid)
-        if having is None:
+        ranks, disk_nodes = self._ranks_of_rule(sid), self.with_disks(sid)
+        if disk_nodes is None:
             return ranks
-        return tuple(found for rank in ranks if (found := rank & having))
+        return tuple(usable for rank in ranks if (usable := rank & disk_nodes))
 
     def _ranks_of_rule(self, sid: str) -> tuple[frozenset[str], ...]:
         rule = self._rules.nodes.get(sid)
@@ -216,12 +216,12 @@ class Board:
 
         Partners are resources that a rule keeps together. A moving partner counts on its target.
         """
-        found = Counter[str]()
+        counts = Counter[str]()
         for other in self._rules.together.get(sid, _NO_NODES):
-            places = self._places.get(other, ())
-            if other != sid and places and places[-1] in self.nodes:
-                found[places[-1]] += 1
-        return found
+            locations = self._locations.get(other, ())
+            if other != sid and locations and locations[-1] in self.nodes:
+                counts[locations[-1]] += 1
+        return counts
 
     def _partner_stays(self, sid: str, node: str) -> bool:
         """Returns whether a partner of ``sid`` stays on ``node`` because the partner's failback is disabled.
@@ -229,15 +229,15 @@ class Board:
         Partners are resources that a rule keeps together.
         """
         partners = self._rules.together.get(sid, _NO_NODES) & self._resources.keys() - {sid}
-        staying = [each for each in partners if not self._resources[each].failback]
-        return any(self._places.get(each, ("",))[-1:] == (node,) for each in staying)
+        staying = [partner for partner in partners if not self._resources[partner].failback]
+        return any(self._locations.get(partner, ("",))[-1:] == (node,) for partner in staying)
 
     def forbidden_nodes(self, sid: str) -> frozenset[str]:
         """Returns the nodes that ``sid`` must avoid, because a rule keeps it apart from a resource there."""
         others = self._rules.apart.get(sid)
         if not others:
             return _NO_NODES
-        return frozenset(node for other in others for node in self._places.get(other, ()))
+        return frozenset(node for other in others for node in self._locations.get(other, ()))
 
     def _conflicts_are_leaving(self, sid: str, node: str) -> bool:
         """Returns whether all resources that block ``sid`` on ``node`` are moving away or being stopped.
@@ -245,8 +245,8 @@ class Board:
         A resource blocks ``sid`` if a rule keeps the two apart.
         """
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
-        staying = [each for each in others if self._resources[each].request is Request.STARTED]
-        return all(self._places.get(each, ("",))[-1:] != (node,) for each in staying)
+        staying = [other for other in others if self._resources[other].request is Request.STARTED]
+        return all(self._locations.get(other, ("",))[-1:] != (node,) for other in staying)
 
     def recover(self, sid: str, status: Status) -> str | None:
         """Returns the new node for a resource whose node is lost, or ``None`` if no node may run it.
@@ -259,8 +259,8 @@ class Board:
             return self.choose(sid, status, Prefer.BEST)
         copies = {resource.node: math.inf, **resource.copies}
         for newest in sorted(set(copies.values()), reverse=True):
-            having = frozenset(node for node, at in copies.items() if at == newest)
-            if (node := self.choose(sid, status, Prefer.BEST, among=having)) is not None:
+            disk_nodes = frozenset(node for node, at in copies.items() if at == newest)
+            if (node := self.choose(sid, status, Prefer.BEST, among=disk_nodes)) is not None:
                 return node
         return None
 
@@ -271,61 +271,71 @@ class Board:
 
         If ``among`` is given, only the nodes in it are considered.
         """
-        ranks, present, rules = self.ranks(sid), status.node, self._rules
+        ranks, current, rules = self.ranks(sid), status.node, self._rules
         if among is not None:
-            ranks = tuple(found for rank in ranks if (found := rank & among))
-        stays = prefer is Prefer.PRESENT
-        free_to_stay = stays and ranks and present in ranks[0] and not status.maintenance_node
+            ranks = tuple(usable for rank in ranks if (usable := rank & among))
+        prefers_current = prefer is Prefer.CURRENT
+        free_to_stay = prefers_current and ranks and current in ranks[0] and not status.maintenance_node
         if free_to_stay and sid not in rules.together and sid not in rules.apart:
-            return present
-        together, taboo = self.partners(sid), self.forbidden_nodes(sid)
-        allowed = any(present in rank for rank in ranks) and (present in together or present not in taboo)
-        if stays and allowed and (not self._resources[sid].failback or self._partner_stays(sid, present)):
-            return present
-        if free_to_stay and present not in taboo and together.keys() <= {present}:
-            return present
-        may_stay = stays and together.keys() <= {present} and any(present in rank for rank in ranks)
-        if may_stay and ranks[0] <= taboo and self._conflicts_are_leaving(sid, present):
-            return present
-        free = self._with_free_memory(sid, ranks, present if stays else "", together, taboo)
-        fits = bool(free)
+            return current
+        together, forbidden = self.partners(sid), self.forbidden_nodes(sid)
+        allowed = any(current in rank for rank in ranks) and (current in together or current not in forbidden)
+        if (
+            prefers_current
+            and allowed
+            and (not self._resources[sid].failback or self._partner_stays(sid, current))
+        ):
+            return current
+        if free_to_stay and current not in forbidden and together.keys() <= {current}:
+            return current
+        may_stay = prefers_current and together.keys() <= {current} and any(current in rank for rank in ranks)
+        if may_stay and ranks[0] <= forbidden and self._conflicts_are_leaving(sid, current):
+            return current
+        candidates = self._with_free_memory(
+            sid, ranks, current if prefers_current else "", together, forbidden
+        )
+        fits = bool(candidates)
         if not fits:
-            free = next((set(rank - taboo) for rank in ranks if not rank <= taboo), free)
+            candidates = next((set(rank - forbidden) for rank in ranks if not rank <= forbidden), candidates)
         if prefer is Prefer.NEXT:
-            free -= set(status.failed_nodes)
-        if shared := free & together.keys():
-            free = {min(shared, key=lambda node: (-together[node], node))}
-        if status.maintenance_node in free:
+            candidates -= set(status.failed_nodes)
+        if shared := candidates & together.keys():
+            candidates = {min(shared, key=lambda node: (-together[node], node))}
+        if status.maintenance_node in candidates:
             return status.maintenance_node
-        if stays and present in free:
-            return present
+        if prefers_current and current in candidates:
+            return current
         score = self._score(sid) if fits else self._overcommitted_bytes
-        return min(free, key=lambda node: (score(node), node), default=None)
+        return min(candidates, key=lambda node: (score(node), node), default=None)
 
     def _with_free_memory(
         self,
         sid: str,
         ranks: tuple[frozenset[str], ...],
-        present: str,
+        current: str,
         together: Counter[str],
-        taboo: frozenset[str],
+        forbidden: frozenset[str],
     ) -> set[str]:
         """Returns the highest-priority nodes that have enough free memory for the resource.
 
-        The memory check is skipped for the resource's current node (``present``), and for the nodes that run
+        The memory check is skipped for the resource's current node (``current``), and for the nodes that run
         its keep-together partners (``together``).
         """
-        alone = sid not in self._rules.together and self.nodes.keys().isdisjoint(self._places.get(sid, ()))
-        size = self._resources[sid].size.memory if alone and sid in self._resources else 0.0
+        is_independent = sid not in self._rules.together and self.nodes.keys().isdisjoint(
+            self._locations.get(sid, ())
+        )
+        size = self._resources[sid].size.memory if is_independent and sid in self._resources else 0.0
         used, limits = self._memory, self._limits
         for rank in ranks:
-            allowed = rank - taboo if taboo else rank
-            if alone:
-                free = {node for node in allowed if used[node] + size <= limits[node] or node == present}
+            allowed = rank - forbidden if forbidden else rank
+            if is_independent:
+                candidates = {
+                    node for node in allowed if used[node] + size <= limits[node] or node == current
+                }
             else:
-                free = {n for n in allowed if n == present or n in together or self.fits(sid, n)}
-            if free:
-                return free
+                candidates = {n for n in allowed if n == current or n in together or self.fits(sid, n)}
+            if candidates:
+                return candidates
         return set()
 
     def _overcommitted_bytes(self, node: str) -> float:
@@ -346,8 +356,8 @@ class Board:
         return score
 
 
-def _places(status: Status | None) -> tuple[str, ...]:
-    if status is None or status.state in _NOWHERE:
+def _locations(status: Status | None) -> tuple[str, ...]:
+    if status is None or status.state in _UNPLACED_STATES:
         return ()
     if status.state is State.REQUEST_START_BALANCE:
         return (status.target,)
@@ -362,8 +372,8 @@ def weighted_load(load: Usage, capacity: Usage) -> float:
 
 def _per_unit(capacity: Usage) -> tuple[float, float]:
     """Returns two weights for a node's load: the load per used CPU, and the load per used byte of memory."""
-    whole = 1 + MEMORY_WEIGHT
+    total_weight = 1 + MEMORY_WEIGHT
     return (
-        1 / capacity.cpus / whole if capacity.cpus else 0.0,
-        MEMORY_WEIGHT / capacity.memory / whole if capacity.memory else 0.0,
+        1 / capacity.cpus / total_weight if capacity.cpus else 0.0,
+        MEMORY_WEIGHT / capacity.memory / total_weight if capacity.memory else 0.0,
     )

@@ -1,9 +1,9 @@
 """Decides which lost nodes the fence agents have to switch off, and which are certainly off.
 
-    for node, version in power.due(shown.records, lost).items():
+    for node, version in power.due(stored.records, lost).items():
         ...                                   # an empty transaction that expects the fencing record
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
-    observe_node(node, shown, ..., powered_off=power.off.get(node, 0))
+    observe_node(node, stored, ..., powered_off=power.off.get(node, 0))
 
 Before it runs a fence agent, the caller sends an empty transaction to confirm that the node's fencing record
 exists. Only the quorate partition can complete a transaction, so two nodes never switch each other off.
@@ -27,7 +27,7 @@ class Power:
     def __init__(self) -> None:
         self.off: dict[str, int] = {}
         """The nodes that an agent has switched off, with the version of their fencing record at that time."""
-        self._under_way: dict[str, int] = {}
+        self._in_progress: dict[str, int] = {}
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
         """Returns the nodes to switch off now, each with the version of its fencing record.
@@ -35,25 +35,25 @@ class Power:
         ``lost`` contains the nodes that are being fenced. Once a node has been returned, later calls skip it
         until the caller reports the outcome with ``ended``.
         """
-        present = {node: record.version for node, record in records.items()}
-        self.off = {node: version for node, version in self.off.items() if present.get(node) == version}
-        found = {
-            node: present[node]
+        versions = {node: record.version for node, record in records.items()}
+        self.off = {node: version for node, version in self.off.items() if versions.get(node) == version}
+        nodes = {
+            node: versions[node]
             for node in sorted(lost)
-            if node in present and node not in self._under_way and node not in self.off
+            if node in versions and node not in self._in_progress and node not in self.off
         }
-        self._under_way |= found
-        return found
+        self._in_progress |= nodes
+        return nodes
 
     def ended(self, node: str, version: int, *, switched_off: bool) -> None:
         """Record whether the fence agents switched ``node`` off. If not, ``due`` returns the node again."""
-        self._under_way.pop(node, None)
+        self._in_progress.pop(node, None)
         if switched_off:
             self.off[node] = version
 
     def to_switch_on(self, lost: Collection[str]) -> list[str]:
         """Returns the switched-off nodes whose guests have been taken over. Each is returned only once."""
-        found = [node for node in self.off if node not in lost]
-        for node in found:
+        nodes = [node for node in self.off if node not in lost]
+        for node in nodes:
             del self.off[node]
-        return found
+        return nodes

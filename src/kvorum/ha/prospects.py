@@ -48,11 +48,11 @@ class Prospects:
         Raises the errors of ``read_status``.
         """
         nodes = self._nodes()
-        seen = _CacheKey(self._store.version, nodes, self._guests.replicas.coverage())
-        if self._cache is None or self._cache[0] != seen:
+        key = _CacheKey(self._store.version, nodes, self._guests.replicas.coverage())
+        if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
             facts = Facts(nodes, self._guests.resources(), constraints, self._guests.scheduler())
-            self._cache = seen, outlooks(read_status(self._store), facts)
+            self._cache = key, outlooks(read_status(self._store), facts)
         return self._cache[1]
 
     def failover_shortages(self) -> dict[str, Shortage]:
@@ -64,10 +64,11 @@ class Prospects:
             return {}
         return {
             sid: Shortage(
-                lack.cause, f"If {each.node} fails, {sid} {_OUTCOME_TEXTS[lack.cause]}. {lack.sentence}"
+                shortage.cause,
+                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[shortage.cause]}. {shortage.sentence}",
             )
-            for each in self.outlooks()
-            for sid, lack in each.shortages.items()
+            for outlook in self.outlooks()
+            for sid, shortage in outlook.shortages.items()
         }
 
     def situation(self) -> Situation:
@@ -80,14 +81,17 @@ class Prospects:
 
     def running(self) -> dict[str, list[int]]:
         """Returns a mapping from each node to the ids of its running VMs."""
-        told = read_records(self._store)
-        return {node: [one.vmid for one in some if one.status == "running"] for node, some in told.items()}
+        by_node = read_records(self._store)
+        return {
+            node: [record.vmid for record in records if record.status == "running"]
+            for node, records in by_node.items()
+        }
 
     def _nodes(self) -> dict[str, Node]:
         """Returns the nodes as the manager would see them. A node without an LRM counts as offline."""
-        said, nodes = reports.lrm_reports(self._store), {}
+        lrm_reports, nodes = reports.lrm_reports(self._store), {}
         for member in self._store.membership.members:
-            node, report = Node(member.name, member=False), said.get(member.name)
+            node, report = Node(member.name, member=False), lrm_reports.get(member.name)
             if report is not None:
                 node = replace(
                     node,

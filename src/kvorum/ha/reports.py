@@ -108,10 +108,10 @@ def require_daemons(store: Store) -> None:
 
 
 def _reports(store: Store, key: str, kind: type[_Report]) -> dict[str, _Report]:
-    found = {}
+    reports = {}
     for node, data in store.published(key).items():
         try:
-            found[node] = msgspec.json.decode(data, type=kind)
+            reports[node] = msgspec.json.decode(data, type=kind)
         except msgspec.MsgspecError:
             continue  # a later version may publish values that this one does not know
-    return found
+    return reports

@@ -149,31 +149,31 @@ class Round:
 
     def lost(self, node: str) -> bool:
         """Returns whether a node has been silent for so long that its guests must be recovered."""
-        found = self.facts.nodes.get(node)
-        return found is None or found.silent
+        observed = self.facts.nodes.get(node)
+        return observed is None or observed.silent
 
     def fenced(self, node: str) -> bool:
         """Returns whether all guests that HA protected on the node have certainly stopped."""
-        found = self.facts.nodes.get(node)
-        return found is None or found.fenced or found.off or node in self.confirmed_off
+        observed = self.facts.nodes.get(node)
+        return observed is None or observed.fenced or observed.off or node in self.confirmed_off
 
     def off(self, node: str) -> bool:
         """Returns whether all guests on the node have certainly stopped, including unprotected ones."""
-        found = self.facts.nodes.get(node)
-        return found is None or found.off or node in self.confirmed_off
+        observed = self.facts.nodes.get(node)
+        return observed is None or observed.off or node in self.confirmed_off
 
     def is_rejoining(self, node: str) -> bool:
         """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""
-        found = self.facts.nodes.get(node)
-        if found is None or not found.member:
+        observed = self.facts.nodes.get(node)
+        if observed is None or not observed.member:
             return False
-        shuts_down = found.mode is Mode.MAINTENANCE and node not in self.maintenance
+        shuts_down = observed.mode is Mode.MAINTENANCE and node not in self.maintenance
         return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
     def up_in_maintenance(self, node: str) -> bool:
         """Returns whether a node is up, and was put into maintenance by an administrator."""
-        found = self.facts.nodes.get(node)
-        member = found is not None and found.member
+        observed = self.facts.nodes.get(node)
+        member = observed is not None and observed.member
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
@@ -215,16 +215,18 @@ class Round:
         self.put(sid, new)
         if state is not old.state:
             facts = {"node": node or old.node if target or node else "", "target": target, "timeout": timeout}
-            told = {key: value for key, value in facts.items() if value not in ("", None)}
-            self.log_event("service_state", service=sid, **{"from": str(old.state), "to": str(state)}, **told)
+            details = {key: value for key, value in facts.items() if value not in ("", None)}
+            self.log_event(
+                "service_state", service=sid, **{"from": str(old.state), "to": str(state)}, **details
+            )
 
-    def wait(self, sid: str, cause: Cause, sentence: str, until: float | None = None) -> None:
+    def wait(self, sid: str, cause: Cause, reason: str, until: float | None = None) -> None:
         """Record what a resource is waiting for."""
-        self.waiting[sid] = Wait(cause, sentence, None if until is None else math.ceil(until))
+        self.waiting[sid] = Wait(cause, reason, None if until is None else math.ceil(until))
 
-    def wait_until(self, moment: float) -> None:
+    def wait_until(self, at: float) -> None:
         """Request another round at this time."""
-        self.again_at = moment if self.again_at is None else min(self.again_at, moment)
+        self.again_at = at if self.again_at is None else min(self.again_at, at)
 
     def amend(self, sid: str, **values: object) -> Status:
         """Change fields of a resource's status without giving its LRM a new order. Return the new status."""

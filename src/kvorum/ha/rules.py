@@ -97,13 +97,13 @@ def obey_group(resource: Resource, groups: Mapping[str, Group]) -> Resource:
 def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraints:
     """Returns the combined constraints of the rules. ``nodes`` lists all nodes of the cluster."""
     conflicts = _conflicts(rules, nodes)
-    left = [rule for rule in rules if rule.id not in conflicts]
-    pairs = [rule for rule in left if isinstance(rule, ResourceAffinity)]
-    together = _joined(rule.resources for rule in pairs if rule.together)
+    valid = [rule for rule in rules if rule.id not in conflicts]
+    pairs = [rule for rule in valid if isinstance(rule, ResourceAffinity)]
+    together = _merge_overlapping(rule.resources for rule in pairs if rule.together)
     set_of = {sid: members for members in together for sid in members}
     apart = defaultdict[str, set[str]](set)
     by_resource: dict[str, NodeAffinity] = {}
-    for rule in left:
+    for rule in valid:
         if isinstance(rule, NodeAffinity):
             for sid in rule.resources:
                 for member in set_of.get(sid, (sid,)):
@@ -121,55 +121,58 @@ def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraint
     )
 
 
-def _joined(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
+def _merge_overlapping(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
     """Merge overlapping sets until all remaining sets are disjoint."""
     set_of: dict[str, set[str]] = {}
     for members in sets:
-        touched = {id(found): found for sid in members if (found := set_of.get(sid)) is not None}
-        whole = max(touched.values(), key=len, default=set[str]())  # merging into the largest is cheapest
+        touched = {id(existing): existing for sid in members if (existing := set_of.get(sid)) is not None}
+        merged = max(touched.values(), key=len, default=set[str]())  # merging into the largest is cheapest
         for part in (members, *touched.values()):
-            if part is not whole:
-                whole |= part
-                set_of.update(dict.fromkeys(part, whole))
-    different = {id(members): members for members in set_of.values()}
-    return [frozenset(members) for members in different.values()]
+            if part is not merged:
+                merged |= part
+                set_of.update(dict.fromkeys(part, merged))
+    distinct = {id(members): members for members in set_of.values()}
+    return [frozenset(members) for members in distinct.values()]
 
 
 def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str]:
     """Returns the contradictory rules, each with the reason."""
-    found: dict[str, str] = {}
+    reasons: dict[str, str] = {}
     node_rules = [rule for rule in rules if isinstance(rule, NodeAffinity)]
     together = [rule for rule in rules if isinstance(rule, ResourceAffinity) and rule.together]
     apart = [rule for rule in rules if isinstance(rule, ResourceAffinity) and not rule.together]
 
     def conflict(rule: Rule, reason: str) -> None:
-        found.setdefault(rule.id, reason)
+        reasons.setdefault(rule.id, reason)
 
     rules_of = defaultdict[str, list[NodeAffinity]](list)
     for rule in node_rules:
         for sid in rule.resources:
             rules_of[sid].append(rule)
-    for sid, several in rules_of.items():
-        if len(several) > 1:
-            names = _names(rule.id for rule in several)
-            for rule in several:
+    for sid, sid_rules in rules_of.items():
+        if len(sid_rules) > 1:
+            names = _names(rule.id for rule in sid_rules)
+            for rule in sid_rules:
                 conflict(rule, f"{sid} has more than one node rule ({names}). Keep one of them.")
-    for each in (*together, *apart):
-        if len(each.resources) < 2:
-            conflict(each, "It needs at least two resources.")
-    for each in apart:
-        if len(each.resources) > len(nodes):
-            many, few = len(each.resources), len(nodes)
-            conflict(each, f"It keeps {many} resources apart, but the cluster only has {few} nodes.")
+    for affinity in (*together, *apart):
+        if len(affinity.resources) < 2:
+            conflict(affinity, "It needs at least two resources.")
+    for affinity in apart:
+        if len(affinity.resources) > len(nodes):
+            resource_count, node_count = len(affinity.resources), len(nodes)
+            conflict(
+                affinity,
+                f"It keeps {resource_count} resources apart, but the cluster only has {node_count} nodes.",
+            )
     partners = _partners(together)
     _together_and_apart(partners, apart, conflict)
-    _nodes_of_partners(partners, apart, {sid: several[0] for sid, several in rules_of.items()}, conflict)
-    return found
+    _nodes_of_partners(partners, apart, {sid: sid_rules[0] for sid, sid_rules in rules_of.items()}, conflict)
+    return reasons
 
 
 def _partners(together: Collection[ResourceAffinity]) -> list[tuple[frozenset[str], list[ResourceAffinity]]]:
     """Returns each set of resources that must share a node, paired with the rules that define the set."""
-    joined = _joined(rule.resources for rule in together)
+    joined = _merge_overlapping(rule.resources for rule in together)
     number_of = {sid: number for number, members in enumerate(joined) for sid in members}
     rules = defaultdict[int, list[ResourceAffinity]](list)
     for rule in together:
@@ -185,17 +188,17 @@ def _together_and_apart(
 ) -> None:
     """Report a conflict where one rule keeps two resources together and another keeps them apart."""
     number_of = {sid: number for number, (members, _) in enumerate(partners) for sid in members}
-    against = defaultdict[int, list[ResourceAffinity]](list)
+    opposing = defaultdict[int, list[ResourceAffinity]](list)
     for rule in apart:
         shared = Counter(number_of[sid] for sid in rule.resources if sid in number_of)
         for number, count in shared.items():
             if count > 1:
-                against[number].append(rule)
+                opposing[number].append(rule)
     for number, (members, rules) in enumerate(partners):
-        if number not in against:
+        if number not in opposing:
             continue
-        pair = _names(sorted(against[number][0].resources & members)[:2])
-        for rule in (*against[number], *rules):
+        pair = _names(sorted(opposing[number][0].resources & members)[:2])
+        for rule in (*opposing[number], *rules):
             conflict(rule, f"{pair} must run on the same node by one rule and on different nodes by another.")
 
 
@@ -207,20 +210,20 @@ def _nodes_of_partners(
 ) -> None:
     """Report a conflict where node rules make it impossible to keep resources together or apart."""
     for members, rules in partners:
-        bound = {rule_of[sid].id: rule_of[sid] for sid in members if sid in rule_of}
-        if len(bound) > 1:
-            names = _names(sorted(bound))
-            wrong: list[Rule] = [*bound.values(), *rules]
-            for each in wrong:
-                conflict(each, f"Resources that run together have different node rules ({names}).")
+        node_rules = {rule_of[sid].id: rule_of[sid] for sid in members if sid in rule_of}
+        if len(node_rules) > 1:
+            names = _names(sorted(node_rules))
+            involved: list[Rule] = [*node_rules.values(), *rules]
+            for other in involved:
+                conflict(other, f"Resources that run together have different node rules ({names}).")
     for rule in apart:
         strict = [rule_of[sid] for sid in rule.resources if sid in rule_of and rule_of[sid].strict]
-        allowed = {node for each in strict for node in each.nodes}
+        allowed = {node for other in strict for node in other.nodes}
         if len(strict) > len(allowed):
             reason = f"{len(strict)} resources that are kept apart may only run on {_names(sorted(allowed))}."
             conflict(rule, reason)
-            for each in strict:
-                conflict(each, reason)
+            for other in strict:
+                conflict(other, reason)
 
 
 def _names(names: Iterable[str]) -> str:

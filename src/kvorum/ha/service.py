@@ -33,10 +33,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         notices.register(conditions, store)
     cluster_log = services.get(ClusterLog)
 
-    def note(text: str, severity: Severity) -> None:
+    def write_cluster_log(text: str, severity: Severity) -> None:
         cluster_log.note("root@pam", text, severity)
 
     tasks, socket = services.get(TaskRunner), paths.run / SOCKET
-    agent = GuestAgent(store, NodeGuests(services), tasks, socket, note=note)
+    agent = GuestAgent(store, NodeGuests(services), tasks, socket, cluster_log=write_cluster_log)
     async with cancelled_on_exit(keep_running("HA", agent.run)):
         yield

@@ -23,9 +23,9 @@ def parse_status(text: str) -> ManagerStatus:
     try:
         disarm = data.get("disarm")
         return ManagerStatus(
-            {sid: _resource(sid, each) for sid, each in data.get("service_status", {}).items()},
+            {sid: _resource(sid, entry) for sid, entry in data.get("service_status", {}).items()},
             {name: NodeState(state) for name, state in data.get("node_status", {}).items()},
-            frozenset(n for n, each in data.get("node_request", {}).items() if each.get("maintenance")),
+            frozenset(n for n, entry in data.get("node_request", {}).items() if entry.get("maintenance")),
             Disarm(disarm["mode"] == "freeze", disarm.get("state") == "disarmed") if disarm else None,
             float(data.get("uneven_since", 0)),
             int(data.get("number", 0)),
@@ -40,7 +40,9 @@ def render_status(status: ManagerStatus, master: str, timestamp: int) -> str:
         "master_node": master,
         "timestamp": timestamp,
         "node_status": {name: str(state) for name, state in sorted(status.nodes.items())},
-        "service_status": {sid: _status_to_dict(sid, each) for sid, each in sorted(status.resources.items())},
+        "service_status": {
+            sid: _status_to_dict(sid, entry) for sid, entry in sorted(status.resources.items())
+        },
         "number": status.number,
     }
     if status.maintenance:
@@ -61,7 +63,7 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         data.get("uid", ""),
         data.get("target") or "",
         data.get("timeout"),
-        order.what if isinstance(order, ResourceOrder) else None,
+        order.action if isinstance(order, ResourceOrder) else None,
         bool(data.get("seen", True)),
         bool(data.get("running")),
         tuple(data.get("failed_nodes") or ()),
@@ -86,5 +88,5 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "failed_moves": status.failed_moves,
         "retry_at": status.retry_at,
     }
-    shown = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
-    return shown if status.seen else shown | {"seen": 0}
+    fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
+    return fields if status.seen else fields | {"seen": 0}

@@ -93,7 +93,7 @@ def _started(round: Round, sid: str, status: Status) -> None:
                         "relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes
                     )
                 status = round.amend(sid, running=True, failed_nodes=())
-            _stay_or_move(round, sid, status, Prefer.PRESENT)
+            _stay_or_move(round, sid, status, Prefer.CURRENT)
 
 
 def _start_failed(round: Round, sid: str, status: Status) -> None:
@@ -124,14 +124,18 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
         round.wait(sid, Cause.RETRY, "Its move failed, and HA will try again.", status.retry_at)
         round.wait_until(status.retry_at)
         return False
-    home = status.maintenance_node
-    if node == home:
+    maintenance_node = status.maintenance_node
+    if node == maintenance_node:
         round.log_event("maintenance_return", service=sid, target=node)
-    how = State.MIGRATE if round.resources[sid].live else State.RELOCATE
-    round.log_event("move_decided", service=sid, mode=str(how), target=node, cause="scheduler")
-    leaves_for_maintenance = home == status.node
+    move_state = State.MIGRATE if round.resources[sid].live else State.RELOCATE
+    round.log_event("move_decided", service=sid, mode=str(move_state), target=node, cause="scheduler")
+    leaves_for_maintenance = maintenance_node == status.node
     round.change(
-        sid, how, node=status.node, target=node, maintenance_node=home if leaves_for_maintenance else ""
+        sid,
+        move_state,
+        node=status.node,
+        target=node,
+        maintenance_node=maintenance_node if leaves_for_maintenance else "",
     )
     return True
 
@@ -156,18 +160,18 @@ def _can_move(round: Round, status: Status, order: Move) -> bool:
 
 
 def _moving(round: Round, sid: str, status: Status) -> None:
-    result, there = round.result(status), round.resources[sid].node
-    if result is Result.OK or (result is Result.WRONG_NODE and there == status.target):
+    result, owner = round.result(status), round.resources[sid].node
+    if result is Result.OK or (result is Result.WRONG_NODE and owner == status.target):
         round.amend(sid, failed_moves=0, retry_at=0.0)
         round.change(sid, wanted(round, sid), node=status.target)
     elif result is Result.WRONG_NODE:
-        round.log_event("location_fixup", service=sid, node=there)
-        round.change(sid, wanted(round, sid), node=there)
+        round.log_event("location_fixup", service=sid, node=owner)
+        round.change(sid, wanted(round, sid), node=owner)
     elif result is not None:
         if result is Result.FAILED:
             round.log_event("migration_failed", service=sid, target=status.target)
-            pause = min(RETRY_SECONDS * 2**status.failed_moves, MAX_RETRY_SECONDS)
-            round.amend(sid, failed_moves=status.failed_moves + 1, retry_at=round.facts.now + pause)
+            delay = min(RETRY_SECONDS * 2**status.failed_moves, MAX_RETRY_SECONDS)
+            round.amend(sid, failed_moves=status.failed_moves + 1, retry_at=round.facts.now + delay)
         round.change(sid, wanted(round, sid), node=status.node)
     elif round.lost(status.node):
         round.change(sid, State.FENCE)
@@ -238,8 +242,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     else:
         target = round.board.recover(sid, status)
     if target is None:
-        having = round.board.with_disks(sid)
-        if having is None or having & round.board.nodes.keys():
+        disk_nodes = round.board.with_disks(sid)
+        if disk_nodes is None or disk_nodes & round.board.nodes.keys():
             round.wait(sid, Cause.RULES, "None of the nodes that its rules allow is online.")
         else:
             round.wait(sid, Cause.REPLICA, NO_REPLICA)

@@ -55,7 +55,7 @@ BODY_TIMEOUT_S = 30.0
 MAX_ANONYMOUS_BODY_BYTES = 16 << 10
 """The maximum body size in bytes for a request without credentials, such as a login or a cluster join."""
 
-_READING = frozenset({"GET", "HEAD", "OPTIONS"})
+_READ_ONLY_VERBS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
 class TooManyRedirections(KvorumError):
@@ -103,144 +103,152 @@ class Api:
         path = request.raw_path.partition("?")[0]
         if path == METRICS:
             return await self.handle_as(request, "/kvorum/metrics", replies.TEXT)
-        flavour, slash, rest = path[len(PREFIX) :].partition("/")
-        if flavour in replies.FORMATS:
-            return await self.handle_as(request, (slash + rest).rstrip("/") or "/", flavour)
+        response_format, slash, rest = path[len(PREFIX) :].partition("/")
+        if response_format in replies.FORMATS:
+            return await self.handle_as(request, (slash + rest).rstrip("/") or "/", response_format)
         if self._description.handles_path(path):
             return self._description.handle(request, path)
         if path == PATH_OF_EVENTS:
-            return await self.handle_as(request, path, flavour)
-        unknown = NotImplementedHere(f"unknown format '{flavour[:20]}'; use /api2/json")
-        return replies.failure(unknown, flavour)
+            return await self.handle_as(request, path, response_format)
+        unsupported = NotImplementedHere(f"unknown format '{response_format[:20]}'; use /api2/json")
+        return replies.failure(unsupported, response_format)
 
-    async def handle_as(self, request: web.BaseRequest, path: str, flavour: str) -> web.StreamResponse:
+    async def handle_as(
+        self, request: web.BaseRequest, path: str, response_format: str
+    ) -> web.StreamResponse:
         """Answer a request as if it were for ``path`` (without ``/api2/json``)."""
         query = request.raw_path.partition("?")[2]
         try:
             if path == PATH_OF_EVENTS:
                 return await self._stream(request, query)
-            return await self._answer(request, path, query, flavour)
+            return await self._answer(request, path, query, response_format)
         except KvorumError as error:
-            return replies.failure(error, flavour)
+            return replies.failure(error, response_format)
         except web.HTTPRequestEntityTooLarge:
             return replies.reply({"data": None, "message": "the body is too large\n"}, 413, "body too large")
         except (ConnectionError, asyncio.CancelledError):
             raise
         except Exception as error:
-            answer = replies.unexpected(error, f"{request.method} {path}", flavour)
+            response = replies.unexpected(error, f"{request.method} {path}", response_format)
             if request.writer.output_size and request.transport is not None:
                 request.transport.abort()  # shows the client that the response is incomplete
-            return answer
+            return response
 
     async def _answer(
-        self, request: web.BaseRequest, path: str, query: str, flavour: str
+        self, request: web.BaseRequest, path: str, query: str, response_format: str
     ) -> web.StreamResponse:
         match = self._router.match(request.method, path)
-        _check_format(match, flavour)
-        sent = credentials.read(request.headers)
-        if sent.token and self._daemon is not None and not _is_public(match):
-            return await self._forward_token_request(request, sent, self._daemon)
-        identity = self._identify(request, path, sent, match)
+        _check_format(match, response_format)
+        creds = credentials.read(request.headers)
+        if creds.token and self._daemon is not None and not _is_public(match):
+            return await self._forward_token_request(request, creds, self._daemon)
+        identity = self._identify(request, path, creds, match)
         target = match.target
         if isinstance(target, Route):
             if target.method.where is Where.NODE:
                 match = self._resolve_node(match)
                 node = match.values["node"]
                 if node != self._store.node and not (target.method.works_offline and self._is_offline(node)):
-                    return await self._to_node(request, node, sent, identity, target)
+                    return await self._forward_to_node(request, node, creds, identity, target)
             if target.method.protected and self._daemon is not None:
                 self._require_login(identity, target)
-                body = await _short_body(request) if _is_public(match) and request.body_exists else None
+                body = (
+                    await _read_anonymous_body(request) if _is_public(match) and request.body_exists else None
+                )
                 return await self._daemon.forward(request, _address(request), body)
         if isinstance(target, Route) and target.method.upload:
             # Check the permission before the client sends a file. The path names the object.
             self._caller.authorise(match, identity, read_form(query))
             fields, file = await UploadedFile.begin(request, BODY_TIMEOUT_S)
-            sent_along = [*read_form(query), *fields]
-            return replies.result(await self._caller.call(match, identity, sent_along, file), flavour)
-        stranger = self._daemon is not None and (identity is None or _is_public(match))
-        given = await self._parameters(request, query, short=stranger)
-        if sent.node_ticket:
+            upload_parameters = [*read_form(query), *fields]
+            return replies.result(
+                await self._caller.call(match, identity, upload_parameters, file), response_format
+            )
+        anonymous = self._daemon is not None and (identity is None or _is_public(match))
+        parameters = await self._parameters(request, query, short=anonymous)
+        if creds.node_ticket:
             self._authentication.check_parameters(
-                sent,
-                given,
+                creds,
+                parameters,
                 required=node_versions(self._store).all_have(SIGNED_PARAMETERS),
                 once=request.method == hdrs.METH_POST,  # refuse a replayed POST; other verbs may be retried
             )
-        self._caller.authorise(match, identity, given)
+        self._caller.authorise(match, identity, parameters)
         if isinstance(target, Route) and target.method.websocket:
-            talk = cast(WebSocketHandler, await self._caller.call(match, identity, given))
+            handler = cast(WebSocketHandler, await self._caller.call(match, identity, parameters))
             if not is_websocket_request(request):
                 raise ParameterError({}, "this is a websocket; send 'Upgrade: websocket'")
-            return await serve_websocket(request, talk, self._access_rechecker(sent, match, identity, given))
-        return replies.result(await self._caller.call(match, identity, given), flavour)
+            return await serve_websocket(
+                request, handler, self._access_rechecker(creds, match, identity, parameters)
+            )
+        return replies.result(await self._caller.call(match, identity, parameters), response_format)
 
     async def _forward_token_request(
-        self, request: web.BaseRequest, sent: Credentials, daemon: DaemonForwarder
+        self, request: web.BaseRequest, creds: Credentials, daemon: DaemonForwarder
     ) -> web.StreamResponse:
         """Forward a request that uses an API token to pvedaemon, since only root may read token secrets.
 
         Raises ``AuthenticationError`` if the token does not exist.
         """
-        self._authentication.require_active_token(sent)
+        self._authentication.require_active_token(creds)
         return await daemon.forward(request, _address(request))
 
     def _identify(
-        self, request: web.BaseRequest, path: str, sent: Credentials, match: Match
+        self, request: web.BaseRequest, path: str, creds: Credentials, match: Match
     ) -> Identity | None:
         address = _address(request)
-        if not sent:
+        if not creds:
             trusted = self._trusted(request)
             return trusted or (Identity(user="nobody@none", address=address) if _is_public(match) else None)
-        if _is_public(match) and not sent.node_ticket:
+        if _is_public(match) and not creds.node_ticket:
             # A client that logs in again may still send its old cookie. Ignore it.
             return Identity(user="nobody@none", address=address)
         return self._authentication.identify(
-            sent,
-            modifies=request.method not in _READING and not _is_non_browser_upload(request, match),
+            creds,
+            modifies=request.method not in _READ_ONLY_VERBS and not _is_non_browser_upload(request, match),
             address=address,
-            call=NodeCall(self._store.node, request.method, unquote(path)) if sent.node_ticket else None,
+            call=NodeCall(self._store.node, request.method, unquote(path)) if creds.node_ticket else None,
         )
 
     def _access_rechecker(
-        self, sent: Credentials, match: Match, identity: Identity | None, given: Pairs
+        self, creds: Credentials, match: Match, identity: Identity | None, parameters: Pairs
     ) -> Callable[[], None]:
         """Returns a function that checks the caller's login and permissions again, for an open websocket.
 
         The function raises the same errors as ``Caller.authorise``.
         """
 
-        def ask() -> None:
+        def recheck() -> None:
             if _is_public(match) or identity is None:
                 return
-            if not self._authentication.still_valid(sent, identity):
+            if not self._authentication.still_valid(creds, identity):
                 raise AuthenticationError("you were logged out")
-            self._caller.authorise(match, identity, given)
+            self._caller.authorise(match, identity, parameters)
 
-        return ask
+        return recheck
 
     async def _stream(self, request: web.BaseRequest, query: str) -> web.StreamResponse:
         """Answer with a stream of events, or with the log of a task, which may be on another node."""
         if request.method != hdrs.METH_GET or self._events is None:
             raise NotImplementedHere(f"Method '{request.method} /events' not implemented")
-        sent = credentials.read(request.headers)
-        if sent.token and self._daemon is not None:
-            return await self._forward_token_request(request, sent, self._daemon)
+        creds = credentials.read(request.headers)
+        if creds.token and self._daemon is not None:
+            return await self._forward_token_request(request, creds, self._daemon)
 
-        def who() -> Identity | None:
-            if not sent:
+        def identify() -> Identity | None:
+            if not creds:
                 return self._trusted(request)
-            return self._authentication.identify(sent, modifies=False, address=_address(request))
+            return self._authentication.identify(creds, modifies=False, address=_address(request))
 
-        identity = who()
+        identity = identify()
         if identity is None or identity.node is not None:
             raise AuthenticationError("No ticket")
-        given = dict(read_form(query))
-        task = given.pop("task", None)
-        if given:
-            raise ParameterError(dict.fromkeys(given, "this parameter does not exist; use task=UPID"))
+        parameters = dict(read_form(query))
+        task = parameters.pop("task", None)
+        if parameters:
+            raise ParameterError(dict.fromkeys(parameters, "this parameter does not exist; use task=UPID"))
         if task is None:
-            return await self._events.listen(request, identity, who)
+            return await self._events.listen(request, identity, identify)
         try:
             upid = Upid.parse(task)
         except ValueError as error:
@@ -248,12 +256,12 @@ class Api:
         node = self._current_node_name(upid.node)
         if node != self._store.node:
             self._check_not_forwarded(request, node)
-            return await self._nodes.forward(request, node, self._own_ticket(sent, identity))
+            return await self._nodes.forward(request, node, self._local_command_headers(creds, identity))
         if self._daemon is not None:
             return await self._daemon.forward(request, _address(request))
         assert self._follow is not None, "pvedaemon knows its tasks"
         self._events.require(identity, Right(f"/nodes/{node}", "Sys.Audit", upid.user))
-        return await self._events.follow(request, identity, self._follow(task), who)
+        return await self._events.follow(request, identity, self._follow(task), identify)
 
     def _require_login(self, identity: Identity | None, route: Route) -> None:
         """Reject a client that is not logged in, before any resources are spent on forwarding its request.
@@ -265,8 +273,8 @@ class Api:
 
     def _resolve_node(self, match: Match) -> Match:
         node = match.values["node"]
-        now = self._store.node if node == "localhost" else self._current_node_name(node)
-        return match if now == node else replace(match, values={**match.values, "node": now})
+        current = self._store.node if node == "localhost" else self._current_node_name(node)
+        return match if current == node else replace(match, values={**match.values, "node": current})
 
     def _current_node_name(self, node: str) -> str:
         """Returns a node's current name. Task ids and bookmarks may still use a former name."""
@@ -278,17 +286,17 @@ class Api:
     def _is_offline(self, node: str) -> bool:
         return not self._store.membership.is_online(node)
 
-    async def _to_node(
+    async def _forward_to_node(
         self,
         request: web.BaseRequest,
         node: str,
-        sent: Credentials,
+        creds: Credentials,
         identity: Identity | None,
         route: Route,
     ) -> web.StreamResponse:
         self._require_login(identity, route)
         self._check_not_forwarded(request, node)
-        return await self._nodes.forward(request, node, self._own_ticket(sent, identity))
+        return await self._nodes.forward(request, node, self._local_command_headers(creds, identity))
 
     def _check_not_forwarded(self, request: web.BaseRequest, node: str) -> None:
         """Raise ``TooManyRedirections`` if another node has already forwarded the request."""
@@ -298,13 +306,13 @@ class Api:
                 f"node '{node}' to node '{self._store.node}'"
             )
 
-    def _own_ticket(self, sent: Credentials, identity: Identity | None) -> dict[str, str]:
+    def _local_command_headers(self, creds: Credentials, identity: Identity | None) -> dict[str, str]:
         """Returns the authentication headers for forwarding a local command's request to another node.
 
         A local command sends no credentials, so a new ticket is issued for it. The result is empty if the
         request has credentials of its own.
         """
-        if sent or identity is None:
+        if creds or identity is None:
             return {}
         ticket, csrf = self._authentication.issue(identity.user)
         return {hdrs.AUTHORIZATION: f"PVEAuthCookie={ticket}", credentials.CSRF_HEADER: csrf}
@@ -319,13 +327,13 @@ class Api:
             return pairs
         try:
             async with asyncio.timeout(BODY_TIMEOUT_S):
-                body = await (_short_body(request) if short else request.read())
+                body = await (_read_anonymous_body(request) if short else request.read())
         except TimeoutError:
             raise ParameterError({}, f"the body was not received within {BODY_TIMEOUT_S:g} s") from None
-        return [*pairs, *_read_body(request.content_type, body)]
+        return [*pairs, *_parse_body(request.content_type, body)]
 
 
-async def _short_body(request: web.BaseRequest) -> bytes:
+async def _read_anonymous_body(request: web.BaseRequest) -> bytes:
     """Read the body of a client that is not logged in.
 
     Raises ``HTTPRequestEntityTooLarge`` if the body exceeds ``MAX_ANONYMOUS_BODY_BYTES``, and
@@ -344,7 +352,7 @@ async def _short_body(request: web.BaseRequest) -> bytes:
     return body
 
 
-def _read_body(content_type: str, body: bytes) -> Pairs:
+def _parse_body(content_type: str, body: bytes) -> Pairs:
     if not body:
         return ()
     if content_type == "application/json":
@@ -357,12 +365,12 @@ def _read_body(content_type: str, body: bytes) -> Pairs:
     raise ParameterError({}, f"the content type '{content_type[:80]}' is not supported; send a form or JSON")
 
 
-def _check_format(match: Match, flavour: str) -> None:
+def _check_format(match: Match, response_format: str) -> None:
     """Raise ``NotImplementedHere`` if the method does not support the requested response format."""
     result = match.target.method.result if isinstance(match.target, Route) else None
-    if flavour == replies.PNG and not is_picture(result):
+    if response_format == replies.PNG and not is_picture(result):
         raise NotImplementedHere("this method returns no picture; use /api2/json")
-    if flavour == replies.SPICE and not is_viewer_file(result):
+    if response_format == replies.SPICE and not is_viewer_file(result):
         raise NotImplementedHere("this method returns no file for a viewer; use /api2/json")
 
 

@@ -47,10 +47,10 @@ class Certificates:
         """
         for name in PAGE:
             path = f"nodes/{self._store.node}/{name}"
-            own = [self._store.read(f"{path}.{end}") for end in ("pem", "key")]
-            if own[0] is not None and own[1] is not None:
+            files = [self._store.read(f"{path}.{suffix}") for suffix in ("pem", "key")]
+            if files[0] is not None and files[1] is not None:
                 try:
-                    self._page_context = self._server(name, [own[0], own[1]])
+                    self._page_context = self._cached_server_context(name, [files[0], files[1]])
                     return self._page_context
                 except ssl.SSLError:
                     continue  # keep the page reachable, so that the broken certificate can be replaced
@@ -67,7 +67,7 @@ class Certificates:
         It presents the node's certificate, which the cluster's CA has signed. Raises ``KvorumError`` if that
         certificate is missing.
         """
-        return self._server("node", self._node_files())
+        return self._cached_server_context("node", self._node_files())
 
     def client(self) -> ssl.SSLContext:
         """Returns the TLS context for connections to other nodes.
@@ -75,23 +75,23 @@ class Certificates:
         It trusts only the certificates of the current members, not everything that the cluster's CA has
         signed. So a removed node is rejected at once. Raises ``KvorumError`` if this node has no certificate.
         """
-        own = self._node_files()
-        listed = [
+        own_files = self._node_files()
+        member_certificates = [
             file
             for node in listed_nodes(self._store)
             if (file := self._store.read(f"nodes/{node}/pve-ssl.pem")) is not None
         ]
-        files = [*own, *listed]
-        made = self._cache.get("client")
-        if made is None or made[0] != _state(files):
+        files = [*own_files, *member_certificates]
+        cached = self._cache.get("client")
+        if cached is None or cached[0] != _cache_key(files):
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the nodes' own certificates are trusted
-            for file in listed:
+            for file in member_certificates:
                 context.load_verify_locations(cadata=file.text)
-            _load(context, own[0], own[1])
-            made = self._cache["client"] = (_state(files), context)
-        return made[1]
+            _load(context, own_files[0], own_files[1])
+            cached = self._cache["client"] = (_cache_key(files), context)
+        return cached[1]
 
     def listening(self) -> ssl.SSLContext:
         """Returns the listener's TLS context, which picks each connection's certificate by server name (SNI).
@@ -102,11 +102,11 @@ class Certificates:
         context = RedirectingContext(ssl.PROTOCOL_TLS_SERVER)
         context.sslobject_class = Connection
         _set_up(context)
-        name_of_node = f"{self._store.node}.nodes.kvorum"
+        node_server_name = f"{self._store.node}.nodes.kvorum"
 
         def choose(connection: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> int | None:
             try:
-                connection.context = self.node() if name == name_of_node else self.page()
+                connection.context = self.node() if name == node_server_name else self.page()
             except KvorumError as error:  # the node is joining, or its files were removed
                 log.info("refused a connection: %s", error)
                 return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
@@ -117,25 +117,25 @@ class Certificates:
 
     def _node_files(self) -> list[File]:
         directory = f"nodes/{self._store.node}"
-        files = [self._store.read(f"{directory}/pve-ssl.{end}") for end in ("pem", "key")]
-        found = [file for file in files if file is not None]
-        if len(found) < 2:
+        files = [self._store.read(f"{directory}/pve-ssl.{suffix}") for suffix in ("pem", "key")]
+        existing = [file for file in files if file is not None]
+        if len(existing) < 2:
             raise KvorumError(
                 f"'{directory}/pve-ssl.pem' or .key is missing: no certificate was "
                 "created yet; see 'systemctl status pvedaemon'"
             )
-        return found
+        return existing
 
-    def _server(self, kind: str, files: Sequence[File]) -> ssl.SSLContext:
-        made = self._cache.get(kind)
-        if made is None or made[0] != _state(files):
+    def _cached_server_context(self, kind: str, files: Sequence[File]) -> ssl.SSLContext:
+        cached = self._cache.get(kind)
+        if cached is None or cached[0] != _cache_key(files):
             context = _server_context()
             _load(context, files[0], files[1])
-            made = self._cache[kind] = (_state(files), context)
-        return made[1]
+            cached = self._cache[kind] = (_cache_key(files), context)
+        return cached[1]
 
 
-def _state(files: Sequence[File]) -> tuple[tuple[str, bytes], ...]:
+def _cache_key(files: Sequence[File]) -> tuple[tuple[str, bytes], ...]:
     """Returns the paths and contents of the files, for use as a cache key.
 
     The files' version numbers would not be enough. Joining a cluster replaces the store, and a different file

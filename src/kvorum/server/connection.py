@@ -40,11 +40,11 @@ class Connection(RequestHandler):
         message: str | None = None,
     ) -> web.StreamResponse:
         """Answer a malformed request, or an error that no handler caught. Then close the connection."""
-        found = super().handle_error(request, status, exc, message)
+        default = super().handle_error(request, status, exc, message)
         text = replies.reason(message or "") if status < 500 else "internal server error"
-        answer = replies.reply({"data": None, "message": text}, found.status, text)
-        answer.force_close()
-        return answer
+        response = replies.reply({"data": None, "message": text}, default.status, text)
+        response.force_close()
+        return response
 
 
 class Server(web.Server):
@@ -53,7 +53,7 @@ class Server(web.Server):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._networks: dict[RequestHandler, str] = {}
-        self._open: Counter[str] = Counter()
+        self._per_network: Counter[str] = Counter()
         self._refusals = RateLimit()
 
     def connection_made(self, handler: RequestHandler, transport: asyncio.Transport) -> None:
@@ -62,8 +62,8 @@ class Server(web.Server):
         if not (network := _network(transport)):
             return
         self._networks[handler] = network
-        self._open[network] += 1
-        if self._open[network] > MAX_PER_NETWORK:
+        self._per_network[network] += 1
+        if self._per_network[network] > MAX_PER_NETWORK:
             reason = f"it already has {MAX_PER_NETWORK} connections, which is the limit for one client"
         elif len(self._networks) > MAX_CONNECTIONS:
             reason = f"all clients together already have {MAX_CONNECTIONS} connections, which is the limit"
@@ -76,9 +76,9 @@ class Server(web.Server):
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
         """Stop counting the connection."""
         if network := self._networks.pop(handler, ""):
-            self._open[network] -= 1
-            if not self._open[network]:
-                del self._open[network]
+            self._per_network[network] -= 1
+            if not self._per_network[network]:
+                del self._per_network[network]
         super().connection_lost(handler, exc)
 
     def __call__(self) -> RequestHandler:

@@ -24,14 +24,15 @@ log = logging.getLogger(__name__)
 
 TRIM_EVERY_S = 30.0
 GROWN_BYTES = 4 << 20
+"""Free memory is released to the kernel once the process has grown by more than this many bytes."""
 
 Running = Callable[[Store, Paths], AbstractAsyncContextManager[object]]
 
 
 def allow_many_connections() -> None:
     """Raise this process's limit of open files to the maximum. The usual limit is 1,024 (getrlimit(2))."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 @contextmanager
@@ -39,11 +40,11 @@ def plain_errors() -> Iterator[None]:
     """Unwrap a ``KvorumError`` that a task group has put into an exception group."""
     try:
         yield
-    except BaseExceptionGroup as several:
-        known, others = several.split(KvorumError)
-        if known is None or others is not None:
+    except BaseExceptionGroup as group:
+        kvorum_errors, others = group.split(KvorumError)
+        if kvorum_errors is None or others is not None:
             raise
-        error: BaseException = known
+        error: BaseException = kvorum_errors
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]
         raise error from None
@@ -51,22 +52,22 @@ def plain_errors() -> Iterator[None]:
 
 async def trim_memory_periodically() -> None:
     """Release free memory to the kernel whenever this process has grown. Runs until cancelled."""
-    least = malloc_trim.resident_bytes()
+    baseline = malloc_trim.resident_bytes()
     while True:
         await asyncio.sleep(TRIM_EVERY_S)  # poll, because no event reports a growing heap
-        if malloc_trim.resident_bytes() > least + GROWN_BYTES:
+        if malloc_trim.resident_bytes() > baseline + GROWN_BYTES:
             gc.collect()
             await asyncio.to_thread(malloc_trim.release_free_memory)
-            least = malloc_trim.resident_bytes()
+            baseline = malloc_trim.resident_bytes()
 
 
 async def wait_for_stop_signal() -> None:
     """Wait for the signal to stop (SIGTERM, SIGINT)."""
-    asked = asyncio.Event()
+    stop_requested = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, asked.set)
-    await asked.wait()
+        loop.add_signal_handler(number, stop_requested.set)
+    await stop_requested.wait()
 
 
 def main(name: str, running: Running) -> None:
@@ -90,9 +91,9 @@ async def _run(name: str, running: Running, paths: Paths) -> None:
                 gc.enable()
                 notify("READY=1")
                 log.info("%s is ready on node '%s'", name, store.node)
-                staying = asyncio.create_task(trim_memory_periodically())
+                trimming = asyncio.create_task(trim_memory_periodically())
                 await wait_for_stop_signal()
-                staying.cancel()
+                trimming.cancel()
                 notify("STOPPING=1")
     except KvorumError as error:
         log.error("%s ends: %s", name, error)

@@ -66,10 +66,10 @@ class Description:
 
 
 def _page(area: str, body: str) -> str:
-    way_back = "" if not area else '<p><a href="./">The API</a></p>\n'
+    back_link = "" if not area else '<p><a href="./">The API</a></p>\n'
     return (
         '<!doctype html>\n<html lang="en">\n<meta charset="utf-8">\n'
         '<meta name="viewport" content="width=device-width">\n'
         '<meta name="color-scheme" content="light dark">\n'
-        f"<title>Kvorum API {area}</title>\n{way_back}{body}</html>\n"
+        f"<title>Kvorum API {area}</title>\n{back_link}{body}</html>\n"
     )

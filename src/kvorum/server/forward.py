@@ -90,12 +90,12 @@ class DaemonForwarder:
         if self._session is None:
             self._session = _session(aiohttp.UnixConnector(str(self._path), limit=0))
         try:
-            added = {FORWARDED_FOR: address or "unknown"}
+            extra_headers = {FORWARDED_FOR: address or "unknown"}
             if FORWARDED in request.headers:  # pvedaemon decides where a request with an API token goes
-                added[FORWARDED] = request.headers[FORWARDED]
+                extra_headers[FORWARDED] = request.headers[FORWARDED]
             if is_websocket_request(request):
-                return await _relay_websocket(self._session, request, "http://pvedaemon", added)
-            return await _relay(self._session, request, "http://pvedaemon", added, body=body)
+                return await _relay_websocket(self._session, request, "http://pvedaemon", extra_headers)
+            return await _relay(self._session, request, "http://pvedaemon", extra_headers, body=body)
         except aiohttp.ClientConnectorError:
             raise KvorumError(
                 "pvedaemon does not answer on this node; see 'systemctl status pvedaemon'"
@@ -125,29 +125,29 @@ class NodeForwarder:
         self._liveness = LivenessProbe(self._probe)
 
     async def forward(
-        self, request: web.BaseRequest, node: str, own: Mapping[str, str]
+        self, request: web.BaseRequest, node: str, extra_headers: Mapping[str, str]
     ) -> web.StreamResponse:
-        """Forward a request to ``node`` with the additional headers ``own``.
+        """Forward a request to ``node`` with ``extra_headers`` added.
 
         If the node dies, raises ``Unreachable`` (595) within 3 s, even in the middle of the request. Raises
         ``DeadlineExceeded`` (596) if the node answers too slowly, and ``KvorumError`` if the node is unknown.
         """
-        base, where = self.address(node)
+        base, address = self.address(node)
         relay = _relay_websocket if is_websocket_request(request) else _relay
         try:
             return await relay(
                 self.session(),
                 request,
                 base,
-                {FORWARDED: self._store.node, **own},
-                alive=self._liveness.awaiting(node, where),
+                {FORWARDED: self._store.node, **extra_headers},
+                liveness_check=self._liveness.awaiting(node, address),
                 ssl=self._client_context(),
                 server_hostname=server_name(node),
             )
         except (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError, TimeoutError) as error:
-            raise unreachable(node, where, error) from None
+            raise unreachable(node, address, error) from None
         except aiohttp.ClientError as error:
-            raise Unreachable(f"node '{node}' ({where}) did not complete its answer: {error}") from None
+            raise Unreachable(f"node '{node}' ({address}) did not complete its answer: {error}") from None
         except Unreachable as error:
             if request.transport is None or request.transport.is_closing():
                 raise ConnectionResetError(str(error)) from None  # too late to send an error response
@@ -196,9 +196,9 @@ class NodeForwarder:
 
 def _socket_with_user_timeout(address: aiohttp.AddrInfoType) -> socket.socket:
     """Returns a TCP socket that fails soon after the other side has died (tcp(7), TCP_USER_TIMEOUT)."""
-    made = socket.socket(*address[:3])
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
-    return made
+    sock = socket.socket(*address[:3])
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
+    return sock
 
 
 def server_name(node: str) -> str:
@@ -233,44 +233,44 @@ async def _relay(
     session: aiohttp.ClientSession,
     request: web.BaseRequest,
     base: str,
-    added: Mapping[str, str],
+    extra_headers: Mapping[str, str],
     *,
-    alive: AbstractAsyncContextManager[None] = nullcontext(),  # noqa: B008  # it has no state
+    liveness_check: AbstractAsyncContextManager[None] = nullcontext(),  # noqa: B008  # it has no state
     ssl: SSLContext | bool = True,
     server_hostname: str | None = None,
     body: bytes | None = None,
 ) -> web.StreamResponse:
     """Send a request on to the server at ``base``, and stream its response back to the client.
 
-    The context manager ``alive`` aborts the transfer if that server dies.
+    The context manager ``liveness_check`` aborts the transfer if that server dies.
     """
     from yarl import URL
 
     async with (
-        alive,
+        liveness_check,
         session.request(
             request.method,
             URL(base + request.raw_path, encoded=True),
-            headers=_end_to_end(request.headers, added),
+            headers=_end_to_end(request.headers, extra_headers),
             data=body if body is not None else request.content if request.body_exists else None,
             allow_redirects=False,
             ssl=ssl,
             server_hostname=server_hostname,
-        ) as answer,
+        ) as upstream,
     ):
         headers = CIMultiDict(
-            (name, value) for name, value in answer.headers.items() if name.lower() not in _HOP_BY_HOP
+            (name, value) for name, value in upstream.headers.items() if name.lower() not in _HOP_BY_HOP
         )
-        if (answer.content_length or _MAX_BUFFERED_BYTES + 1) <= _MAX_BUFFERED_BYTES:
+        if (upstream.content_length or _MAX_BUFFERED_BYTES + 1) <= _MAX_BUFFERED_BYTES:
             return web.Response(
-                body=await answer.read(), status=answer.status, reason=answer.reason, headers=headers
+                body=await upstream.read(), status=upstream.status, reason=upstream.reason, headers=headers
             )
-        passed = web.StreamResponse(status=answer.status, reason=answer.reason, headers=headers)
-        await passed.prepare(request)
+        response = web.StreamResponse(status=upstream.status, reason=upstream.reason, headers=headers)
+        await response.prepare(request)
         try:
-            async for chunk in answer.content.iter_any():
-                await passed.write(chunk)
-            await passed.write_eof()
+            async for chunk in upstream.content.iter_any():
+                await response.write(chunk)
+            await response.write_eof()
         except (aiohttp.ClientError, TimeoutError, asyncio.CancelledError) as error:
             # The answer has begun, so only closing the connection can show that it is incomplete.
             if request.transport is not None:
@@ -278,32 +278,32 @@ async def _relay(
             if isinstance(error, asyncio.CancelledError):
                 raise
             raise ConnectionResetError(f"the answer was interrupted: {error}") from None
-        return passed
+        return response
 
 
-def _end_to_end(headers: CIMultiDictProxy[str], added: Mapping[str, str]) -> CIMultiDict[str]:
+def _end_to_end(headers: CIMultiDictProxy[str], extra_headers: Mapping[str, str]) -> CIMultiDict[str]:
     """Returns the request's headers without the hop-by-hop headers (RFC 9110, 7.6.1).
 
     Repeated headers keep their order, so that the next server picks the same value as this one. The headers
-    in ``added`` replace the client's headers of the same name.
+    in ``extra_headers`` replace the client's headers of the same name.
     """
-    named = {name.strip().lower() for name in headers.get(hdrs.CONNECTION, "").split(",")}
-    passed = CIMultiDict(
+    connection_headers = {name.strip().lower() for name in headers.get(hdrs.CONNECTION, "").split(",")}
+    forwarded = CIMultiDict(
         (name, value)
         for name, value in headers.items()
-        if name.lower() not in _HOP_BY_HOP and name.lower() not in named
+        if name.lower() not in _HOP_BY_HOP and name.lower() not in connection_headers
     )
-    passed.update(added)
-    return passed
+    forwarded.update(extra_headers)
+    return forwarded
 
 
 async def _relay_websocket(
     session: aiohttp.ClientSession,
     request: web.BaseRequest,
     base: str,
-    added: Mapping[str, str],
+    extra_headers: Mapping[str, str],
     *,
-    alive: AbstractAsyncContextManager[None] = nullcontext(),  # noqa: B008  # it has no state
+    liveness_check: AbstractAsyncContextManager[None] = nullcontext(),  # noqa: B008  # it has no state
     ssl: SSLContext | bool = True,
     server_hostname: str | None = None,
 ) -> web.StreamResponse:
@@ -312,12 +312,12 @@ async def _relay_websocket(
 
     headers = CIMultiDict(
         (name, value)
-        for name, value in _end_to_end(request.headers, added).items()
+        for name, value in _end_to_end(request.headers, extra_headers).items()
         if not name.lower().startswith("sec-websocket-")
     )
-    async with alive:
+    async with liveness_check:
         try:
-            there = await session.ws_connect(
+            server = await session.ws_connect(
                 URL(base + request.raw_path, encoded=True),
                 headers=headers,
                 protocols=protocols(request),
@@ -327,12 +327,14 @@ async def _relay_websocket(
             )
         except aiohttp.WSServerHandshakeError:
             # Repeat the request without the websocket upgrade, to get the reason for the refusal.
-            return await _relay(session, request, base, added, ssl=ssl, server_hostname=server_hostname)
-        async with there:
-            here = websocket_response(request)
-            await here.prepare(request)
-            await exchange(here, there)
-            return here
+            return await _relay(
+                session, request, base, extra_headers, ssl=ssl, server_hostname=server_hostname
+            )
+        async with server:
+            client = websocket_response(request)
+            await client.prepare(request)
+            await exchange(client, server)
+            return client
 
 
 async def close_all(*forwarders: DaemonForwarder | NodeForwarder) -> None:

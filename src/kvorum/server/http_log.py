@@ -35,20 +35,17 @@ class RateLimit:
         The suffix says how many earlier lines were omitted. It is empty if none were.
         """
         now = self._clock_s()
-        untold = 0
+        omitted = 0
         if now >= self._begin_s + PERIOD_S:
-            untold, self._begin_s, self._count = max(0, self._count - LINES), now, 0
+            omitted, self._begin_s, self._count = max(0, self._count - LINES), now, 0
         self._count += 1
         if self._count > LINES:
             return None
-        return f"; {untold} similar messages before it were omitted" if untold else ""
+        return f"; {omitted} similar messages before it were omitted" if omitted else ""
 
 
 class Malformed(logging.Filter):
-    """A log filter that shortens the traceback of a malformed request to one line.
-
-    Other records pass as is.
-    """
+    """A log filter that shortens a malformed request's traceback to one line, and passes other records."""
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         super().__init__()
@@ -59,13 +56,16 @@ class Malformed(logging.Filter):
         error = record.exc_info[1] if record.exc_info else None
         if not isinstance(error, HttpProcessingError):
             return True
-        if (more := self._limit.admit()) is None:
+        if (suffix := self._limit.admit()) is None:
             return False
         address = record.args[0] if isinstance(record.args, tuple) and record.args else ""
         lines = error.message.splitlines()
         text = "".join(c if c.isprintable() else " " for c in lines[0])[:_TEXT_CHARACTERS] if lines else ""
         record.levelno, record.levelname = logging.WARNING, "WARNING"
-        record.msg, record.args = "refused a malformed request from %s: %s%s", (address or "here", text, more)
+        record.msg, record.args = (
+            "refused a malformed request from %s: %s%s",
+            (address or "here", text, suffix),
+        )
         record.exc_info = record.exc_text = None
         return True
 

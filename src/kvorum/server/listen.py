@@ -40,7 +40,7 @@ class PortTaken(KvorumError):
 @asynccontextmanager
 async def on_unix_socket(handler: Handler, path: Path) -> AsyncIterator[None]:
     """Serve a unix socket to which root and the group www-data can connect."""
-    sock = _bound_path(path)
+    sock = _bind_unix_socket(path)
     try:
         async with _serving(handler, sock, None):
             yield
@@ -49,18 +49,18 @@ async def on_unix_socket(handler: Handler, path: Path) -> AsyncIterator[None]:
             os.unlink(path)  # noqa: PTH108  # one system call, on a tmpfs
 
 
-def _bound_path(path: Path) -> socket.socket:
+def _bind_unix_socket(path: Path) -> socket.socket:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-    before = os.umask(0o177)  # nobody can connect before the group is set
+    old_umask = os.umask(0o177)  # nobody can connect before the group is set
     try:
         sock.bind(str(path))
     except OSError as error:
         sock.close()
         raise KvorumError(f"can't listen on '{path}': {error.strerror}") from None
     finally:
-        os.umask(before)
+        os.umask(old_umask)
     if os.geteuid() == 0:
         with suppress(KeyError):
             os.chown(path, 0, grp.getgrnam(GROUP).gr_gid)
@@ -74,12 +74,12 @@ async def on_port(handler: Handler, port: int, context: SSLContext, address: str
 
     Raises ``PortTaken``.
     """
-    sock = _bound(port, address)
+    sock = _bind_port(port, address)
     async with _serving(handler, sock, context):
         yield
 
 
-def _bound(port: int, address: str) -> socket.socket:
+def _bind_port(port: int, address: str) -> socket.socket:
     try:
         if address:
             family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -92,9 +92,7 @@ class LivenessProbe:
                 await self._probe(node)
         except ConnectionError:
             return True
-        except (
-            OSError,
-            KvorumError,
-        ):  # TimeoutError is an OSError; KvorumError means that the node was removed from the cluster
+        except (OSError, KvorumError):
+            # TimeoutError is an OSError. KvorumError means that the node was removed from the cluster.
             return False
         return True

@@ -29,20 +29,20 @@ def methods() -> tuple[Method, ...]:
     """Import every module with declarations of methods, and return the methods."""
     for package in METHODS:
         name = f"kvorum.{package}.methods"
-        for part in pkgutil.iter_modules(getattr(_import(name), "__path__", [])):
-            importlib.import_module(f"{name}.{part.name}")
+        for module in pkgutil.iter_modules(getattr(_import(name), "__path__", [])):
+            importlib.import_module(f"{name}.{module.name}")
     return declared()
 
 
 @asynccontextmanager
-async def services(holder: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Start the services of every package. Each service registers itself in ``holder``."""
+async def services(registry: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
+    """Start the services of every package. Each service registers itself in ``registry``."""
     async with AsyncExitStack() as stack:
         for package in SERVICES:
             module = _import(f"kvorum.{package}.service")
             if module is not None:
                 running = cast(Running, module.running)  # type: ignore[attr-defined]
-                await stack.enter_async_context(running(holder, store, paths))
+                await stack.enter_async_context(running(registry, store, paths))
         yield
 
 

@@ -28,14 +28,14 @@ from kvorum.server.credentials import PARAMETERS_HEADER
 from kvorum.server.forward import CONNECT_TIMEOUT_S, NodeForwarder, server_name, unreachable
 from kvorum.store import Store
 
-_BY_CODE: Mapping[int, type[KvorumError]] = {
+_ERRORS_BY_STATUS: Mapping[int, type[KvorumError]] = {
     401: AuthenticationError,
     403: PermissionDenied,
     501: NotImplementedHere,
     595: Unreachable,
     596: DeadlineExceeded,
 }
-_QUERY = frozenset({"GET", "DELETE"})
+_QUERY_VERBS = frozenset({"GET", "DELETE"})
 
 
 class _Answer(TypedDict, total=False):
@@ -94,14 +94,14 @@ class NodePeers(Peers):
         base, address = self._nodes.address(node)
         url = f"{base}/api2/json{quote(path, safe='/:@!~%')}"
         form = urlencode(pairs)
-        if verb in _QUERY and form:
+        if verb in _QUERY_VERBS and form:
             url = f"{url}?{form}"
-        word = self._authentication.node_ticket(self._store.node, NodeCall(node, verb, path))
+        ticket = self._authentication.node_ticket(self._store.node, NodeCall(node, verb, path))
         headers = {
-            hdrs.AUTHORIZATION: f"KvorumNode={quote(word)}",
-            PARAMETERS_HEADER: quote(self._authentication.parameters_signature(word, pairs)),
+            hdrs.AUTHORIZATION: f"KvorumNode={quote(ticket)}",
+            PARAMETERS_HEADER: quote(self._authentication.parameters_signature(ticket, pairs)),
         }
-        if verb not in _QUERY and form:
+        if verb not in _QUERY_VERBS and form:
             headers[hdrs.CONTENT_TYPE] = "application/x-www-form-urlencoded"
         try:
             async with (
@@ -110,13 +110,13 @@ class NodePeers(Peers):
                     verb,
                     URL(url, encoded=True),
                     headers=headers,
-                    data=form.encode() if verb not in _QUERY else None,
+                    data=form.encode() if verb not in _QUERY_VERBS else None,
                     ssl=self._certificates.client(),
                     server_hostname=server_name(node),
                     timeout=aiohttp.ClientTimeout(total=timeout, sock_connect=CONNECT_TIMEOUT_S),
-                ) as answer,
+                ) as response,
             ):
-                body = await answer.read()
+                body = await response.read()
         except (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError) as error:
             raise unreachable(node, address, error) from None
         except TimeoutError:
@@ -125,7 +125,7 @@ class NodePeers(Peers):
             ) from None
         except aiohttp.ClientError as error:
             raise Unreachable(f"node '{node}' ({address}) did not complete its answer: {error}") from None
-        return _data(node, answer.status, answer.reason or "", body)
+        return _data(node, response.status, response.reason or "", body)
 
 
 def _data(node: str, status: int, reason: str, body: bytes) -> object:
@@ -139,7 +139,7 @@ def _data(node: str, status: int, reason: str, body: bytes) -> object:
     message = (answer.get("message") or reason).rstrip("\n")
     if status == 400:
         raise ParameterError(answer.get("errors") or {}, message)
-    raise _BY_CODE.get(status, KvorumError)(message)
+    raise _ERRORS_BY_STATUS.get(status, KvorumError)(message)
 
 
 def _pairs(parameters: Mapping[str, object]) -> list[tuple[str, str]]:

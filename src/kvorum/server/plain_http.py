@@ -31,15 +31,17 @@ class RedirectingContext(ssl.SSLContext):
         """Like ``SSLContext.wrap_bio``, which event loops call for each connection."""
         connection = super().wrap_bio(incoming, outgoing, server_side, server_hostname, session)
         assert isinstance(connection, Connection)
-        connection.lines = incoming, outgoing
+        connection.buffers = incoming, outgoing
         return connection
 
 
 class Connection(ssl.SSLObject):
     """A client's connection, which either speaks TLS or is plain HTTP and gets a redirect to HTTPS."""
 
-    lines: tuple[ssl.MemoryBIO, ssl.MemoryBIO] | None = None
-    refused: ssl.SSLError | None = None
+    buffers: tuple[ssl.MemoryBIO, ssl.MemoryBIO] | None = None
+    """The incoming and the outgoing buffer, which hold the bytes as they are on the network."""
+    http_error: ssl.SSLError | None = None
+    """The handshake's error, once OpenSSL has recognised a plain HTTP request."""
     head = b""
     answered = False
 
@@ -49,16 +51,16 @@ class Connection(ssl.SSLObject):
         The redirect goes into the outgoing TLS buffer, so it is sent like handshake data. After a redirect,
         the handshake fails as soon as the client sends more data or disconnects.
         """
-        if self.refused is None:
+        if self.http_error is None:
             try:
                 return super().do_handshake()
             except ssl.SSLError as error:
-                if error.reason != "HTTP_REQUEST" or self.lines is None:
+                if error.reason != "HTTP_REQUEST" or self.buffers is None:
                     raise
-                self.refused = error
-        if self.answered or self.lines is None:
-            raise self.refused
-        incoming, outgoing = self.lines
+                self.http_error = error
+        if self.answered or self.buffers is None:
+            raise self.http_error
+        incoming, outgoing = self.buffers
         self.head += incoming.read(_MAX_BYTES)
         if b"\r\n\r\n" in self.head or len(self.head) >= _MAX_BYTES:
             outgoing.write(answer(self.head))
@@ -73,15 +75,13 @@ def answer(rest: bytes) -> bytes:
     """
     match = _REQUEST.match(rest)
     if match is None:
-        text, place = (
-            ("This port only accepts encrypted connections. Write https:// in front of the address.\n"),
-            "",
-        )
+        text = "This port only accepts encrypted connections. Write https:// in front of the address.\n"
+        location = ""
         status = "400 Bad Request"
     else:
         path, host = match["path"].decode("ascii"), match["host"].decode("ascii")
         url = f"https://{host}/{path.removeprefix('/')}"
-        text, place = f"The web page is at {url}\n", f"Location: {url}\r\n"
+        text, location = f"The web page is at {url}\n", f"Location: {url}\r\n"
         status = "301 Moved Permanently"
-    head = f"HTTP/1.1 {status}\r\n{place}Content-Type: text/plain\r\nContent-Length: {len(text)}\r\n"
+    head = f"HTTP/1.1 {status}\r\n{location}Content-Type: text/plain\r\nContent-Length: {len(text)}\r\n"
     return f"{head}Connection: close\r\n\r\n{text}".encode("ascii")

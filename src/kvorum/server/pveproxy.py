@@ -59,12 +59,12 @@ async def running(
     services.add(ResourceRows, rows)
     caller, events = Caller(store, services, authority), Events(store, authority, rows)
     api = Api(Router(packages.methods()), store, caller, authentication, nodes, daemon, events=events)
-    built = page or BuiltPage()
+    web_page = page or BuiltPage()
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
         if request.raw_path.startswith(PREFIX) or request.raw_path.partition("?")[0] == METRICS:
             return await api.handle(request)
-        return await built.handle(request)
+        return await web_page.handle(request)
 
     try:
         context = await listening_context(store, certificates)

@@ -61,65 +61,65 @@ def reply(body: Mapping[str, object], status: int = 200, text: str = "") -> web.
     return web.Response(body=to_json(body), status=status, reason=phrase, headers=_HEADERS.copy())
 
 
-def result(value: object, flavour: str) -> web.StreamResponse:
-    """Returns the answer of a successful method. ``flavour`` is one of ``FORMATS``, or ``text``."""
-    if isinstance(value, Download) and (value.data is None or flavour == PNG):
+def result(value: object, response_format: str) -> web.StreamResponse:
+    """Returns the answer of a successful method. ``response_format`` is one of ``FORMATS``, or ``text``."""
+    if isinstance(value, Download) and (value.data is None or response_format == PNG):
         return _file(value)
-    if flavour == SPICE and isinstance(value, ViewerFile):
+    if response_format == SPICE and isinstance(value, ViewerFile):
         return _viewer_file(value)
-    if flavour == TEXT:
-        kind = {"Content-Type": "text/plain; version=0.0.4; charset=utf-8"}
+    if response_format == TEXT:
+        content_type = {"Content-Type": "text/plain; version=0.0.4; charset=utf-8"}
         headers = _HEADERS.copy()
-        headers.update(kind)
+        headers.update(content_type)
         return web.Response(text=str(value), headers=headers)
     body = success(value)
-    if flavour == "extjs":
+    if response_format == "extjs":
         return reply({"success": 1, **body})
     return reply(body)
 
 
-def _viewer_file(found: ViewerFile[Any]) -> web.Response:
+def _viewer_file(file: ViewerFile[Any]) -> web.Response:
     """Returns a response with a ``[virt-viewer]`` settings file.
 
     The file has one ``key=value`` line per setting (GLib's manual, "Key-value file parser").
     """
-    lines = "".join(f"{key}={value}\n" for key, value in found.data.items())
+    lines = "".join(f"{key}={value}\n" for key, value in file.data.items())
     headers = _HEADERS.copy()
     headers["Content-Type"] = "application/x-virt-viewer; charset=UTF-8"
-    headers["Content-Disposition"] = f'attachment; filename="{_safe(found.name)}"'
+    headers["Content-Disposition"] = f'attachment; filename="{_safe_filename(file.name)}"'
     return web.Response(text=f"[virt-viewer]\n{lines}", headers=headers)
 
 
-def _safe(name: str) -> str:
+def _safe_filename(name: str) -> str:
     return "".join(c if c.isalnum() or c in "-._" else "_" for c in name)
 
 
-def _file(found: Download[object]) -> web.FileResponse:
+def _file(download: Download[object]) -> web.FileResponse:
     headers = _HEADERS.copy()
-    headers["Content-Type"] = found.content_type
-    disposition = "inline" if found.content_type.startswith("image/") else "attachment"
-    headers["Content-Disposition"] = f'{disposition}; filename="{_safe(found.name)}"'
-    return web.FileResponse(Path(found.path), headers=headers)
+    headers["Content-Type"] = download.content_type
+    disposition = "inline" if download.content_type.startswith("image/") else "attachment"
+    headers["Content-Disposition"] = f'{disposition}; filename="{_safe_filename(download.name)}"'
+    return web.FileResponse(Path(download.path), headers=headers)
 
 
-def failure(error: KvorumError, flavour: str) -> web.Response:
+def failure(error: KvorumError, response_format: str) -> web.Response:
     """Returns the answer for an error."""
     errors = error.errors if isinstance(error, ParameterError) else {}
     message = str(error.args[0]) if isinstance(error, ParameterError) else str(error)
     body: dict[str, object] = {"data": None, "message": f"{message}\n"}
     if errors:
         body["errors"] = errors
-    if flavour == "extjs":
+    if response_format == "extjs":
         return reply({"success": 0, "status": error.code, **body})
     return reply(body, error.code, message)
 
 
-def unexpected(error: Exception, request: str, flavour: str) -> web.Response:
+def unexpected(error: Exception, request: str, response_format: str) -> web.Response:
     """Log an unexpected exception under a new incident id, and return an error response with that id."""
     incident = secrets.token_hex(4)
     log.error("incident %s in %s", incident, request, exc_info=error)
-    sentence = f"internal error, incident {incident}; see the journal of pvedaemon and pveproxy on this node"
-    body: dict[str, object] = {"data": None, "message": f"{sentence}\n", "incident": incident}
-    if flavour == "extjs":
+    message = f"internal error, incident {incident}; see the journal of pvedaemon and pveproxy on this node"
+    body: dict[str, object] = {"data": None, "message": f"{message}\n", "incident": incident}
+    if response_format == "extjs":
         return reply({"success": 0, "status": 500, **body})
-    return reply(body, 500, sentence)
+    return reply(body, 500, message)

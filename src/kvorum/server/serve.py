@@ -51,14 +51,14 @@ def _port(text: str) -> int:
     raise argparse.ArgumentTypeError(f"'{text}' is not a port; use a number from 1 to 65535")
 
 
-async def serve(directory: Path, port: int, address: str, realm: Realm, announce: str) -> None:
+async def serve(directory: Path, port: int, address: str, realm: Realm, instructions: str) -> None:
     """Run one node in a directory until asked to stop. Raises ``KvorumError`` if it can't start."""
     paths = Paths.under(directory)
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(own_store(paths))
         await stack.enter_async_context(pvedaemon.running(store, paths, [realm], port))
         await stack.enter_async_context(pveproxy.running(store, paths, [realm], port, address))
-        print(announce, flush=True)  # noqa: T201  # the output of a command
+        print(instructions, flush=True)  # noqa: T201  # the output of a command
         await wait_for_stop_signal()
     if running := sorted(int(file.stem) for file in paths.guests_run.glob("*.pid") if file.stem.isdecimal()):
         print(  # noqa: T201
@@ -103,8 +103,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 0
 
 
-def _print_error(sentence: str) -> int:
-    print(f"kvorum serve: {sentence}", file=sys.stderr)  # noqa: T201
+def _print_error(message: str) -> int:
+    print(f"kvorum serve: {message}", file=sys.stderr)  # noqa: T201
     return 1
 
 
@@ -117,24 +117,30 @@ def _run(options: argparse.Namespace, directory: Path) -> None:
             raise KvorumError(
                 "--pam needs root, because only root can check the system's passwords. Leave it out."
             )
-        realm, how = PamRealm(), "with the system's password"
+        realm, password_hint = PamRealm(), "with the system's password"
     else:
         file = paths.state / "login-password"
         realm = GeneratedPassword(stored_password(file))
-        how = f"with the password {file.read_text(encoding='ascii').strip()} (saved in {file})"
+        password_hint = f"with the password {file.read_text(encoding='ascii').strip()} (saved in {file})"
     log_to_stderr(logging.WARNING if sys.stderr.isatty() else logging.INFO)
     allow_many_connections()
     host = options.address or "localhost"
     asyncio.run(
-        serve(directory, options.port, options.address, realm, login_instructions(host, options.port, how))
+        serve(
+            directory,
+            options.port,
+            options.address,
+            realm,
+            login_instructions(host, options.port, password_hint),
+        )
     )
 
 
-def login_instructions(host: str, port: int, how: str) -> str:
-    """Returns the login instructions printed at startup. ``how`` describes which password root must use."""
+def login_instructions(host: str, port: int, password_hint: str) -> str:
+    """Returns the login instructions printed at startup. ``password_hint`` says what root's password is."""
     return (
         f"Open https://{f'[{host}]' if ':' in host else host}:{port} in a browser, and accept the "
-        f"certificate.\nThen log in as root {how}.\nTo end the node, press Ctrl-C."
+        f"certificate.\nThen log in as root {password_hint}.\nTo end the node, press Ctrl-C."
     )
 
 

@@ -88,19 +88,19 @@ class WebSocketAdapter(WebSocket):
 
 
 async def serve_websocket(
-    request: web.BaseRequest, talk: WebSocketHandler, still: Callable[[], None] = lambda: None
+    request: web.BaseRequest, handler: WebSocketHandler, check_access: Callable[[], None] = lambda: None
 ) -> web.StreamResponse:
-    """Open the websocket and pass it to ``talk``. If ``talk`` fails, its error becomes the close reason.
+    """Open the websocket and pass it to ``handler``. A ``KvorumError`` becomes the close reason.
 
-    ``still`` is called every ``RECHECK_INTERVAL_S`` seconds to check the client's permissions. If it raises,
-    the websocket is closed.
+    ``check_access`` is called every ``RECHECK_INTERVAL_S`` seconds to check the client's permissions. If it
+    raises, the websocket is closed.
     """
     socket = websocket_response(request)
     await socket.prepare(request)
     adapter = WebSocketAdapter(socket)
     try:
-        talking = asyncio.ensure_future(talk(adapter))
-        for task in await until_first(talking, asyncio.create_task(_recheck_access(still))):
+        handling = asyncio.ensure_future(handler(adapter))
+        for task in await until_first(handling, asyncio.create_task(_recheck_access(check_access))):
             task.result()
     except KvorumError as error:
         await adapter.close(aiohttp.WSCloseCode.POLICY_VIOLATION, str(error))
@@ -111,10 +111,10 @@ async def serve_websocket(
     return socket
 
 
-async def _recheck_access(still: Callable[[], None]) -> None:
+async def _recheck_access(check_access: Callable[[], None]) -> None:
     while True:
         await asyncio.sleep(RECHECK_INTERVAL_S)
-        still()
+        check_access()
 
 
 async def exchange(client: web.WebSocketResponse, server: aiohttp.ClientWebSocketResponse) -> None:

@@ -80,20 +80,20 @@ async def running(
         raise KvorumError("no socket was passed; start spiceproxy.socket")
     proxy = SpiceProxy(StoredCluster(store), paths.daemon_socket, port)
     servers = [await asyncio.start_server(proxy.begin, sock=sock) for sock in listening]
-    waiting = asyncio.create_task(until_idle(proxy, IDLE_S, end_this_process), name="idle")
+    idle_watch = asyncio.create_task(until_idle(proxy, IDLE_S, end_this_process), name="idle")
     try:
         yield Services()
     finally:
-        waiting.cancel()
+        idle_watch.cancel()
         with suppress(asyncio.CancelledError):
-            await waiting
+            await idle_watch
         for server in servers:
             server.close()
         await proxy.close()
 
 
-async def until_idle(proxy: SpiceProxy, idle_s: float, end: Callable[[], None]) -> None:
-    """Call ``end`` after ``idle_s`` seconds without connections. systemd restarts the proxy on demand."""
+async def until_idle(proxy: SpiceProxy, idle_s: float, on_idle: Callable[[], None]) -> None:
+    """Call ``on_idle`` after ``idle_s`` seconds without connections. systemd restarts the proxy on demand."""
     while True:
         await proxy.idle.wait()
         try:
@@ -101,7 +101,7 @@ async def until_idle(proxy: SpiceProxy, idle_s: float, end: Callable[[], None]) 
                 await proxy.busy.wait()
         except TimeoutError:
             log.info("no client connected within %g s; ending until the next one connects", idle_s)
-            end()
+            on_idle()
             return
 
 

@@ -24,7 +24,12 @@ FILE = "filename"
 The uploaded file's name becomes the parameter ``filename``, unless the client has sent a field of that name.
 """
 
-_BROKEN = (ValueError, AssertionError, aiohttp.ClientPayloadError, aiohttp.http.HttpProcessingError)
+_INVALID_BODY_ERRORS = (
+    ValueError,
+    AssertionError,
+    aiohttp.ClientPayloadError,
+    aiohttp.http.HttpProcessingError,
+)
 """The exceptions that aiohttp's multipart reader raises for an invalid body."""
 
 
@@ -61,7 +66,7 @@ class UploadedFile(Upload):
                             pairs.append((FILE, part.filename))
                         return pairs, cls(reader, part, timeout_s)
                     pairs.append((part.name, await _field(part)))
-        except _BROKEN as error:
+        except _INVALID_BODY_ERRORS as error:
             raise ParameterError({}, f"the body is not valid multipart/form-data: {error}") from None
         except TimeoutError:
             raise _stalled_error(timeout_s) from None
@@ -76,14 +81,14 @@ class UploadedFile(Upload):
                     break
                 yield chunk
             async with asyncio.timeout(self._timeout_s):
-                after = await self._reader.next()
-        except _BROKEN as error:
+                next_part = await self._reader.next()
+        except _INVALID_BODY_ERRORS as error:
             raise ParameterError({}, f"the file was not received completely: {error}") from None
         except TimeoutError:
             raise _stalled_error(self._timeout_s) from None
-        if after is not None:
-            raise ParameterError({after.name or FILE: "must be sent before the file"} if isinstance(
-                after, BodyPartReader
+        if next_part is not None:
+            raise ParameterError({next_part.name or FILE: "must be sent before the file"} if isinstance(
+                next_part, BodyPartReader
             ) else {}, "the file must be the last part of the body")  # fmt: skip
 
 

@@ -24,7 +24,7 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import queue_order, read_status
 from kvorum.ha.daemons import agent as agent_module
-from kvorum.ha.daemons import datagrams, disk_check, leaving, life, watchdog, wire
+from kvorum.ha.daemons import datagrams, disk_check, leaving, run_state, watchdog, wire
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.cluster import Cluster
@@ -154,7 +154,7 @@ class World:
             self.guests,
             TaskRunner(lambda: "n1", archive),
             self.paths.run / SOCKET,
-            note=lambda text, severity: self.log.append(text),
+            cluster_log=lambda text, severity: self.log.append(text),
         )
         async with cancelled_at_the_end(crm.run(), agent.run()):
             yield
@@ -261,8 +261,8 @@ async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
     monkeypatch.setattr(Lease, "holds", lambda self, now: False)
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: lrm._needed)
-        lrm._guard.disk._succeeded -= (
+        await until(lambda: lrm._needs_lease)
+        lrm._guard.disk._succeeded_at -= (
             2 * disk_check.WRITE_TIMEOUT_S
         )  # as after a long wait for the other nodes
         beat = world.store.published(lrm_module.BEAT).get("n1")
@@ -290,8 +290,8 @@ async def test_a_full_disk_is_no_reason_to_reset_a_node(world: World, monkeypatc
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.on == {100})
-        monkeypatch.setattr(life, "save_run", full)
-        monkeypatch.setattr(life, "save_ballots", full)
+        monkeypatch.setattr(run_state, "save_run", full)
+        monkeypatch.setattr(run_state, "save_ballots", full)
         said = len(world.device.said)
         await until(lambda: len(world.device.said) > said + 5)
         assert {"close", "feed 0"}.isdisjoint(world.device.said)
@@ -476,10 +476,10 @@ async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(wor
 def test_each_start_is_a_new_life_and_each_boot_a_later_one(tmp_path: Path) -> None:
     state, run = tmp_path / "state", tmp_path / "run"
     run.mkdir()
-    first, second = life.begin(state, run), life.begin(state, run)
-    assert second.life > first.life and second.boot == first.boot
-    (run / life.RUN).unlink()
-    assert life.begin(state, run).life > second.life
+    first, second = run_state.begin(state, run), run_state.begin(state, run)
+    assert second.incarnation > first.incarnation and second.boot == first.boot
+    (run / run_state.RUN).unlink()
+    assert run_state.begin(state, run).incarnation > second.incarnation
 
 
 async def test_the_lrm_sleeps_when_the_last_resource_is_gone(world: World) -> None:
@@ -500,7 +500,7 @@ async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> N
     def latest() -> tuple[Incarnation, int]:
         beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
         assert beat is not None
-        return beat.life, beat.number
+        return beat.incarnation, beat.number
 
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
@@ -558,7 +558,7 @@ async def test_a_missing_key_does_not_allow_short_times_with_a_quorum_device(
     await world.configure("vm: 100\n")
     async with world.lrm_running() as lrm:
         await until(lambda: "n1" in world.store.published(lrm_module.BEAT))
-        assert "quorum device" in lrm._why_slow
+        assert "quorum device" in lrm._slow_reason
 
 
 @pytest.mark.parametrize("late", ["address", "own", "other", "key"])
@@ -592,9 +592,9 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     link = Mock(**{"fileno.return_value": silent})
     cluster = Cluster(Ballot(1, {"n1": 2, "n2": 1}), {"n1": {0: "own"}, "n2": {0: "other"}})
     monkeypatch.setattr(lrm_module, "read_cluster", lambda store: cluster)
-    monkeypatch.setattr(lrm_module, "_numeric", numeric)
+    monkeypatch.setattr(lrm_module, "_resolve", numeric)
     monkeypatch.setattr(lrm_module, "read_key", key)
-    monkeypatch.setattr(datagrams, "_listening", bound)
+    monkeypatch.setattr(datagrams, "_bind", bound)
     await world.configure("vm: 100\n")
     async with world.lrm_running():
         await until(lambda: tries[late] > 1)

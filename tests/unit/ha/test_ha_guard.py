@@ -11,7 +11,7 @@ def test_a_watchdog_that_can_not_be_fed_is_closed_but_stays_armed(
     tmp_path: Path,
 ) -> None:
     guard = Guard("/dev/null", tmp_path, lambda: 0.0)
-    guard.disk = Mock(trouble="")
+    guard.disk = Mock(problem="")
     guard.watchdog = watchdog = Mock(**{"feed.side_effect": OSError("I/O error")})
     guard.protect(SimpleNamespace(holds=lambda now: True), needed=True, fast=False)
     assert guard.watchdog is None

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.crm import Owner, Record, Shown, observe_node, write
+from kvorum.ha.crm import Owner, Record, StoredState, observe_node, write
 from kvorum.ha.daemons.cluster import DeviceVote
 from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.jitter import MAX_S, Jitter
@@ -44,7 +44,7 @@ def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
 
 def certain(node: Liveness, other: str, now: float) -> float:
     """Returns the seconds until ``node`` can be sure that the node ``other`` has been reset."""
-    found = node.beat(now, idle=True).reports[other].certain
+    found = node.beat(now, idle=True).reports[other].reset_in_s
     assert found is not None
     return found
 
@@ -192,14 +192,14 @@ def test_a_quorum_device_that_answers_too_late_is_refused() -> None:
         Timing(qdevice=10)
 
 
-def lost_node(seconds: float) -> tuple[Shown, list[Liveness]]:
+def lost_node(seconds: float) -> tuple[StoredState, list[Liveness]]:
     """Returns the state of a cluster in which n3 runs a guest, and the ``Liveness`` of n1 and n2.
 
     n3 sent its last heartbeat at the time ``100 - seconds``.
     """
     nodes = [start(name) for name in ("n1", "n2", "n3")]
     exchange(nodes, 100.0 - seconds)
-    shown = Shown(
+    shown = StoredState(
         2,
         ManagerStatus(
             {"vm:1": Status(State.STARTED, "n3", "1", seen=True)}, {"n3": NodeState.ONLINE}, number=1
@@ -223,7 +223,7 @@ def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
     fence = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
     assert (fence.fence, fence.move) == ({"n3": 1}, {})
 
-    shown = Shown(3, fence.status or shown.status, 3, {"n3": Record(3, 1)}, shown.homes)
+    shown = StoredState(3, fence.status or shown.status, 3, {"n3": Record(3, 1)}, shown.owners)
     for node in nodes:
         node.apply_records({"n3": 3})
     for now, moves in ((100.5, {}), (101.5, {"vm:1": "n1"})):
@@ -233,7 +233,7 @@ def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
         )
         written = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
         assert written.move == moves
-    assert (written.status_version, written.record_versions, written.home_versions) == (
+    assert (written.status_version, written.record_versions, written.owner_versions) == (
         3,
         {"n3": 3},
         {"vm:1": 1},
@@ -266,10 +266,10 @@ def test_a_change_of_votes_needs_both_majorities_until_all_nodes_know_it() -> No
     assert ballots.majority(["n1", "n2"])
     for node in ("n1", "n2"):
         ballots.mark_applied(node, 2)
-    assert ballots.kept == (old, new)
-    assert Ballots(ballots.kept).kept == (old, new)
+    assert ballots.active == (old, new)
+    assert Ballots(ballots.active).active == (old, new)
     ballots.mark_applied("n3", 2)
-    assert ballots.kept == (new,)
+    assert ballots.active == (new,)
     assert ballots.majority(["n1"])
 
 

@@ -55,9 +55,9 @@ def test_a_preferred_node_without_free_memory_is_used_once_it_has_some() -> None
     full = board({"a": "n1"}, rules=(rule,), sizes={"a": 15})
     here = Status(State.STARTED, "n2")
     assert full.choose("new", LOST, Prefer.BEST) == "n2"
-    assert full.choose("new", here, Prefer.PRESENT) == "n2"
+    assert full.choose("new", here, Prefer.CURRENT) == "n2"
     full.place("a", None)
-    assert full.choose("new", here, Prefer.PRESENT) == "n1"
+    assert full.choose("new", here, Prefer.CURRENT) == "n1"
 
 
 def test_a_less_preferred_node_is_taken_where_a_partner_must_be_kept_away_from() -> None:

@@ -83,7 +83,7 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2")}
     guest = Resource("vm:100", node="n1", copies=resources)
     decisions = decide(record, Facts(nodes, {"vm:100": guest}))
-    what = Transaction(decisions.status, home_versions={"vm:100": 1})
+    what = Transaction(decisions.status, owner_versions={"vm:100": 1})
     operations, expect, events = crm._operations(what, decisions, None)
     await store.transact(operations, expect)
     assert "lock: rollback" in str(store.read(TO))

@@ -222,7 +222,7 @@ async def test_an_answer_that_breaks_off_half_way_is_not_taken_for_whole(
         async def die(*_: object) -> None:
             raise RuntimeError("broken")
 
-        monkeypatch.setattr(endpoint.Events, "_next", die)
+        monkeypatch.setattr(endpoint.Events, "_next_log_events", die)
         goes_on.set()
         with pytest.raises(aiohttp.ClientError):
             while (await stream.next())[0]:

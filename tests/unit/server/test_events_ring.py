@@ -30,13 +30,13 @@ def test_each_viewer_gets_its_permitted_events_and_skips_the_rest() -> None:
 
 
 def test_the_ring_is_bounded_and_an_overtaken_listener_is_notified() -> None:
-    ring = Ring("ab", most_events=10, most_bytes=1 << 20)
+    ring = Ring("ab", max_events=10, max_bytes=1 << 20)
     for _ in range(25):
         ring.add("store", b"{}", ALL)
     with pytest.raises(Lagged, match="reads too slowly and was disconnected"):
         ring.take(14, "root@pam", everyone)
     assert ring.take(15, "root@pam", everyone)[1] == 25
-    narrow = Ring("ab", most_bytes=200)
+    narrow = Ring("ab", max_bytes=200)
     for _ in range(100):
         narrow.add("store", b"x" * 50, ALL)
     assert len(narrow.take(narrow.end - 2, "root@pam", everyone)[0]) <= 200
@@ -44,7 +44,7 @@ def test_the_ring_is_bounded_and_an_overtaken_listener_is_notified() -> None:
 
 @pytest.mark.parametrize("last", ["cd-3", "ab-99", "ab-0", "ab-", "ab-x", "", "ab--1", "ab-" + "9" * 30])
 def test_a_place_that_is_not_kept_is_refused(last: str) -> None:
-    ring = Ring("ab", most_events=2)
+    ring = Ring("ab", max_events=2)
     for _ in range(3):
         ring.add("store", b"{}", ALL)
     with pytest.raises(Lagged, match="read all data again"):

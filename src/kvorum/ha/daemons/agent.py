@@ -80,18 +80,18 @@ class GuestAgent:
         tasks: TaskRunner,
         socket: Path,
         *,
-        note: Callable[[str, Severity], None] = lambda text, severity: None,
+        cluster_log: Callable[[str, Severity], None] = lambda text, severity: None,
     ) -> None:
-        """Create the agent. ``socket`` is pve-ha-lrm's socket, and ``note`` writes to the cluster's log."""
+        """``socket`` is pve-ha-lrm's socket, and ``cluster_log`` writes a line to the cluster's log."""
         self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket
-        self._cluster_log = note
+        self._cluster_log = cluster_log
         self._facts = GuestFacts(store)
         self._agent = Agent(store.node)
         self._grant = Grant(0.0)
         self._version = 0
         self._released = False
         """Whether the LRM may disarm the watchdog."""
-        self._final: Expect | None = None
+        self._confirmed_record: Expect | None = None
         """The latest version of ha/manager_status that the store has confirmed as committed."""
         self._confirming: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
@@ -99,7 +99,7 @@ class GuestAgent:
         """Maps each guest that is shutting down to an event that cuts the shutdown short."""
         self._retry_at: dict[str, float] = {}
         self._changed = asyncio.Event()
-        self._reported: tuple[float, object] = (0.0, None)
+        self._last_report: tuple[float, object] = (0.0, None)
         guests.on_change(self._changed.set)
 
     async def run(self) -> None:
@@ -110,14 +110,14 @@ class GuestAgent:
             while True:
                 with contextlib.suppress(OSError):
                     async with connected(self._socket) as link:
-                        await self._talk(link)
+                        await self._serve_link(link)
                 await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
 
     async def _watch(self, prefix: str) -> None:
         async for _ in self._store.watch(prefix):
             self._changed.set()
 
-    async def _talk(self, link: Link) -> None:
+    async def _serve_link(self, link: Link) -> None:
         # The LRM may have restarted, so forget its previous grant and its reason for exiting.
         self._agent, self._grant, self._released = Agent(self._store.node), Grant(0.0), False
         listening = asyncio.create_task(self._listen(link))
@@ -136,7 +136,7 @@ class GuestAgent:
             async for message in link.messages():
                 if isinstance(message, Grant):
                     before, self._grant = self._grant, message
-                    if _extended(before, message) != message:
+                    if _with_new_expiry(before, message) != message:
                         self._changed.set()
                 elif isinstance(message, LogText):
                     self._cluster_log(message.text, Severity(message.severity))
@@ -173,11 +173,11 @@ class GuestAgent:
         link.send(Need(needed, runs, self._version, frozen, final=self._released))
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
-        if not needed or self._granted():
+        if not needed or self._has_grant():
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
-                self._begin(job, resources)
-        managed = {sid for sid, each in resources.items() if each.request is not Request.IGNORED}
+                self._start_job(job, resources)
+        managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}
         await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
@@ -186,19 +186,19 @@ class GuestAgent:
         If the confirmation is missing, this method requests it in the background.
         """
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
-        if self._final != record and (self._confirming is None or self._confirming.done()):
+        if self._confirmed_record != record and (self._confirming is None or self._confirming.done()):
             self._confirming = asyncio.create_task(self._confirm(record), name="HA: confirm the record")
-        return self._final == record
+        return self._confirmed_record == record
 
     async def _confirm(self, record: Expect) -> None:
         try:
             await self._store.transact((), [record], who="root@pam")
-            self._final = record
+            self._confirmed_record = record
         except KvorumError:
             await asyncio.sleep(RETRY_S)
         self._changed.set()
 
-    def _granted(self) -> bool:
+    def _has_grant(self) -> bool:
         """Returns whether the LRM's grant allows actions on guests now.
 
         The grant must not have expired. It must also confirm the store version that ``_step`` has read, or a
@@ -206,7 +206,7 @@ class GuestAgent:
         """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
-    def _begin(self, job: Job, resources: Mapping[str, Resource]) -> None:
+    def _start_job(self, job: Job, resources: Mapping[str, Resource]) -> None:
         """Start a task for a job, unless the guest already has a running job or the new job has to wait.
 
         If the guest is shutting down and the new job is an order to stop it at once, the shutdown is cut
@@ -249,7 +249,7 @@ class GuestAgent:
         guests = self._guests
 
         async def start(log: TaskLog) -> None:
-            if not self._granted():
+            if not self._has_grant():
                 raise KvorumError(f"VM {vmid} can't be started yet: {self._grant.reason}")
             await guests.start(vmid, log)
 
@@ -277,7 +277,7 @@ class GuestAgent:
                 return Work("qmigrate", str(vmid), relocate)
 
     async def _stop(self, job: Job, log: TaskLog) -> None:
-        """Stop a guest within the job's timeout, or at once if ``_begin`` cuts the shutdown short."""
+        """Stop a guest within the job's timeout, or at once if ``_start_job`` cuts the shutdown short."""
         vmid = vmid_of(job.sid)
         if job.timeout != 0:
             cut_short = self._shutdowns[job.sid] = asyncio.Event()
@@ -308,36 +308,36 @@ class GuestAgent:
 
         ``others`` contains the ids of the guests that run on this node but are not managed by HA.
         """
-        what = (
+        content = (
             "active" if needed and self._grant.until else "idle",
             self._agent.mode,
             dict(self._agent.results),
             self._grant.slow,
         )
         now = time.monotonic()
-        if what == self._reported[1] and now - self._reported[0] < REPORT_S:
+        if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
             return
         report = LrmReport(
-            what[0],
-            what[1],
+            content[0],
+            content[1],
             int(time.time()),
-            what[2],
+            content[2],
             capacity=_capacity(),
             others=self._facts.total(others),
-            slow=what[3],
+            slow=content[3],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)
-            self._reported = (now, what)
+            self._last_report = (now, content)
 
 
-def _extended(before: Grant, now: Grant) -> Grant:
-    """Returns a copy of the previous grant ``before`` that expires at the same time as the new grant ``now``.
+def _with_new_expiry(old: Grant, new: Grant) -> Grant:
+    """Returns a copy of the previous grant ``old`` that expires at the same time as the new grant ``new``.
 
-    If the copy equals ``now``, the two grants differ only in their expiry time. If either grant is a denial,
-    ``before`` is returned unchanged.
+    If the copy equals ``new``, the two grants differ only in their expiry time. If either grant is a denial,
+    ``old`` is returned unchanged.
     """
-    return msgspec.structs.replace(before, until=now.until) if before.until and now.until else before
+    return msgspec.structs.replace(old, until=new.until) if old.until and new.until else old
 
 
 def _stop_jobs_for_strays(

@@ -25,14 +25,14 @@ class Cluster:
     links: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
     """The nodes' Corosync addresses, such as ``{"n1": {0: "192.0.2.1"}}`` for link 0 of node n1."""
 
-    def routes(self, own: str) -> list[tuple[str, str]]:
-        """Returns a (local address, remote address) pair for each link from node ``own`` to another node."""
-        mine = self.links.get(own, {})
+    def routes(self, local_node: str) -> list[tuple[str, str]]:
+        """Returns a (local address, remote address) pair for each link from ``local_node`` to a peer."""
+        local_addresses = self.links.get(local_node, {})
         return [
-            (mine[link], address)
+            (local_addresses[link], address)
             for node, links in self.links.items()
             for link, address in links.items()
-            if node != own and link in mine
+            if node != local_node and link in local_addresses
         ]
 
 

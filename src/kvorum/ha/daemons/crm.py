@@ -23,7 +23,7 @@ from kvorum.ha import changes, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.crm import Owner, Shown, Transaction, observe_node, write
+from kvorum.ha.crm import Owner, StoredState, Transaction, observe_node, write
 from kvorum.ha.daemons import records, takeover, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
@@ -61,11 +61,11 @@ class Crm:
         socket: Path,
         *,
         timing: Timing | None = None,
-        say: Callable[[Event], None] = lambda event: None,
+        on_event: Callable[[Event], None] = lambda event: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Create the manager. After a round's decisions are stored, ``say`` is called with each event."""
-        self._store, self._socket, self._say, self._clock = store, socket, say, clock
+        """Create the manager. ``on_event`` is called with each event, once its round is stored."""
+        self._store, self._socket, self._on_event, self._clock = store, socket, on_event, clock
         self._timing = timing or Timing()
         self._facts = GuestFacts(store)
         self._status = Memo(parse_record)
@@ -74,11 +74,11 @@ class Crm:
         self._link: Link | None = None
         self._power = PowerSwitch(store, self._log_event, self._wake)
         self._changed = asyncio.Event()
-        self._reported = 0.0
+        self._reported_at = 0.0
         self._last_report = CrmReport(0)
         self._waiting: Mapping[str, Wait] = {}
         """Maps the id of each waiting resource to the reason for its wait, as of the latest round."""
-        self._basis: object = None
+        self._last_inputs: object = None
         self._again_at: float | None = None
         self._device = DeviceVote()
 
@@ -92,7 +92,7 @@ class Crm:
             while True:
                 self._changed.clear()
                 await self._report()
-                leads = self._leads()
+                leads = self._is_leader()
                 if not leads:
                     self._power.cancel_all()
                 busy = leads and await self._round()
@@ -118,7 +118,7 @@ class Crm:
                         if isinstance(message, SeenHeartbeat):
                             self._judge.receive_beat(wire.unpacked(message.beat), self._clock())
                         elif isinstance(message, Counting) and message.ballots:
-                            self._ballots.kept = message.ballots
+                            self._ballots.active = message.ballots
             self._link = None
             await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
 
@@ -136,11 +136,11 @@ class Crm:
         is_new = (
             _reset_time_known(report.lost) != _reset_time_known(last.lost) or report.waiting != last.waiting
         )
-        if self._reported and not is_new and self._clock() - self._reported < REPORT_S:
+        if self._reported_at and not is_new and self._clock() - self._reported_at < REPORT_S:
             return
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.CRM, reports.encode(report), reports.TTL_S)
-            self._reported, self._last_report = self._clock(), report
+            self._reported_at, self._last_report = self._clock(), report
 
     def _lost_nodes(self) -> dict[str, Lost]:
         """Returns the last heartbeat time and the reset deadline of each node that has a fencing record.
@@ -148,18 +148,20 @@ class Crm:
         The deadline is the time by which the node is certain to be reset, or ``None`` if that is not known
         yet. Both times are in Unix seconds.
         """
-        members, now, wall = self._members(), self._clock(), time.time()
+        members, now, unix_now = self._members(), self._clock(), time.time()
         lost = {}
         for node, version in records.versions(self._store).items():
-            left = self._judge.seconds_left(node, version, members, now, vote_since=self._device.since)
-            certain = None if left is None else math.ceil(wall + left)
-            lost[node] = Lost(int(wall - self._judge.age(node, now)), certain)
+            seconds_left = self._judge.seconds_left(
+                node, version, members, now, vote_since=self._device.since
+            )
+            reset_at = None if seconds_left is None else math.ceil(unix_now + seconds_left)
+            lost[node] = Lost(int(unix_now - self._judge.age(node, now)), reset_at)
         return lost
 
     def _members(self) -> frozenset[str]:
         return frozenset(member.name for member in self._store.membership.members if member.online)
 
-    def _leads(self) -> bool:
+    def _is_leader(self) -> bool:
         """Returns whether this CRM is the leader, which makes the decisions for the cluster.
 
         Among the online nodes that run a CRM, the node with the lowest id leads. Without quorum, there is no
@@ -168,9 +170,9 @@ class Crm:
         membership = self._store.membership
         if not membership.quorate:
             return False
-        with_manager = reports.crm_reports(self._store).keys() | {self._store.node}
-        leading = [m for m in membership.members if m.online and m.name in with_manager]
-        first = min(leading, key=lambda member: member.nodeid, default=None)
+        crm_nodes = reports.crm_reports(self._store).keys() | {self._store.node}
+        candidates = [m for m in membership.members if m.online and m.name in crm_nodes]
+        first = min(candidates, key=lambda member: member.nodeid, default=None)
         return first is None or first.name == self._store.node
 
     # One round
@@ -183,28 +185,28 @@ class Crm:
         if all(file is None or not file.data for file in (status_file, orders_file, resources_file)):
             return False
         try:
-            shown = self._read_state(status_file)
+            stored = self._read_state(status_file)
         except KvorumError as error:
             log.error("%s Remove the file, and HA creates a new one.", error)
             return False
-        lost = {name for name, state in shown.status.nodes.items() if state is NodeState.FENCE}
-        self._power.reconcile(shown.records, lost)
-        nodes = self._nodes(shown)
-        basis, now = (store.version, nodes, self._facts.replicas.coverage()), time.time()
-        if basis == self._basis and (self._again_at is None or now < self._again_at):
-            return bool(shown.status.resources or shown.records)
+        lost = {name for name, state in stored.status.nodes.items() if state is NodeState.FENCE}
+        self._power.reconcile(stored.records, lost)
+        nodes = self._nodes(stored)
+        inputs, now = (store.version, nodes, self._facts.replicas.coverage()), time.time()
+        if inputs == self._last_inputs and (self._again_at is None or now < self._again_at):
+            return bool(stored.status.resources or stored.records)
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
         resources = self._facts.resources(measured=scheduler.measured)
-        decisions = decide(shown.status, Facts(nodes, resources, constraints, scheduler, orders, now))
+        decisions = decide(stored.status, Facts(nodes, resources, constraints, scheduler, orders, now))
         self._again_at, self._waiting = decisions.again_at, reports.truncate_waiting(decisions.waiting)
         if scheduler.measured and scheduler.auto_rebalance:
             self._again_at = min(self._again_at or math.inf, now + LOAD_INTERVAL_S)
-        transaction = write(decisions, nodes, shown, self._judge)
+        transaction = write(decisions, nodes, stored, self._judge)
         operations, expect, events = self._operations(transaction, decisions, orders_file)
         if not operations:
-            self._basis = basis
+            self._last_inputs = inputs
             return True
         try:
             await store.transact(operations, expect, who="root@pam")
@@ -224,34 +226,34 @@ class Crm:
 
     def _log_event(self, event: Event) -> None:
         """Write an event to the journal. An important event is also sent to the cluster's log."""
-        self._say(event)
+        self._on_event(event)
         if self._link is not None and event.kind in LOGGED:
             self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
-    def _read_state(self, file: File | None) -> Shown:
+    def _read_state(self, file: File | None) -> StoredState:
         """Returns HA's state in the store. Raises ``KvorumError`` if the status ``file`` is invalid."""
         status = self._status.of(file)
-        homes = self._facts.homes(status.resources)
-        return Shown(
+        configs = self._facts.configs(status.resources)
+        return StoredState(
             self._store.version,
             status,
             file.version if file is not None else 0,
             records.records(self._store),
-            {sid: Owner(node, found.version) for sid, (node, found) in homes.items()},
+            {sid: Owner(node, config.version) for sid, (node, config) in configs.items()},
         )
 
-    def _nodes(self, shown: Shown) -> dict[str, Node]:
+    def _nodes(self, stored: StoredState) -> dict[str, Node]:
         """Returns what is known about every node."""
         self._ballots.add(read_cluster(self._store).ballot)
         members = self._members()
-        said, now = reports.lrm_reports(self._store), self._clock()
+        lrm_reports, now = reports.lrm_reports(self._store), self._clock()
         nodes = {}
         for name in self._ballots.newest.votes:
-            known = name in said  # a node without an LRM gets no guests
-            report = said.get(name) or LrmReport("idle", Mode.ACTIVE, 0)
+            has_lrm = name in lrm_reports  # a node without an LRM gets no guests
+            report = lrm_reports.get(name) or LrmReport("idle", Mode.ACTIVE, 0)
             node = observe_node(
                 name,
-                shown,
+                stored,
                 self._judge,
                 members,
                 now,
@@ -261,12 +263,12 @@ class Crm:
                 powered_off=self._power.off.get(name, 0),
             )
             nodes[name] = replace(
-                node, member=node.member and known, capacity=report.capacity, others=report.others
+                node, member=node.member and has_lrm, capacity=report.capacity, others=report.others
             )
         return nodes
 
     def _operations(
-        self, what: Transaction, decisions: Decisions, orders: File | None
+        self, transaction: Transaction, decisions: Decisions, orders: File | None
     ) -> tuple[list[Operation], list[Expect], list[Event]]:
         """Translate a round's decisions into a transaction of the store.
 
@@ -274,11 +276,16 @@ class Crm:
         The list of operations is empty if there is nothing to write.
         """
         store, operations, events = self._store, list[Operation](), list[Event]()
-        expected = {FILE, *(records.path(node) for node in {*what.fence, *what.record_versions})}
-        if what.status is not None:
-            operations.append(Write.of(FILE, render_status(what.status, store.node, int(time.time()))))
-        operations += [Write(records.path(node), records.encode(boot)) for node, boot in what.fence.items()]
-        operations += [Delete(records.path(node)) for node in what.release]
+        expected = {
+            FILE,
+            *(records.path(node) for node in {*transaction.fence, *transaction.record_versions}),
+        }
+        if transaction.status is not None:
+            operations.append(Write.of(FILE, render_status(transaction.status, store.node, int(time.time()))))
+        operations += [
+            Write(records.path(node), records.encode(boot)) for node, boot in transaction.fence.items()
+        ]
+        operations += [Delete(records.path(node)) for node in transaction.release]
         if orders is not None and orders.data:
             operations.append(Write(COMMANDS, b""))
             expected.add(COMMANDS)
@@ -288,18 +295,20 @@ class Crm:
                 file = file.changed(sid, {"state": str(request)})
             operations.append(Write.of(RESOURCES, file.render()))
             expected.add(RESOURCES)
-        homes = self._facts.homes(what.home_versions)
-        for each in decisions.takeovers:
-            if each.sid in homes and each.point is None:
-                operations += takeover.operations(homes[each.sid][1], each)
-            elif each.sid in homes:
-                found, record = self._facts.replicas.takeover(
-                    homes[each.sid][1], each, time.time() - self._judge.age(each.source, self._clock())
+        configs = self._facts.configs(transaction.owner_versions)
+        for decision in decisions.takeovers:
+            if decision.sid in configs and decision.point is None:
+                operations += takeover.operations(configs[decision.sid][1], decision)
+            elif decision.sid in configs:
+                replica_operations, record = self._facts.replicas.takeover(
+                    configs[decision.sid][1],
+                    decision,
+                    time.time() - self._judge.age(decision.source, self._clock()),
                 )
-                operations += found
-                expected.add(failover.path(vmid_of(each.sid)))
+                operations += replica_operations
+                expected.add(failover.path(vmid_of(decision.sid)))
                 events += [replica_used(record)] if record is not None else []
-        expected |= {file.path for _, file in homes.values()}
+        expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
 
 
@@ -308,7 +317,7 @@ def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:
 
     When the result changes, the CRM publishes its report at once.
     """
-    return {node: each.certain is not None for node, each in lost.items()}
+    return {node: times.certain is not None for node, times in lost.items()}
 
 
 def _lines(file: File | None) -> list[str]:

@@ -42,17 +42,17 @@ class Datagrams:
         """
         if key != self._key:
             self._key, self._cipher = key, AESGCM(key)
-        wanted = set(addresses)
-        for address in self._sockets.keys() - wanted:
+        local_addresses = set(addresses)
+        for address in self._sockets.keys() - local_addresses:
             self._close(address)
-        for address in wanted - self._sockets.keys():
+        for address in local_addresses - self._sockets.keys():
             try:
-                self._sockets[address] = _listening(address)
+                self._sockets[address] = _bind(address)
             except OSError as error:
                 log.debug("can't receive heartbeats at %s: %s", address, error)
                 continue
-            asyncio.get_running_loop().add_reader(self._sockets[address].fileno(), self._readable, address)
-        return wanted == self._sockets.keys()
+            asyncio.get_running_loop().add_reader(self._sockets[address].fileno(), self._on_readable, address)
+        return local_addresses == self._sockets.keys()
 
     def close(self) -> None:
         """Close all sockets."""
@@ -65,38 +65,38 @@ class Datagrams:
             return
         nonce = os.urandom(_NONCE_BYTES)
         datagram = nonce + self._cipher.encrypt(nonce, data, None)
-        for own, other in routes:
-            if own in self._sockets:
+        for local, remote in routes:
+            if local in self._sockets:
                 try:
-                    self._sockets[own].sendto(datagram, (other, PORT))
+                    self._sockets[local].sendto(datagram, (remote, PORT))
                 except OSError as error:
-                    log.debug("can't send a heartbeat to %s: %s", other, error)
+                    log.debug("can't send a heartbeat to %s: %s", remote, error)
 
     def _close(self, address: str) -> None:
         old = self._sockets.pop(address)
         asyncio.get_running_loop().remove_reader(old.fileno())
         old.close()
 
-    def _readable(self, address: str) -> None:
+    def _on_readable(self, address: str) -> None:
         for _ in range(_BATCH):
             try:
                 datagram = self._sockets[address].recv(_DATAGRAM_BYTES)
             except (OSError, KeyError):
                 return
-            nonce, text = datagram[:_NONCE_BYTES], datagram[_NONCE_BYTES:]
+            nonce, ciphertext = datagram[:_NONCE_BYTES], datagram[_NONCE_BYTES:]
             try:
                 assert self._cipher is not None
-                self._on_data(self._cipher.decrypt(nonce, text, None))
+                self._on_data(self._cipher.decrypt(nonce, ciphertext, None))
             except (InvalidTag, ValueError):
                 continue
 
 
-def _listening(address: str) -> socket.socket:
+def _bind(address: str) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+    sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
     try:
-        made.bind((address, PORT))
+        sock.bind((address, PORT))
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock

@@ -25,8 +25,8 @@ class DiskCheck:
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self._file, self._clock = folder / FILE, clock
-        self._begun: float | None = None
-        self._succeeded = clock()
+        self._started_at: float | None = None
+        self._succeeded_at = clock()
         self._task: asyncio.Task[None] | None = None
         self._last_error = "it does not answer"
         self.works = False
@@ -37,16 +37,13 @@ class DiskCheck:
         now = self._clock()
         if self._task is not None and not self._task.done():
             return
-        if self._begun is None or now - self._begun >= (INTERVAL_S if self.works else 1.0):
-            self._begun = now
+        if self._started_at is None or now - self._started_at >= (INTERVAL_S if self.works else 1.0):
+            self._started_at = now
             self._task = asyncio.create_task(self._write(), name="disk check")
 
     def pause(self) -> None:
-        """Pause the check.
-
-        No test writes happen during the pause, and this does not count as a disk failure.
-        """
-        self._begun, self._succeeded = None, self._clock()
+        """Pause the check. The time without test writes does not count as a disk failure."""
+        self._started_at, self._succeeded_at = None, self._clock()
 
     async def close(self) -> None:
         """Wait up to ``CLOSE_S`` seconds for a write in progress, then cancel it."""
@@ -55,12 +52,12 @@ class DiskCheck:
             self._task.cancel()
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """The reason why the node has to be reset, or an empty string if the disk works."""
-        passed = self._clock() - self._succeeded
-        if passed <= WRITE_TIMEOUT_S:
+        elapsed = self._clock() - self._succeeded_at
+        if elapsed <= WRITE_TIMEOUT_S:
             return ""
-        return f"The system disk has not completed a write for {passed:.0f} s: {self._last_error}."
+        return f"The system disk has not completed a write for {elapsed:.0f} s: {self._last_error}."
 
     async def _write(self) -> None:
         argv = (
@@ -81,7 +78,7 @@ class DiskCheck:
                 env={"PATH": "/usr/bin:/bin", "LC_ALL": "C"},
             )
             try:
-                _, said = await process.communicate()
+                _, stderr = await process.communicate()
             finally:
                 if process.returncode is None:
                     process.kill()
@@ -89,8 +86,8 @@ class DiskCheck:
         except OSError as error:
             self._last_error = error.strerror or str(error)
             return
-        text = said.decode(errors="replace").strip().rpartition(": ")[2]
+        text = stderr.decode(errors="replace").strip().rpartition(": ")[2]
         if process.returncode == 0 or "No space left" in text or "quota" in text:
-            self._succeeded, self.works = self._clock(), True  # a full disk still answers
+            self._succeeded_at, self.works = self._clock(), True  # a full disk still answers
         else:
             self._last_error = text

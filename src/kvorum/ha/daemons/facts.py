@@ -37,17 +37,17 @@ class GuestFacts:
         """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
         configured = config.resources(read_file(self._store, RESOURCES)).entries
         groups = config.groups(read_file(self._store, GROUPS)).entries
-        resources = {sid: obey_group(each, groups) for sid, each in configured.items()}
-        for sid, (node, file) in self.homes(resources).items():
+        resources = {sid: obey_group(resource, groups) for sid, resource in configured.items()}
+        for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file)
             resources[sid] = replace(
                 resources[sid], node=node, lock=lock_of(file.text), size=size, copies=copies
             )
         for records in read_records(self._store).values() if measured else ():
-            for each in records:
-                if each.status == "running" and (sid := sid_of(each.vmid)) in resources:
-                    usage = Usage(each.cpu * each.cpus, float(each.mem))
+            for record in records:
+                if record.status == "running" and (sid := sid_of(record.vmid)) in resources:
+                    usage = Usage(record.cpu * record.cpus, float(record.mem))
                     resources[sid] = replace(resources[sid], usage=usage)
         return resources
 
@@ -63,31 +63,29 @@ class GuestFacts:
         The files are ha/resources.cfg, ha/manager_status and the guests' configurations.
         """
         files = [self._store.read(path) for path in (RESOURCES, MANAGER_STATUS)]
-        files += [file for _, file in self.homes(resources).values()]
+        files += [file for _, file in self.configs(resources).values()]
         return max((file.version for file in files if file is not None), default=0)
 
     def shutdown_policy(self) -> Policy:
-        """Returns the ``shutdown_policy`` from datacenter.cfg, or ``conditional`` if it is missing or
-        invalid.
-        """
+        """Returns ``shutdown_policy`` from datacenter.cfg. A missing or invalid value is ``conditional``."""
         with contextlib.suppress(ValueError, KvorumError):
             options = property_string.parse(cluster_option(self._store, "ha"), "")
             return Policy(options.get("shutdown_policy", ""))
         return Policy.CONDITIONAL
 
-    def homes(self, resources: Iterable[str]) -> dict[str, tuple[str, File]]:
+    def configs(self, resources: Iterable[str]) -> dict[str, tuple[str, File]]:
         """Map each resource id to the guest's node and configuration file. Missing guests are left out."""
-        nodes, found = owners(self._store.guests()), {}
+        nodes, configs = owners(self._store.guests()), {}
         for sid in resources:
             if (node := nodes.get(vmid_of(sid))) is not None:
                 file = self._store.read(config_path(node, vmid_of(sid)))
                 if file is not None:
-                    found[sid] = node, file
-        return found
+                    configs[sid] = node, file
+        return configs
 
     def total(self, resources: Iterable[str]) -> Usage:
         """Returns the sum of the guests' configured CPUs and memory."""
-        sizes = [self._sizes.of(vmid_of(sid), file) for sid, (_, file) in self.homes(resources).items()]
+        sizes = [self._sizes.of(vmid_of(sid), file) for sid, (_, file) in self.configs(resources).items()]
         return Usage(sum(size.cpus for size in sizes), sum(size.memory for size in sizes))
 
 

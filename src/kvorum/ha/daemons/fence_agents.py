@@ -41,19 +41,21 @@ async def switch(store: Store, node: str, action: str) -> str:
     first, because any of them may have cut the power. If no level succeeds, raises ``KvorumError`` with the
     errors of all failed devices.
     """
-    found = devices_of(store, node)
+    device_levels = devices_of(store, node)
     switched, failures = list[str](), list[str]()
-    for level in found if action == "off" else reversed(found):
-        done = await asyncio.gather(*(run(store, each, action) for each in level), return_exceptions=True)
-        failed = [each for each in done if isinstance(each, BaseException)]
-        for each in failed:
-            if not isinstance(each, KvorumError):
-                raise each
+    for level in device_levels if action == "off" else reversed(device_levels):
+        results = await asyncio.gather(
+            *(run(store, device, action) for device in level), return_exceptions=True
+        )
+        failed = [result for result in results if isinstance(result, BaseException)]
+        for error in failed:
+            if not isinstance(error, KvorumError):
+                raise error
         if not failed:
-            switched += [each.id for each in level]
+            switched += [device.id for device in level]
             if action == "off":
                 break
-        failures += [str(each) for each in failed]
+        failures += [str(error) for error in failed]
     if not switched:
         raise KvorumError(" ".join(failures) or f"node {node} has no fence device")
     return ", ".join(switched)
@@ -61,14 +63,14 @@ async def switch(store: Store, node: str, action: str) -> str:
 
 async def power_state(store: Store, device: FenceDevice) -> str:
     """Ask a device for its machine's power state, and return ``on`` or ``off``. Raises ``KvorumError``."""
-    return "off" if await run(store, device, "status", fine=(0, _OFF)) == _OFF else "on"
+    return "off" if await run(store, device, "status", ok_statuses=(0, _OFF)) == _OFF else "on"
 
 
-async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[int] = (0,)) -> int:
+async def run(store: Store, device: FenceDevice, action: str, *, ok_statuses: Sequence[int] = (0,)) -> int:
     """Run a device's fence agent with ``action``, and return the exit status.
 
     Raises ``KvorumError`` if the agent can't be started, times out, or exits with a status that is not in
-    ``fine``.
+    ``ok_statuses``.
     """
     file = store.read(secret_path(device.id))
     secret = file.text if file is not None else ""
@@ -82,15 +84,15 @@ async def run(store: Store, device: FenceDevice, action: str, *, fine: Sequence[
         ) from None
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            said, _ = await process.communicate(agent_input(device, action, secret).encode())
+            output, _ = await process.communicate(agent_input(device, action, secret).encode())
     except TimeoutError:
         raise KvorumError(f"{device.id}: {device.agent} did not end within {TIMEOUT_S:g} s.") from None
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    if process.returncode not in fine:
-        text = _mask_secrets(said.decode("utf-8", "replace"), secret).strip().splitlines()
+    if process.returncode not in ok_statuses:
+        text = _mask_secrets(output.decode("utf-8", "replace"), secret).strip().splitlines()
         raise KvorumError(f"{device.id}: {text[-1] if text else f'exit status {process.returncode}'}")
     assert process.returncode is not None
     return process.returncode

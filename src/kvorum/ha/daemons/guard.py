@@ -26,16 +26,16 @@ log = logging.getLogger(__name__)
 class Guard:
     """Controls this node's watchdog, and checks that the system disk accepts writes."""
 
-    def __init__(self, device: str, state: Path, clock: Callable[[], float]) -> None:
+    def __init__(self, device: str, state_dir: Path, clock: Callable[[], float]) -> None:
         self._device, self._clock = device, clock
         self.watchdog: Watchdog | None = None
         """The watchdog, while it is armed."""
-        self.disk = DiskCheck(state, clock)
+        self.disk = DiskCheck(state_dir, clock)
         self.is_resetting = False
         """Whether the node is being reset. The watchdog is then neither fed nor disarmed."""
-        self.trouble = ""
+        self.problem = ""
         """Why the watchdog can't protect guests (empty if no problem is known)."""
-        self.why_slow = ""
+        self.slow_reason = ""
         """Why the watchdog can't use the short timeout of ``timing=fast`` (empty if no problem is known)."""
 
     def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
@@ -54,8 +54,8 @@ class Guard:
         if self.watchdog is None and not self._arm(lease.watchdog, fast=fast):
             return
         assert self.watchdog is not None
-        if trouble := self.disk.trouble:
-            self._reset_node(trouble)
+        if problem := self.disk.problem:
+            self._reset_node(problem)
             return
         try:
             self.watchdog.feed()
@@ -86,43 +86,43 @@ class Guard:
             self.watchdog = None
 
     def shorten(self) -> None:
-        """Set the short timeout on an armed watchdog. If the driver refuses, set ``why_slow``."""
+        """Set the short timeout on an armed watchdog. If the driver refuses, set ``slow_reason``."""
         if self.watchdog is not None and self.watchdog.timeout > FAST.watchdog:
             with contextlib.suppress(OSError):
                 self.watchdog.shorten(round(FAST.watchdog))
             if self.watchdog.timeout > FAST.watchdog:
-                self.why_slow = _fires_late(self.watchdog)
+                self.slow_reason = _long_timeout_reason(self.watchdog)
 
     def _reset_node(self, reason: str) -> None:
         log.critical("resetting this node: %s", reason)
-        self.is_resetting, self.trouble = True, "This node is being reset."
+        self.is_resetting, self.problem = True, "This node is being reset."
         if self.watchdog is not None:
             with contextlib.suppress(OSError):
                 self.watchdog.reset()
 
-    def _arm(self, longest: float, *, fast: bool) -> bool:
-        """Arm the watchdog with a timeout of at most ``longest`` seconds. Return whether that worked."""
+    def _arm(self, max_timeout: float, *, fast: bool) -> bool:
+        """Arm the watchdog with a timeout of at most ``max_timeout`` seconds. Return whether that worked."""
         try:
-            self.watchdog = watchdog = open_watchdog(self._device, round(longest))
-            if watchdog.timeout > longest and fast:
-                self.why_slow = _fires_late(watchdog)
+            self.watchdog = watchdog = open_watchdog(self._device, round(max_timeout))
+            if watchdog.timeout > max_timeout and fast:
+                self.slow_reason = _long_timeout_reason(watchdog)
                 self.disarm()
                 return False  # the next heartbeats announce the default timeouts
-            if watchdog.timeout > longest:
+            if watchdog.timeout > max_timeout:
                 self.disarm()
                 raise KvorumError(
                     f"The watchdog '{self._device}' only resets this node after {watchdog.timeout:g} s; "
-                    f"HA needs {longest:g} s or less."
+                    f"HA needs {max_timeout:g} s or less."
                 )
         except KvorumError as error:
-            if str(error) != self.trouble:
+            if str(error) != self.problem:
                 log.error("%s", error)
-            self.trouble = str(error)
+            self.problem = str(error)
             return False
-        self.trouble = ""
+        self.problem = ""
         log.info("armed the watchdog: %s, %g s", watchdog.kind, watchdog.timeout)
         return True
 
 
-def _fires_late(watchdog: Watchdog) -> str:
+def _long_timeout_reason(watchdog: Watchdog) -> str:
     return f"Its watchdog only resets it after {watchdog.timeout:g} s. Short times need {FAST.watchdog:g} s."

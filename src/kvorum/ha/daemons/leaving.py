@@ -20,10 +20,10 @@ async def detect_exit_reason() -> Leaving:
     argv = ("systemctl", "list-jobs", "--no-legend", "--full")
     try:
         while True:
-            asked = await asyncio.create_subprocess_exec(*argv, stdout=PIPE, stderr=DEVNULL)
-            jobs, _ = await asked.communicate()
+            process = await asyncio.create_subprocess_exec(*argv, stdout=PIPE, stderr=DEVNULL)
+            jobs, _ = await process.communicate()
             # Try again if the SIGTERM that stops this daemon has also killed systemctl.
-            if asked.returncode != -signal.SIGTERM:
+            if process.returncode != -signal.SIGTERM:
                 break
     except OSError:
         return Leaving.RESTART

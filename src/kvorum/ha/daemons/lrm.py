@@ -28,7 +28,7 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.daemons import life, records, wire
+from kvorum.ha.daemons import records, run_state, wire
 from kvorum.ha.daemons.cluster import Cluster, read_cluster, read_key, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.guard import Guard
@@ -77,10 +77,10 @@ class Lrm:
         self._jitter = Jitter()
         self._fast = False
         """Whether this node uses a short lease and watchdog time."""
-        self._why_slow = ""
-        self._run = life.begin(paths.state, paths.run)
-        self._needed = self._runs = self._run.needed
-        self._frozen, self._final, self._version = False, True, 0
+        self._slow_reason = ""
+        self._run = run_state.begin(paths.state, paths.run)
+        self._needs_lease = self._runs_guests = self._run.needed
+        self._may_exit, self._may_disarm, self._version = False, True, 0
         self._cluster: Cluster | None = None
         self._connected = False
         """Whether the heartbeat sockets and routes of all links in ``_cluster`` are set up."""
@@ -91,7 +91,7 @@ class Lrm:
         """Maps each host name in ``_cluster`` to its IP address, or to "" until a lookup succeeds."""
         self._routes: list[tuple[str, str]] = []
         self._links: set[Link] = set()
-        self._managers: set[Link] = set()
+        self._crm_links: set[Link] = set()
         self._changed = asyncio.Event()
         self._need_received = asyncio.Event()
         """Set when pvedaemon has sent a ``Need`` message."""
@@ -155,22 +155,22 @@ class Lrm:
         try:
             async for message in link.messages():
                 if isinstance(message, Need):
-                    self._needed, self._runs = message.lease, message.runs
-                    self._frozen, self._final = message.frozen, message.final
+                    self._needs_lease, self._runs_guests = message.lease, message.runs
+                    self._may_exit, self._may_disarm = message.frozen, message.final
                     self._version = message.version
                     self._need_received.set()
                     self._protect()
                     self._send_grants()
                     self._changed.set()
                 elif isinstance(message, Subscribe):
-                    self._managers.add(link)
+                    self._crm_links.add(link)
                     link.send(Counting(self._saved_ballots))
                 elif isinstance(message, LogText):
-                    for other in self._links - self._managers:
+                    for other in self._links - self._crm_links:
                         other.send(message)
         finally:
             self._links.discard(link)
-            self._managers.discard(link)
+            self._crm_links.discard(link)
             link.close()
 
     # Every second
@@ -193,7 +193,7 @@ class Lrm:
         self._choose_times()
         armed = self._guard.watchdog.timeout if self._guard.watchdog is not None else None
         timing = announced_timing(self._timing, fast=self._fast, armed=armed)
-        beat = liveness.beat(self._clock(), idle=not self._runs, timing=timing)
+        beat = liveness.beat(self._clock(), idle=not self._runs_guests, timing=timing)
         data = wire.encode(beat)
         self._datagrams.send(data, self._routes)
         self._run_in_background("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
@@ -204,13 +204,13 @@ class Lrm:
         self._protect()
         self._send_grants()
         with contextlib.suppress(OSError):  # if /run is full, a restarted daemon just needs a new lease
-            life.save_run(
+            run_state.save_run(
                 self._paths.run,
-                life.Run(
+                run_state.Run(
                     self._run.boot,
                     self._run.start,
                     liveness.lease.until,
-                    self._needed or not self._final,
+                    self._needs_lease or not self._may_disarm,
                     liveness.lease.watchdog,
                 ),
             )
@@ -222,7 +222,7 @@ class Lrm:
             self._stop_connecting()
             self._datagrams.close()
             # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
-            self._run = life.begin(self._paths.state, self._paths.run)
+            self._run = run_state.begin(self._paths.state, self._paths.run)
         self._protect()
         self._send_grants()
 
@@ -237,8 +237,8 @@ class Lrm:
             self._received.clear()
             self._liveness = Liveness(
                 self._store.node,
-                self._run.life,
-                [cluster.ballot, *life.ballots(self._paths.state, cluster.ballot)],
+                self._run.incarnation,
+                [cluster.ballot, *run_state.ballots(self._paths.state, cluster.ballot)],
                 self._timing,
                 records.versions(self._store),
                 now,
@@ -247,11 +247,11 @@ class Lrm:
             )
         elif cluster.ballot != self._liveness.ballots.newest:
             self._liveness.apply_ballot(cluster.ballot, now)
-        if (kept := self._liveness.ballots.kept) != self._saved_ballots:
-            life.save_ballots(self._paths.state, kept)
-            self._saved_ballots = kept
-            for link in self._managers:
-                link.send(Counting(kept))
+        if (active := self._liveness.ballots.active) != self._saved_ballots:
+            run_state.save_ballots(self._paths.state, active)
+            self._saved_ballots = active
+            for link in self._crm_links:
+                link.send(Counting(active))
         if cluster != self._cluster:
             self._stop_connecting()
             self._cluster, self._connected, self._addresses = cluster, False, {}
@@ -262,17 +262,17 @@ class Lrm:
 
     async def _connect(self, cluster: Cluster) -> None:
         """Resolve the nodes' host names and open the heartbeat sockets, where this is not done yet."""
-        named = cluster.routes(self._store.node)
-        for host in {host for route in named for host in route}:
-            self._addresses[host] = self._addresses.get(host) or await _numeric(host)
-        routes = [(self._addresses[own], self._addresses[other]) for own, other in named]
-        self._routes = [(own, other) for own, other in routes if own and other]
+        named_routes = cluster.routes(self._store.node)
+        for host in {host for route in named_routes for host in route}:
+            self._addresses[host] = self._addresses.get(host) or await _resolve(host)
+        routes = [(self._addresses[local], self._addresses[remote]) for local, remote in named_routes]
+        self._routes = [(local, remote) for local, remote in routes if local and remote]
         try:
             key = await read_key(self._store)
         except KvorumError as error:
             log.warning("heartbeats are only sent through the store: %s", error)
             return
-        listens = self._datagrams.open(key, {own for own, _ in self._routes})
+        listens = self._datagrams.open(key, {local for local, _ in self._routes})
         self._connected = listens and self._routes == routes
 
     def _stop_connecting(self) -> None:
@@ -289,7 +289,7 @@ class Lrm:
             self._forward(beat)
 
     def _forward(self, beat: Beat) -> None:
-        for link in self._managers:
+        for link in self._crm_links:
             link.send(SeenHeartbeat(wire.packed(beat)))
 
     # The watchdog
@@ -297,7 +297,7 @@ class Lrm:
     @property
     def _released(self) -> bool:
         """Whether the watchdog may be disarmed, according to pvedaemon's last ``Need`` message."""
-        return self._final and (self._frozen or not self._needed)
+        return self._may_disarm and (self._may_exit or not self._needs_lease)
 
     def _protect(self) -> None:
         """Feed the watchdog while the lease is valid, or disarm the watchdog if no guest needs it."""
@@ -307,21 +307,21 @@ class Lrm:
             self._guard.release()
             return
         lease = self._liveness.lease if self._liveness is not None and not self._ended else None
-        self._guard.protect(lease, needed=self._needed, fast=self._fast)
-        self._needed |= self._guard.is_resetting
+        self._guard.protect(lease, needed=self._needs_lease, fast=self._fast)
+        self._needs_lease |= self._guard.is_resetting
 
     def _choose_times(self) -> None:
         """Use the short timeouts if datacenter.cfg asks for them and the network and watchdog allow them."""
-        why = "datacenter.cfg no longer has 'ha: timing=fast'."
-        if wanted := wants_short_times(self._store):
-            why = self._guard.why_slow or self._qdevice_obstacle() or self._jitter.obstacle()
-        if not why:
+        reason = "datacenter.cfg no longer has 'ha: timing=fast'."
+        if wants_fast := wants_short_times(self._store):
+            reason = self._guard.slow_reason or self._qdevice_obstacle() or self._jitter.obstacle()
+        if not reason:
             self._guard.shorten()  # before any heartbeat announces the short timeout
-            why = self._guard.why_slow
-        if self._fast is bool(why):
-            self._fast = not why
-            log.info("the lease and the watchdog are %s", "short" if self._fast else f"as usual: {why}")
-        self._why_slow = why if wanted else ""
+            reason = self._guard.slow_reason
+        if self._fast is bool(reason):
+            self._fast = not reason
+            log.info("the lease and the watchdog are %s", "short" if self._fast else f"as usual: {reason}")
+        self._slow_reason = reason if wants_fast else ""
 
     def _qdevice_obstacle(self) -> str:
         by_device = self._cluster is not None and self._cluster.ballot.device_votes
@@ -341,15 +341,15 @@ class Lrm:
         reason = (
             ""
             if ready
-            else self._guard.trouble
+            else self._guard.problem
             or (
                 "This node has no lease yet."
                 if self._guard.disk.works
                 else "The system disk does not complete writes."
             )
         )
-        for link in self._links - self._managers:
-            link.send(Grant(until, version if ready else 0, self._leaving, reason, self._why_slow))
+        for link in self._links - self._crm_links:
+            link.send(Grant(until, version if ready else 0, self._leaving, reason, self._slow_reason))
         if liveness is not None and liveness.question is not None:
             self._run_in_background("question", self._confirm_with_store)
 
@@ -385,24 +385,24 @@ class Lrm:
             self._changed.set()
 
 
-async def _numeric(host: str) -> str:
+async def _resolve(host: str) -> str:
     """Resolve a host name to an IP address. Returns an empty string if that fails."""
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+        addresses = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except OSError:
         return ""
-    return str(found[0][4][0])
+    return str(addresses[0][4][0])
 
 
 @asynccontextmanager
-async def listening(lrm: Lrm, run: Path) -> AsyncIterator[None]:
+async def listening(lrm: Lrm, run_dir: Path) -> AsyncIterator[None]:
     """Accept connections from root's processes on this node while the context is open."""
-    place = run / SOCKET
-    place.unlink(missing_ok=True)
-    server = await asyncio.start_unix_server(lrm.serve, str(place), limit=MAX_LINE)
-    place.chmod(0o600)
+    path = run_dir / SOCKET
+    path.unlink(missing_ok=True)
+    server = await asyncio.start_unix_server(lrm.serve, str(path), limit=MAX_LINE)
+    path.chmod(0o600)
     try:
         yield
     finally:
         server.close()
-        place.unlink(missing_ok=True)
+        path.unlink(missing_ok=True)

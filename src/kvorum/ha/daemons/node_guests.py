@@ -37,7 +37,7 @@ class NodeGuests:
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
-        return frozenset(each.vmid for each in self._manager.all_running() if not each.record.incoming)
+        return frozenset(guest.vmid for guest in self._manager.all_running() if not guest.record.incoming)
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
@@ -118,7 +118,7 @@ class NodeGuests:
         config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]
-        cluster = cluster_option(self._manager.store, "bwlimit")
+        cluster_limit = cluster_option(self._manager.store, "bwlimit")
         return rate_kib_s(
-            "migration", None, cluster, [UsedStorage(each, may_exceed=False) for each in limits]
+            "migration", None, cluster_limit, [UsedStorage(limit, may_exceed=False) for limit in limits]
         )

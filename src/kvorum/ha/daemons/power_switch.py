@@ -19,9 +19,9 @@ RETRY_S = 5.0
 class PowerSwitch:
     """Runs fence agents in background tasks for this node's manager."""
 
-    def __init__(self, store: Store, say: Callable[[Event], None], on_end: Callable[[], None]) -> None:
-        """Create the switch. ``say`` logs an event, and ``on_end`` is called after each power-off attempt."""
-        self._store, self._say, self._on_end = store, say, on_end
+    def __init__(self, store: Store, on_event: Callable[[Event], None], on_end: Callable[[], None]) -> None:
+        """``on_event`` logs an event, and ``on_end`` is called after each power-off attempt."""
+        self._store, self._on_event, self._on_end = store, on_event, on_end
         self._power = Power()
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
@@ -30,18 +30,18 @@ class PowerSwitch:
         """Maps each node that a fence agent has switched off to the version of its fencing record."""
         return self._power.off
 
-    def reconcile(self, shown: Mapping[str, Record], lost: Collection[str]) -> None:
+    def reconcile(self, fencing_records: Mapping[str, Record], lost: Collection[str]) -> None:
         """Switch lost nodes off, and switch them on again once their guests have been taken over.
 
-        ``shown`` maps nodes to their fencing records. ``lost`` contains the nodes that are being fenced.
+        The keys of ``fencing_records`` are node names. ``lost`` contains the nodes that are being fenced.
         """
-        for node in [node for node in self._tasks if node not in shown]:
+        for node in [node for node in self._tasks if node not in fencing_records]:
             self._tasks.pop(node).cancel()  # its fencing record is gone, so the node is back
         with_device = {node for node in lost if fence_agents.devices_of(self._store, node)}
         for node in self._power.to_switch_on(lost):
-            self._begin(node, self._switch_on(node))
-        for node, version in self._power.due(shown, with_device).items():
-            self._begin(node, self._switch_off(node, version))
+            self._start_task(node, self._switch_on(node))
+        for node, version in self._power.due(fencing_records, with_device).items():
+            self._start_task(node, self._switch_off(node, version))
 
     def cancel_all(self) -> None:
         """Cancel all running fence agents. Called when this node's CRM is not the leader."""
@@ -49,22 +49,22 @@ class PowerSwitch:
             task.cancel()
         self._tasks.clear()
 
-    def _begin(self, node: str, work: Coroutine[object, object, None]) -> None:
+    def _start_task(self, node: str, work: Coroutine[object, object, None]) -> None:
         self._tasks[node] = asyncio.create_task(work, name=f"fence {node}")
 
     async def _switch_off(self, node: str, version: int) -> None:
-        done = False
+        switched_off = False
         try:
             if not await self._confirm_record(node, version):
                 return
             device = await fence_agents.switch(self._store, node, "off")
-            done = True
-            self._say(Event("fence_agent_off", {"node": node, "device": device}))
+            switched_off = True
+            self._on_event(Event("fence_agent_off", {"node": node, "device": device}))
         except KvorumError as error:
-            self._say(Event("fence_agent_failed", {"node": node, "reason": str(error)}))
+            self._on_event(Event("fence_agent_failed", {"node": node, "reason": str(error)}))
             await asyncio.sleep(RETRY_S)
         finally:
-            self._power.ended(node, version, switched_off=done)
+            self._power.ended(node, version, switched_off=switched_off)
             self._on_end()
 
     async def _confirm_record(self, node: str, version: int) -> bool:
@@ -83,6 +83,6 @@ class PowerSwitch:
     async def _switch_on(self, node: str) -> None:
         try:
             await fence_agents.switch(self._store, node, "on")
-            self._say(Event("fence_agent_on", {"node": node}))
+            self._on_event(Event("fence_agent_on", {"node": node}))
         except KvorumError as error:
-            self._say(Event("fence_agent_on_failed", {"node": node, "reason": str(error)}))
+            self._on_event(Event("fence_agent_on_failed", {"node": node, "reason": str(error)}))

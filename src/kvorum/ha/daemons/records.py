@@ -31,8 +31,8 @@ def path(node: str) -> str:
 
 def files(store: Store) -> dict[str, File]:
     """Returns the files of all records, by node."""
-    found = {node: store.read(path(node)) for node in store.names(FOLDER)}
-    return {node: file for node, file in found.items() if file is not None}
+    by_node = {node: store.read(path(node)) for node in store.names(FOLDER)}
+    return {node: file for node, file in by_node.items() if file is not None}
 
 
 def versions(store: Store) -> dict[str, int]:

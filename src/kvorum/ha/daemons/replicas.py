@@ -26,7 +26,7 @@ Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
 """The replicas in the cluster. Each is a tuple (node, job id, guest's identity hash, source volume ids)."""
 
 
-class _Read(NamedTuple):
+class _NeedsInputs(NamedTuple):
     """A guest's configuration and the names of the shared storages. They determine which disks are local."""
 
     config: File
@@ -40,9 +40,9 @@ class ReplicaFacts:
         self._store = store
         self._shared = Memo(failover.shared_storages)
         self._published_copies: Memo[tuple[tuple[str, bytes], ...], dict[int, dict[str, list[Copy]]]] = Memo(
-            lambda told: _by_guest(failover.decode(dict(told)))
+            lambda published: _by_guest(failover.decode(dict(published)))
         )
-        self._needs: MemoEach[int, _Read, Needs | None] = MemoEach(_needs)
+        self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
 
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
         """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
@@ -55,50 +55,50 @@ class ReplicaFacts:
         needs = self.needs(vmid, file)
         if needs is None:
             return None
-        found = {node: copy.at for node, copy in self._complete(vmid, needs).items()}
+        times = {node: copy.at for node, copy in self._complete(vmid, needs).items()}
         record = failover.read(self._store, vmid)
         if record is not None and not record.settled:
-            found.setdefault(record.target, record.at)
-            found[record.source] = math.inf  # the source still has the disks that the configuration names
+            times.setdefault(record.target, record.at)
+            times[record.source] = math.inf  # the source still has the disks that the configuration names
         else:
-            found.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
-        return found
+            times.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
+        return times
 
     def needs(self, vmid: int, file: File) -> Needs | None:
         """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
         storages = self._store.read(STORAGES)
         shared = self._shared.of(storages.text if storages is not None else "")
-        return self._needs.of(vmid, _Read(file, shared))
+        return self._needs.of(vmid, _NeedsInputs(file, shared))
 
     def coverage(self) -> Coverage:
         """Returns which replicas exist on which nodes. The times of their restore points are left out."""
         return frozenset(
             (node, copy.job, copy.guest, tuple(copy.disks.values()))
             for copies in self._read().values()
-            for node, each in copies.items()
-            for copy in each
+            for node, node_copies in copies.items()
+            for copy in node_copies
         )
 
     def takeover(
-        self, file: File, what: Takeover, last_sign: float
+        self, file: File, decision: Takeover, last_heartbeat: float
     ) -> tuple[list[Operation], Failover | None]:
         """Returns the store operations and the failover record for taking over a guest with local disks.
 
         If the guest goes back to the node that has its original disks, no replica is used, and the record is
-        ``None``. ``last_sign`` is the time of the lost node's last heartbeat, in Unix seconds.
+        ``None``. ``last_heartbeat`` is the time of the lost node's last heartbeat, in Unix seconds.
         """
-        vmid = vmid_of(what.sid)
+        vmid = vmid_of(decision.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
-        lock = "" if what.lock is Lock.REMOVE else lock_of(file.text)
+        lock = "" if decision.lock is Lock.REMOVE else lock_of(file.text)
         if record is not None and not record.settled:
-            if what.target == record.source:
-                return _undo_failover_operations(file, what, record), None
+            if decision.target == record.source:
+                return _undo_failover_operations(file, decision, record), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
-            what, lock = replace(what, source=record.source), record.lock
-            last_sign = record.at + record.lost_s
-        copy = self._complete(vmid, needs).get(what.target) if needs is not None else None
+            decision, lock = replace(decision, source=record.source), record.lock
+            last_heartbeat = record.at + record.lost_s
+        copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        return _from_replica(file, what, needs, copy, last_sign, lock)
+        return _from_replica(file, decision, needs, copy, last_heartbeat, lock)
 
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Copy]:
         newest = {
@@ -110,37 +110,37 @@ class ReplicaFacts:
         return self._published_copies.of(tuple(sorted(self._store.published(failover.KEY).items())))
 
 
-def _by_guest(told: Mapping[str, tuple[Copy, ...]]) -> dict[int, dict[str, list[Copy]]]:
-    found: dict[int, dict[str, list[Copy]]] = {}
-    for node, copies in told.items():
+def _by_guest(published: Mapping[str, tuple[Copy, ...]]) -> dict[int, dict[str, list[Copy]]]:
+    by_guest: dict[int, dict[str, list[Copy]]] = {}
+    for node, copies in published.items():
         for copy in copies:
-            found.setdefault(copy.vmid, {}).setdefault(node, []).append(copy)
-    return found
+            by_guest.setdefault(copy.vmid, {}).setdefault(node, []).append(copy)
+    return by_guest
 
 
-def _needs(vmid: int, read: _Read) -> Needs | None:
+def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
     try:
-        config = GuestConfig.parse(vmid, read.config.text, read.config.path)
+        config = GuestConfig.parse(vmid, inputs.config.text, inputs.config.path)
     except KvorumError:
         return None  # no node can start a guest with an invalid configuration
-    return failover.needs(config, read.shared)
+    return failover.needs(config, inputs.shared)
 
 
 def _from_replica(
-    file: File, what: Takeover, needs: Needs, copy: Copy, last_sign: float, lock: str
+    file: File, decision: Takeover, needs: Needs, copy: Copy, last_heartbeat: float, lock: str
 ) -> tuple[list[Operation], Failover]:
     """Returns the store operations that move a guest to a node with a replica, and the failover record.
 
     The guest's configuration stays locked until the new node has switched the guest to the replica's disks.
     ``lock`` is the guest's previous lock, which is restored if the failover is undone.
     """
-    vmid = vmid_of(what.sid)
+    vmid = vmid_of(decision.sid)
     record = Failover(
-        vmid=vmid, job=copy.job, source=what.source, target=what.target, at=copy.at,
-        lost_s=max(0.0, round(last_sign - copy.at, 1)), lock=lock,
+        vmid=vmid, job=copy.job, source=decision.source, target=decision.target, at=copy.at,
+        lost_s=max(0.0, round(last_heartbeat - copy.at, 1)), lock=lock,
         guest=needs.guest, volumes=needs.disks, uuid=needs.uuid,
     )  # fmt: skip
-    target = config_path(what.target, vmid)
+    target = config_path(decision.target, vmid)
     locked = Document.parse(file.text).edit({"lock": failover.LOCK})
     return [
         Rename(file.path, target),
@@ -149,12 +149,12 @@ def _from_replica(
     ], record
 
 
-def _undo_failover_operations(file: File, what: Takeover, record: Failover) -> list[Operation]:
+def _undo_failover_operations(file: File, decision: Takeover, record: Failover) -> list[Operation]:
     """Returns the operations that undo an unfinished failover.
 
     The guest goes back to the node that has its original disks.
     """
-    target = config_path(what.target, record.vmid)
+    target = config_path(decision.target, record.vmid)
     changes, delete = ({"lock": record.lock}, frozenset[str]()) if record.lock else ({}, frozenset({"lock"}))
     text = Document.parse(file.text).edit(changes, delete).render()
     return [Rename(file.path, target), Write.of(target, text), Delete(failover.path(record.vmid))]

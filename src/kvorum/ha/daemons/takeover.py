@@ -9,16 +9,16 @@ from kvorum.ha.round import Lock, Takeover
 from kvorum.store import File, Operation, Rename, Write
 
 
-def operations(file: File, what: Takeover) -> list[Operation]:
+def operations(file: File, takeover: Takeover) -> list[Operation]:
     """Returns the store operations that move a guest's configuration ``file`` to the guest's new node.
 
     The guest may still be locked, because its node failed in the middle of a task. If that task leaves
     nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, the lock of a
     snapshot makes the new node complete or undo the snapshot before it starts the guest.
     """
-    target = config_path(what.target, vmid_of(what.sid))
-    found: list[Operation] = [Rename(file.path, target)]
-    if what.lock is Lock.REMOVE:
+    target = config_path(takeover.target, vmid_of(takeover.sid))
+    result: list[Operation] = [Rename(file.path, target)]
+    if takeover.lock is Lock.REMOVE:
         unlocked = Document.parse(file.text).edit({}, frozenset({"lock"}))
-        found.append(Write.of(target, unlocked.render()))
-    return found
+        result.append(Write.of(target, unlocked.render()))
+    return result

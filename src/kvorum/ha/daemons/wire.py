@@ -14,6 +14,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
 
     node: str
     life: tuple[int, int]
+    """The sender's ``Incarnation``, as (boot number, start number)."""
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
     """For each peer, the latest heartbeat that the sender confirms.
@@ -27,7 +28,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     certain: Mapping[str, float] = {}
     """For each peer, the seconds until it is certainly reset if it gets no more echoes.
 
-    See ``Report.certain``.
+    See ``Report.reset_in_s``.
     """
 
 
@@ -35,17 +36,29 @@ def packed(beat: Beat) -> WireBeat:
     """Convert a ``Beat`` to a ``WireBeat``, which can be serialized."""
     return WireBeat(
         beat.node,
-        (beat.life.boot, beat.life.start),
+        (beat.incarnation.boot, beat.incarnation.start),
         beat.number,
-        {node: (life.boot, life.start, number) for node, (life, number) in beat.echoes.items()},
         {
-            node: (round(r.heard, 3), round(r.confirmed, 3), r.record, round(r.idle, 3))
-            for node, r in beat.reports.items()
+            node: (incarnation.boot, incarnation.start, number)
+            for node, (incarnation, number) in beat.echoes.items()
+        },
+        {
+            node: (
+                round(report.silent_s, 3),
+                round(report.echo_age_s, 3),
+                report.record,
+                round(report.idle, 3),
+            )
+            for node, report in beat.reports.items()
         },
         beat.ballot,
         beat.idle,
         beat.fenced,
-        {node: round(r.certain, 3) for node, r in beat.reports.items() if r.certain is not None},
+        {
+            node: round(report.reset_in_s, 3)
+            for node, report in beat.reports.items()
+            if report.reset_in_s is not None
+        },
     )
 
 

@@ -23,49 +23,54 @@ from kvorum.store import Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 
 
-def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, home: str) -> list[str]:
+def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, owner: str) -> list[str]:
     """Returns why HA could not start a guest on another node, as sentences."""
     nodes, vmid = store.membership.nodes, int(sid.partition(":")[2])
     rules = files.constraints(nodes)
-    if wrong := contradictions(sid, rules, {each.id: members(each) for each in files.rules.file.sections}):
-        return wrong
-    file = store.read(config_path(home, vmid))
+    if conflicts := contradictions(
+        sid, rules, {section.id: members(section) for section in files.rules.file.sections}
+    ):
+        return conflicts
+    file = store.read(config_path(owner, vmid))
     config = GuestConfig.parse(vmid, file.text if file else "")
     if config.template:
         return [f"VM {vmid} is a template and can't be started."]
     replicated = frozenset(
         job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
     )
-    return obstacles(sid, volumes(config, storages, home, replicated), home, targets(sid, home, rules, nodes))
+    return obstacles(
+        sid, volumes(config, storages, owner, replicated), owner, targets(sid, owner, rules, nodes)
+    )
 
 
 def check_rules(store: Store, before: Draft, after: Draft) -> None:
     """Raise ``KvorumError`` if a change makes rules contradict each other. HA would ignore such rules."""
     nodes = store.membership.nodes
-    known = before.constraints(nodes).conflicts
-    if new := [each for each in after.constraints(nodes).conflicts if each not in known]:
+    old_conflicts = before.constraints(nodes).conflicts
+    if new := [conflict for conflict in after.constraints(nodes).conflicts if conflict not in old_conflicts]:
         names = ", ".join(f"'{id}'" for id, _ in new)
-        raise KvorumError(f"HA can't follow {names}: {' '.join(dict.fromkeys(why for _, why in new))}")
+        raise KvorumError(f"HA can't follow {names}: {' '.join(dict.fromkeys(reason for _, reason in new))}")
 
 
-def warnings(store: Store, files: Draft, sid: str, home: str) -> list[str]:
+def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
     """Returns warnings about situations in which HA could not recover a resource, as sentences."""
     nodes = store.membership.nodes
-    found = _quorum_warnings(store)
-    if not targets(sid, home, files.constraints(nodes), nodes):
-        found.append(f"No other node may run {sid}, so HA only restarts it on {home}.")
-    file = store.read(config_path(home, vmid_of(sid)))
+    messages = _quorum_warnings(store)
+    if not targets(sid, owner, files.constraints(nodes), nodes):
+        messages.append(f"No other node may run {sid}, so HA only restarts it on {owner}.")
+    file = store.read(config_path(owner, vmid_of(sid)))
     if file is not None and ReplicaFacts(store).copies(vmid_of(sid), file) == {}:
-        found.append(
-            f"HA can't start {sid} on another node until a replica is complete. See 'pvesr status' on {home}."
+        messages.append(
+            f"HA can't start {sid} on another node until a replica is complete. "
+            f"See 'pvesr status' on {owner}."
         )
     if not daemons_run(store):
-        found.append("No HA daemon runs in the cluster, so HA does nothing yet.")
-    return found
+        messages.append("No HA daemon runs in the cluster, so HA does nothing yet.")
+    return messages
 
 
 def volumes(
-    config: GuestConfig, storages: StorageConfig, home: str, replicated: frozenset[str] = frozenset()
+    config: GuestConfig, storages: StorageConfig, owner: str, replicated: frozenset[str] = frozenset()
 ) -> list[Volume]:
     """Returns the volumes that a guest needs to start.
 
@@ -73,23 +78,31 @@ def volumes(
     target nodes of the guest's replication jobs.
     """
     entries = {entry.id: entry for entry in storages.entries}
-    found = {}
+    by_drive = {}
     for key, disk in config.disks.items():
         if disk.file.startswith("/"):
-            found[key] = Volume(key, disk.file, "", frozenset({home}), shared=False, disc=disk.is_cdrom)
-    for each in volume_references(config):
-        if each.snapshot or each.key.startswith("unused") or is_cloudinit(each.disk):
+            by_drive[key] = Volume(key, disk.file, "", frozenset({owner}), shared=False, disc=disk.is_cdrom)
+    for reference in volume_references(config):
+        if reference.snapshot or reference.key.startswith("unused") or is_cloudinit(reference.disk):
             continue
-        entry = entries.get(each.volume.storage)
+        entry = entries.get(reference.volume.storage)
         shared = entry is None or entry.shared
-        having = (entry.nodes or None) if entry is not None and not entry.disabled else frozenset[str]()
-        excluded = not each.disk.flag("replicate", True)
-        copied = frozenset[str]() if each.disc or excluded else replicated
-        nodes = having if shared else copied | {home}
-        found[each.key] = Volume(
-            each.key, str(each.volume), each.volume.storage, nodes, shared, each.disc, excluded
+        storage_nodes = (
+            (entry.nodes or None) if entry is not None and not entry.disabled else frozenset[str]()
         )
-    return list(found.values())
+        excluded = not reference.disk.flag("replicate", True)
+        copied = frozenset[str]() if reference.disc or excluded else replicated
+        nodes = storage_nodes if shared else copied | {owner}
+        by_drive[reference.key] = Volume(
+            reference.key,
+            str(reference.volume),
+            reference.volume.storage,
+            nodes,
+            shared,
+            reference.disc,
+            excluded,
+        )
+    return list(by_drive.values())
 
 
 def _quorum_warnings(store: Store) -> list[str]:
@@ -99,8 +112,8 @@ def _quorum_warnings(store: Store) -> list[str]:
     device = configuration.device if configuration is not None else None
     voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
     shape = Shape(voters, Device(device.votes, present=True) if device else None, ha=True)
-    found = [caution.sentence for caution in cautions(shape) if caution.kind.startswith("ha-")]
-    return found + (late_qdevice_warnings(configuration, Timing()) if configuration is not None else [])
+    messages = [caution.sentence for caution in cautions(shape) if caution.kind.startswith("ha-")]
+    return messages + (late_qdevice_warnings(configuration, Timing()) if configuration is not None else [])
 
 
 def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[str]:
@@ -113,12 +126,12 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
     if configuration.device is None or survives:
         return []
-    counts = failure_detection_seconds(configuration) + of_configuration(configuration, confirmed=True)
-    reset = timing.lease + timing.watchdog - timing.interval
-    if counts < reset:
+    vote_delay = failure_detection_seconds(configuration) + of_configuration(configuration, confirmed=True)
+    reset_delay = timing.lease + timing.watchdog - timing.interval
+    if vote_delay < reset_delay:
         return []
     return [
-        f"If a node fails, the quorum device's vote counts only after {counts:.0f} s, but the watchdog "
-        f"resets the other node after {reset:.0f} s. In /etc/pve/corosync.conf, set totem.token to 1000 and "
-        "quorum.device.timeout to 2500."
+        f"If a node fails, the quorum device's vote counts only after {vote_delay:.0f} s, but the "
+        f"watchdog resets the other node after {reset_delay:.0f} s. In /etc/pve/corosync.conf, set "
+        "totem.token to 1000 and quorum.device.timeout to 2500."
     ]

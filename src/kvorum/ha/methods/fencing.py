@@ -80,7 +80,7 @@ async def devices(ctx: Context, p: NoParameters) -> list[Row]:
 )  # fmt: skip
 async def set_device(ctx: Context, p: Device) -> None:
     """Add a device that switches a node off, or change it."""
-    store, given = ctx.store, settings(p, *_SETTINGS)
+    store, options = ctx.store, settings(p, *_SETTINGS)
     emptied = [name for name, value in (("options", p.options), ("comment", p.comment)) if value == ""]
     if p.node is not None:
         check_node(p.node, store.membership.nodes)
@@ -89,13 +89,13 @@ async def set_device(ctx: Context, p: Device) -> None:
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
         file = read_file(store, FENCING)
-        known = any(section.id == p.device for section in file.file.sections)
-        if known:
-            new = file.changed(p.device, given, emptied)
-        elif missing := [name for name in ("node", "agent") if name not in given]:
+        exists = any(section.id == p.device for section in file.file.sections)
+        if exists:
+            new = file.changed(p.device, options, emptied)
+        elif missing := [name for name in ("node", "agent") if name not in options]:
             raise ParameterError(dict.fromkeys(missing, "it is required for a new device"))
         else:
-            new = file.added("device", p.device, given)
+            new = file.added("device", p.device, options)
         operations: list[Operation] = [Write.of(FENCING, new.render())]
         if p.password is not None:
             operations.append(Write.of(secret_path(p.device), f"password={p.password}\n"))
@@ -129,22 +129,22 @@ async def remove_device(ctx: Context, p: DevicePath) -> None:
 async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
     """Test a node's fence devices by asking them for its power state. The node is not switched on or off."""
     store = ctx.store
-    found = [device for level in devices_of(store, p.node) for device in level]
-    wrong = [str(problem) for problem in fence_devices(read_file(store, FENCING)).problems]
-    if not found:
+    node_devices = [device for level in devices_of(store, p.node) for device in level]
+    problems = [str(problem) for problem in fence_devices(read_file(store, FENCING)).problems]
+    if not node_devices:
         raise KvorumError(
-            " ".join([f"Node '{p.node}' has no fence device: see 'ha-manager fence-set'.", *wrong])
+            " ".join([f"Node '{p.node}' has no fence device: see 'ha-manager fence-set'.", *problems])
         )
 
-    async def ask(device: FenceDevice) -> Tested:
-        answer = Tested(device=device.id, agent=device.agent, level=device.level)
+    async def test_device(device: FenceDevice) -> Tested:
+        result = Tested(device=device.id, agent=device.agent, level=device.level)
         try:
-            answer["power"] = await power_state(store, device)
+            result["power"] = await power_state(store, device)
         except KvorumError as error:
-            answer["error"] = str(error)
-        return answer
+            result["error"] = str(error)
+        return result
 
-    return list(await asyncio.gather(*map(ask, found)))
+    return list(await asyncio.gather(*map(test_device, node_devices)))
 
 
 @method(
@@ -161,8 +161,7 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
     if ctx.store.membership.is_online(p.node):
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
     statuses = read_status(ctx.store).resources.values()
-    if not any(each.node == p.node and each.state is State.FENCE for each in statuses):
-        require_armed(
-            ctx.store, f"confirm that node '{p.node}' is off"
-        )  # a disarmed HA starts no new fencing
+    if not any(status.node == p.node and status.state is State.FENCE for status in statuses):
+        # A disarmed HA starts no new fencing.
+        require_armed(ctx.store, f"confirm that node '{p.node}' is off")
     await queue_order(ctx.store, OffOrder(p.node), who=ctx.identity.name)

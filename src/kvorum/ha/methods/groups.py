@@ -71,11 +71,11 @@ async def group(ctx: Context, p: GroupPath) -> Row:
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> None:
     """Create a new HA group."""
-    given = settings(p, *_SETTINGS)
-    check_nodes(ctx.store, given)
+    options = settings(p, *_SETTINGS)
+    check_nodes(ctx.store, options)
 
     def edit(files: Draft) -> None:
-        files.groups = files.groups.added("group", p.group, given)
+        files.groups = files.groups.added("group", p.group, options)
 
     await change(ctx.store, edit, who=ctx.identity.name)
 
@@ -85,12 +85,12 @@ async def create(ctx: Context, p: Create) -> None:
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
     """Update HA group configuration."""
-    given, delete = edits(p, *_SETTINGS)
-    check_nodes(ctx.store, given)
+    options, delete = edits(p, *_SETTINGS)
+    check_nodes(ctx.store, options)
 
     def edit(files: Draft) -> None:
         before = replace(files)
-        files.groups = files.groups.changed(p.group, given, delete)
+        files.groups = files.groups.changed(p.group, options, delete)
         check_rules(ctx.store, before, files)
 
     await change(ctx.store, edit, who=ctx.identity.name, path=GROUPS, digest=p.digest)

@@ -79,7 +79,7 @@ class Update(Comment):
 
 def settings(p: Parameters, *names: str) -> dict[str, str]:
     """Returns the parameters in ``names`` that are set and not empty, in the format of the HA files."""
-    return {name: value for name, value in _given(p, names).items() if value}
+    return {name: value for name, value in _set_parameters(p, names).items() if value}
 
 
 def edits(p: Update, *names: str) -> tuple[dict[str, str], frozenset[str]]:
@@ -88,27 +88,27 @@ def edits(p: Update, *names: str) -> tuple[dict[str, str], frozenset[str]]:
     A parameter with an empty value deletes its setting. Raises ``ParameterError`` if ``p.delete`` names a
     setting that is unknown or is also being set.
     """
-    given = _given(p, names)
-    if both := sorted(set(p.delete) & given.keys()):
+    values = _set_parameters(p, names)
+    if both := sorted(set(p.delete) & values.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in both})
     if unknown := sorted(set(p.delete) - set(names)):
-        known = ", ".join(names)
-        raise ParameterError({"delete": f"'{unknown[0]}' can't be removed, only {known}"})
-    return settings(p, *names), frozenset({*p.delete, *(key for key, value in given.items() if not value)})
+        allowed = ", ".join(names)
+        raise ParameterError({"delete": f"'{unknown[0]}' can't be removed, only {allowed}"})
+    return settings(p, *names), frozenset({*p.delete, *(key for key, value in values.items() if not value)})
 
 
-def _given(p: Parameters, names: Collection[str]) -> dict[str, str]:
-    given = p.model_dump(exclude_none=True, exclude_unset=True, include=set(names))
-    return {name: _text(given[name]) for name in names if name in given}
+def _set_parameters(p: Parameters, names: Collection[str]) -> dict[str, str]:
+    values = p.model_dump(exclude_none=True, exclude_unset=True, include=set(names))
+    return {name: _text(values[name]) for name in names if name in values}
 
 
 def _text(value: object) -> str:
     return str(int(value)) if isinstance(value, bool) else str(value)
 
 
-def row(section: Section, **own: object) -> Row:
+def row(section: Section, **fields: object) -> Row:
     """Returns a section as an API row, with numbers and booleans converted from their strings."""
-    values: Row = dict(own)
+    values: Row = dict(fields)
     for key, text in section.options.items():
         values[key] = _value(key, text)
     return values
@@ -139,10 +139,10 @@ def check_nodes(store: Store, settings: Mapping[str, str]) -> None:
 
 def check_guests(store: Store, sids: Collection[str], parameter: str) -> None:
     """Raise ``ParameterError`` unless each resource id names an existing VM. Containers are refused."""
-    known = owners(store.guests())
+    vmids = owners(store.guests())
     for sid in sids:
         type, _, vmid = sid.partition(":")
         if type == "ct":
             raise ParameterError({parameter: f"'{sid}' is a container; only VMs are supported"})
-        if int(vmid) not in known:
+        if int(vmid) not in vmids:
             raise ParameterError({parameter: f"VM {vmid} does not exist in the cluster"})

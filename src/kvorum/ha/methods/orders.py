@@ -150,7 +150,7 @@ async def arm(ctx: Context, p: NoParameters) -> None:
     await queue_order(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
-async def _move(ctx: Context, p: Target, how: State) -> Moving:
+async def _move(ctx: Context, p: Target, state: State) -> Moving:
     """Order the manager to move a resource to the node ``p.node``.
 
     The answer lists the other resources that a keep-together rule moves along. If a keep-apart rule forbids
@@ -160,12 +160,12 @@ async def _move(ctx: Context, p: Target, how: State) -> Moving:
     read(ctx.store).resources.find(p.sid)
     require_daemons(ctx.store)
     require_armed(ctx.store, f"move {p.sid}")
-    found = await ask_to_move(ctx.store, p.sid, Move(how, p.node), who=ctx.identity.name)
+    affected = await ask_to_move(ctx.store, p.sid, Move(state, p.node), who=ctx.identity.name)
     answer = Moving({"sid": p.sid, "requested-node": p.node})
-    if found.blocking:
+    if affected.blocking:
         answer["blocking-resources"] = [
-            Blocking(sid=sid, cause="resource-affinity") for sid in found.blocking
+            Blocking(sid=sid, cause="resource-affinity") for sid in affected.blocking
         ]
-    elif found.along:
-        answer["comigrated-resources"] = list(found.along)
+    elif affected.along:
+        answer["comigrated-resources"] = list(affected.along)
     return answer

@@ -106,7 +106,7 @@ async def index(ctx: Context, p: NoParameters) -> list[Row]:
 async def resources(ctx: Context, p: Resources) -> list[Row]:
     """List HA resources."""
     sections = read_file(ctx.store, RESOURCES).file.sections
-    return [_row(each) for each in sections if each.id and p.type in (None, each.type)]
+    return [_row(section) for section in sections if section.id and p.type in (None, section.type)]
 
 
 @method("GET", _PATH, permission=AUDIT)
@@ -126,18 +126,18 @@ async def create(ctx: Context, p: Create) -> Added | None:
         raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
     await need_feature(store, HIGH_AVAILABILITY)
     check_guests(store, [p.sid], "sid")
-    given = {"state": p.state, **settings(p, *_SETTINGS)}
-    home = owners(store.guests())[int(id)]
+    options = {"state": p.state, **settings(p, *_SETTINGS)}
+    owner = owners(store.guests())[int(id)]
 
     def edit(files: Draft) -> None:
         _check_group(files, p.group)
-        files.resources = files.resources.added(type, id, given)
-        if found := refusals(store, ctx.service(Storages).config(), files, p.sid, home):
-            raise KvorumError(f"HA can't manage {p.sid}: {' '.join(found)}")
+        files.resources = files.resources.added(type, id, options)
+        if messages := refusals(store, ctx.service(Storages).config(), files, p.sid, owner):
+            raise KvorumError(f"HA can't manage {p.sid}: {' '.join(messages)}")
 
     await change(store, edit, who=ctx.identity.name)
-    found = warnings(store, read(store), p.sid, home)
-    return Added(warnings=found) if found else None
+    messages = warnings(store, read(store), p.sid, owner)
+    return Added(warnings=messages) if messages else None
 
 
 @method(
@@ -145,12 +145,12 @@ async def create(ctx: Context, p: Create) -> Added | None:
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
     """Update resource configuration."""
-    given, delete = edits(p, *_SETTINGS)
+    options, delete = edits(p, *_SETTINGS)
 
     def edit(files: Draft) -> None:
         _check_group(files, p.group)
         before = replace(files)
-        files.resources = files.resources.changed(p.sid, given, delete)
+        files.resources = files.resources.changed(p.sid, options, delete)
         check_rules(ctx.store, before, files)
 
     await change(ctx.store, edit, who=ctx.identity.name, path=RESOURCES, digest=p.digest)
@@ -170,5 +170,5 @@ def _check_group(files: Draft, group: str | None) -> None:
 
 
 def _row(section: Section) -> Row:
-    own: Row = {"sid": f"{section.type}:{section.id}", "type": section.type, "state": "started"}
-    return row(section, **own)
+    fields: Row = {"sid": f"{section.type}:{section.id}", "type": section.type, "state": "started"}
+    return row(section, **fields)

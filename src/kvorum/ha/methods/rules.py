@@ -35,8 +35,8 @@ from kvorum.interface import Boolean, Command, Context, Parameters, method, spli
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"
-_OF_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
-_NEEDED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
+_SETTINGS_BY_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
+_REQUIRED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
 """The required settings of each rule type, with example values for error messages."""
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
 _RESOURCES = "The HA resources, such as vm:100,vm:101."
@@ -92,13 +92,13 @@ async def rules(ctx: Context, p: Rules) -> list[Row]:
 
     An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.
     """
-    wanted = _resource(p.resource) if p.resource else ""
+    sid = _resource(p.resource) if p.resource else ""
     files = read(ctx.store)
     conflicts = dict(files.constraints(ctx.store.membership.nodes).conflicts)
     return [
         _row(section) | ({TROUBLE: conflicts[section.id]} if section.id in conflicts else {})
         for section in (*files.rules.file.sections, *_of_groups(files).values())
-        if section.id and p.type in (None, section.type) and (not wanted or wanted in members(section))
+        if section.id and p.type in (None, section.type) and (not sid or sid in members(section))
     ]
 
 
@@ -116,16 +116,16 @@ async def rule(ctx: Context, p: RulePath) -> Row:
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> None:
     """Create HA rule."""
-    given = settings(p, *_SETTINGS)
-    for name, example in _NEEDED[p.type].items():
-        if name not in given:
+    options = settings(p, *_SETTINGS)
+    for name, example in _REQUIRED[p.type].items():
+        if name not in options:
             raise ParameterError({name: f"a rule of type '{p.type}' needs a value here, such as {example}"})
-    _check(ctx, p.type, given)
+    _check(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Choose another name for the rule")
         before = replace(files)
-        files.rules = files.rules.added(p.type, p.rule, given)
+        files.rules = files.rules.added(p.type, p.rule, options)
         check_rules(ctx.store, before, files)
 
     await change(ctx.store, edit, who=ctx.identity.name)
@@ -137,15 +137,15 @@ async def create(ctx: Context, p: Create) -> None:
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
     """Update HA rule."""
-    given, delete = edits(p, *_SETTINGS)
-    _check(ctx, p.type, given)
+    options, delete = edits(p, *_SETTINGS)
+    _check(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Change the group with 'ha-manager groupset {}'")
         if (type := files.rules.find(p.rule).type) != p.type:
             raise ParameterError({"type": f"HA rule '{p.rule}' is of type '{type}', which can't be changed"})
         before = replace(files)
-        files.rules = files.rules.changed(p.rule, given, delete)
+        files.rules = files.rules.changed(p.rule, options, delete)
         check_rules(ctx.store, before, files)
 
     await change(ctx.store, edit, who=ctx.identity.name, path=RULES, digest=p.digest)
@@ -167,36 +167,36 @@ async def delete(ctx: Context, p: RulePath) -> None:
 def _of_groups(files: Draft) -> dict[str, Section]:
     """Convert each HA group that contains resources to an equivalent node rule. The keys are rule names."""
     groups = {group_rule(section.id): section for section in files.groups.file.sections}
-    found = {}
+    sections = {}
     for rule in files.of_groups():
         group = groups[rule.id]
-        told = {key: group.options[key] for key in ("comment", "nodes") if key in group.options}
-        told |= {"resources": ",".join(sorted(rule.resources)), "strict": str(int(rule.strict))}
-        found[rule.id] = Section("node-affinity", rule.id, {**told, GROUP: group.id})
-    return found
+        options = {key: group.options[key] for key in ("comment", "nodes") if key in group.options}
+        options |= {"resources": ",".join(sorted(rule.resources)), "strict": str(int(rule.strict))}
+        sections[rule.id] = Section("node-affinity", rule.id, {**options, GROUP: group.id})
+    return sections
 
 
-def _refuse_group(files: Draft, rule: str, instead: str) -> None:
+def _refuse_group(files: Draft, rule: str, advice: str) -> None:
     """Raise ``Conflict`` if the name ``rule`` stands for an HA group, such as ``ha-group-fast``.
 
-    ``instead`` is the advice for the error message. A ``{}`` in it is replaced by the group's name.
+    ``advice`` ends the error message. A ``{}`` in it is replaced by the group's name.
     """
     if section := _of_groups(files).get(rule):
         group = section.options[GROUP]
-        raise Conflict(f"HA rule '{rule}' is the HA group '{group}'. {instead.format(group)}.")
+        raise Conflict(f"HA rule '{rule}' is the HA group '{group}'. {advice.format(group)}.")
 
 
-def _check(ctx: Context, type: str, given: Mapping[str, str]) -> None:
+def _check(ctx: Context, type: str, options: Mapping[str, str]) -> None:
     """Check a rule's settings.
 
     Raises ``ParameterError`` for an unknown node or guest, or for a setting that belongs to another type of
     rule.
     """
-    for other, names in _OF_TYPE.items():
-        if other != type and (foreign := sorted(given.keys() & set(names))):
+    for other, names in _SETTINGS_BY_TYPE.items():
+        if other != type and (foreign := sorted(options.keys() & set(names))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))
-    check_nodes(ctx.store, given)
-    check_guests(ctx.store, split_list(given.get("resources", "")), "resources")
+    check_nodes(ctx.store, options)
+    check_guests(ctx.store, split_list(options.get("resources", "")), "resources")
 
 
 def _resource(text: str) -> str:

@@ -36,10 +36,10 @@ class StatusQuestion(Parameters):
 async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
     """Get HA manager status."""
     store = ctx.store
-    file, written = read_file(store, RESOURCES), _record(store)
-    home = owners(store.guests())
+    file, record = read_file(store, RESOURCES), _record(store)
+    nodes = owners(store.guests())
     resources = {
-        sid: replace(resource, node=home.get(int(sid.partition(":")[2]), ""))
+        sid: replace(resource, node=nodes.get(int(sid.partition(":")[2]), ""))
         for sid, resource in config.resources(file).entries.items()
     }
     rows = overview(
@@ -48,16 +48,16 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             store.membership.quorate,
             store.membership.nodes,
             read_status(store),
-            str(written.get("master_node") or ""),
-            moment if isinstance(moment := written.get("timestamp"), int) else 0,
+            str(record.get("master_node") or ""),
+            timestamp if isinstance(timestamp := record.get("timestamp"), int) else 0,
             crm_reports(store),
             lrm_reports(store),
             resources,
-            {f"{each.type}:{each.id}": each.options.get("comment", "") for each in file.file.sections},
+            {f"{entry.type}:{entry.id}": entry.options.get("comment", "") for entry in file.file.sections},
             _scheduler(store),
             frozenset(store.membership.online),
             _prospects(ctx).failover_shortages(),
-            {sid_of(each.vmid): each for each in failover.read_all(store)},
+            {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
         )
     )
     if p.verbose:
@@ -100,13 +100,17 @@ class NodeOutlook(TypedDict):
 async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     """Get what would happen to the VMs of each node if it failed now, was switched off, or rebooted."""
     prospects = _prospects(ctx)
-    by_node = {each.node: each for each in prospects.outlooks()}
-    running, now = prospects.running(), prospects.situation()
+    by_node = {prediction.node: prediction for prediction in prospects.outlooks()}
+    running, situation = prospects.running(), prospects.situation()
     shape, _ = await present_shape(ctx.store)
     return [
         _to_node_outlook(
             node_loss(
-                name, by_node.get(name), running.get(name, ()), now, quorate=_majority_without(shape, name)
+                name,
+                by_node.get(name),
+                running.get(name, ()),
+                situation,
+                quorate=_majority_without(shape, name),
             )
         )
         for name in ctx.store.membership.nodes
@@ -124,12 +128,12 @@ def _majority_without(shape: Shape, node: str) -> bool:
 
 def _to_node_outlook(loss: Loss) -> NodeOutlook:
     guests = []
-    for each in loss.guests:
-        fate = GuestFate(vmid=each.vmid)
-        if each.target:
-            fate["target"] = each.target
-        if each.cause:
-            fate["cause"], fate["reason"] = each.cause, each.sentence
+    for guest in loss.guests:
+        fate = GuestFate(vmid=guest.vmid)
+        if guest.target:
+            fate["target"] = guest.target
+        if guest.cause:
+            fate["cause"], fate["reason"] = guest.cause, guest.sentence
         guests.append(fate)
     return NodeOutlook(
         node=loss.node, quorate=loss.quorate, guests=guests, shutdown=loss.shutdown, reboot=loss.reboot
@@ -138,11 +142,11 @@ def _to_node_outlook(loss: Loss) -> NodeOutlook:
 
 def _prospects(ctx: Context) -> Prospects:
     """Returns this daemon's ``Prospects``, which caches its answers."""
-    found = ctx.services.find(Prospects)
-    if found is None:
-        found = Prospects(ctx.store)
-        ctx.services.add(Prospects, found)
-    return found
+    prospects = ctx.services.find(Prospects)
+    if prospects is None:
+        prospects = Prospects(ctx.store)
+        ctx.services.add(Prospects, prospects)
+    return prospects
 
 
 @method("GET", "/cluster/ha/status/manager_status", permission=AUDIT)
@@ -154,7 +158,7 @@ async def manager_status(ctx: Context, p: NoParameters) -> Row:
 def _full(store: Store) -> Row:
     return {
         "manager_status": _record(store),
-        "lrm_status": {node: msgspec.to_builtins(each) for node, each in lrm_reports(store).items()},
+        "lrm_status": {node: msgspec.to_builtins(report) for node, report in lrm_reports(store).items()},
         "quorum": {"node": store.node, "quorate": "1" if store.membership.quorate else "0"},
     }
 

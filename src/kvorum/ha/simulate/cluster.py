@@ -52,27 +52,28 @@ class Cluster:
 
     def run(self) -> Iterator[Event]:
         """Run the scenario and yield its events. The last one has the final states."""
-        batches, last, count = list(self._scenario.batches), 0.0, ROUNDS_IN_BATCH - 1
+        batches, last_batch_at, rounds = list(self._scenario.batches), 0.0, ROUNDS_IN_BATCH - 1
         length = max(ROUND_SECONDS, 2 * len(self._machines))
         start = 0.0
         while start < END_SECONDS:
             start += length
             self._now = start
             if start >= self._blocked_until:
-                count += 1
-            if count == ROUNDS_IN_BATCH:
-                count = 0
+                rounds += 1
+            if rounds == ROUNDS_IN_BATCH:
+                rounds = 0
                 if batches:
                     batch = batches.pop(0)
-                    last = start if batch else last
+                    last_batch_at = start if batch else last_batch_at
                     for command in batch:
                         self._command(command)
-                elif start - last > REST_SECONDS:
+                elif start - last_batch_at > REST_SECONDS:
                     break
             self._round(start)
             yield from self._take_events()
         final = {
-            sid: {"state": str(each.state), "node": each.node} for sid, each in self._status.resources.items()
+            sid: {"state": str(status.state), "node": status.node}
+            for sid, status in self._status.resources.items()
         }
         yield {"t": int(self._now), "kind": "final", "services": final}
 
@@ -87,8 +88,8 @@ class Cluster:
         skipped = {daemon for daemon, rounds in self._skip.items() if rounds > 0}
         for daemon in skipped:
             self._skip[daemon] -= 1
-        for place, machine in enumerate(self._machines.values()):
-            self._now = start + 2 * place
+        for index, machine in enumerate(self._machines.values()):
+            self._now = start + 2 * index
             self._watchdogs()
             if "crm" not in skipped and machine.name == self._manager():
                 self._manage(machine)
@@ -100,7 +101,7 @@ class Cluster:
 
     def _members(self) -> list[str]:
         """Returns the nodes that are on and connected, or an empty list if they are not a majority."""
-        reachable = [each.name for each in self._machines.values() if each.power and each.network]
+        reachable = [machine.name for machine in self._machines.values() if machine.power and machine.network]
         members = reachable if 2 * len(reachable) > len(self._machines) else []
         for name in members:
             self._machines[name].member_until = self._now
@@ -119,13 +120,13 @@ class Cluster:
 
     def _node(self, machine: Machine, members: list[str]) -> Node:
         silent = 0.0 if machine.name in members else self._now - machine.member_until
-        given_up = self._status.nodes.get(machine.name) is NodeState.FENCE
+        is_being_fenced = self._status.nodes.get(machine.name) is NodeState.FENCE
         return Node(
             machine.name,
             member=machine.name in members,
             silent=silent >= SILENCE,
             fenced=machine.left or silent > FENCED,
-            off=given_up and machine.restarted,
+            off=is_being_fenced and machine.restarted,
             mode=machine.mode,
             results=machine.results,
             capacity=self._scenario.nodes[machine.name],
@@ -145,10 +146,10 @@ class Cluster:
             return
         members = self._members()
         groups = {group.id: group for group in self._scenario.groups}
-        resources = {sid: obey_group(each, groups) for sid, each in self._resources.items()}
+        resources = {sid: obey_group(guest, groups) for sid, guest in self._resources.items()}
         rules = [*self._scenario.rules, *group_rules(groups.values(), resources.values())]
         facts = Facts(
-            {each.name: self._node(each, members) for each in self._machines.values()},
+            {other.name: self._node(other, members) for other in self._machines.values()},
             resources,
             compile_rules(rules, self._scenario.nodes),
             self._scenario.scheduler,
@@ -160,9 +161,9 @@ class Cluster:
         self._orders = []
         self._status = decisions.status
         for takeover in decisions.takeovers:
-            found = self._resources[takeover.sid]
-            lock = found.lock if takeover.lock is Lock.KEEP else ""
-            self._resources[takeover.sid] = replace(found, node=takeover.target, lock=lock)
+            guest = self._resources[takeover.sid]
+            lock = guest.lock if takeover.lock is Lock.KEEP else ""
+            self._resources[takeover.sid] = replace(guest, node=takeover.target, lock=lock)
         for sid, request in decisions.requests.items():
             self._resources[sid] = replace(self._resources[sid], request=request)
         for name in decisions.fence:
@@ -189,14 +190,14 @@ class Cluster:
         failed = any(job.action is Action.STOP and not job.uid and job.sid in machine.running for job in jobs)
         return failed and machine.agent is not None and lrm.may_end(machine.agent, self._status, ())
 
-    def _leave(self, machine: Machine, why: Leaving) -> None:
+    def _leave(self, machine: Machine, reason: Leaving) -> None:
         self._log_event(machine.name, "daemon_exit", {"node": machine.name})
-        if why is Leaving.RESTART:
+        if reason is Leaving.RESTART:
             machine.agent = lrm.Agent(machine.name)
             return
         machine.left = not machine.running
         machine.switch_off()
-        if why is Leaving.REBOOT:
+        if reason is Leaving.REBOOT:
             machine.switch_on()
 
     def _carry_out(self, machine: Machine, job: Job) -> bool:
@@ -210,8 +211,8 @@ class Cluster:
             self._log_event(machine.name, f"{kind}_failed", {"service": job.sid, "node": machine.name})
             return False
         if job.action is Action.START:
-            runs = [each.name for each in self._machines.values() if job.sid in each.running]
-            assert not runs, f"{job.sid} starts on {machine.name} and runs on {runs}"
+            running_on = [other.name for other in self._machines.values() if job.sid in other.running]
+            assert not running_on, f"{job.sid} starts on {machine.name} and runs on {running_on}"
             machine.running.add(job.sid)
             self._log_event(machine.name, "service_started", {"service": job.sid, "node": machine.name})
         elif job.action is Action.STOP:
@@ -223,9 +224,9 @@ class Cluster:
         return True
 
     def _move(self, sid: str, target: str, *, live: bool) -> None:
-        runs = any(sid in each.running for each in self._machines.values())
-        for each in self._machines.values():
-            each.running.discard(sid)
+        runs = any(sid in machine.running for machine in self._machines.values())
+        for machine in self._machines.values():
+            machine.running.discard(sid)
         if runs and live and not sid.startswith("fa:"):  # test resources restart, so a start can fail
             self._machines[target].running.add(sid)
         self._resources[sid] = replace(self._resources[sid], node=target)
@@ -234,8 +235,8 @@ class Cluster:
 
     def _command(self, command: Mapping[str, Any]) -> None:
         self._log_event("cmdlist", "command", command)
-        words = {key: value for key, value in command.items() if key != "op"}
-        _COMMANDS[command["op"]](self, **words)
+        arguments = {key: value for key, value in command.items() if key != "op"}
+        _COMMANDS[command["op"]](self, **arguments)
 
     def _power(self, node: str, value: str) -> None:
         machine = self._machines[node]
@@ -248,10 +249,10 @@ class Cluster:
         self._members()
         self._machines[node].network = value == "on"
 
-    def _shutdown(self, node: str, why: Leaving) -> None:
+    def _shutdown(self, node: str, reason: Leaving) -> None:
         machine = self._machines[node]
         if machine.agent is not None:
-            machine.agent = lrm.leave(machine.agent, why, self._scenario.policy)
+            machine.agent = lrm.leave(machine.agent, reason, self._scenario.policy)
             machine.mode = machine.agent.mode
 
     def _crm(self, node: str, runs: bool) -> None:
@@ -274,8 +275,8 @@ class Cluster:
     def _add(self, service: str, node: str, state: str = "started", running: int = 0) -> None:
         size = self._scenario.sizes.get(service, GUEST_SIZE)
         usage = self._scenario.usages.get(service, GUEST_USAGE)
-        found = resource(service, {"node": node, "state": state})
-        self._resources[service] = replace(found, size=size, usage=usage)
+        guest = resource(service, {"node": node, "state": state})
+        self._resources[service] = replace(guest, size=size, usage=usage)
         if running:
             self._machines[node].running.add(service)
 

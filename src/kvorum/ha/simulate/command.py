@@ -80,19 +80,19 @@ def simulate(
 
 def _scenario(file: Path) -> Cluster:
     try:
-        found = scenario.read(json.loads(file.read_bytes()))
+        parsed = scenario.read(json.loads(file.read_bytes()))
     except UnicodeDecodeError:
         raise click.ClickException(f"{file} is not in UTF-8. Save it in that encoding.") from None
     except (json.JSONDecodeError, RecursionError) as error:
-        where = f" (line {error.lineno}: {error.msg})" if isinstance(error, json.JSONDecodeError) else ""
+        position = f" (line {error.lineno}: {error.msg})" if isinstance(error, json.JSONDecodeError) else ""
         raise click.ClickException(
-            f"{file} is not JSON{where}. docs/design/ha.md shows a scenario."
+            f"{file} is not JSON{position}. docs/design/ha.md shows a scenario."
         ) from None
     except WrongScenario as error:
         raise click.ClickException(f"{file}: {error}") from None
-    for note in found.notes:
+    for note in parsed.notes:
         click.echo(f"{file}: {note}", err=True)
-    return Cluster(found)
+    return Cluster(parsed)
 
 
 def _print(events: Iterable[Mapping[str, object]]) -> None:

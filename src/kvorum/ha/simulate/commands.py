@@ -49,61 +49,63 @@ An argument is optional if its name ends with ``?``.
 
 
 def read_command(
-    where: str, data: object, nodes: Collection[str], services: set[str], notes: list[str]
+    label: str, data: object, nodes: Collection[str], services: set[str], notes: list[str]
 ) -> dict[str, Any]:
     """Returns a command with its arguments checked and converted. Raises ``WrongScenario``.
 
     ``services`` contains the ids of the resources that exist at this point of the scenario. It is updated if
     the command adds or deletes a resource. A sentence is appended to ``notes`` for each ignored argument.
     """
-    told = Fields(where, data)
-    op = told.text("op", choices=COMMAND_ARGUMENTS)
-    told.where = f"{where} ({op})"
-    words = {name.rstrip("?"): name for name in COMMAND_ARGUMENTS[op]}
-    notes += told.unknown("op", *words)
-    found: dict[str, Any] = {"op": op}
-    for name, key in words.items():
-        if not key.endswith("?") or told.has(name):
-            found[name] = _read_argument(told, name, COMMAND_ARGUMENTS[op][key], nodes, services)
+    fields = Fields(label, data)
+    op = fields.text("op", choices=COMMAND_ARGUMENTS)
+    fields.label = f"{label} ({op})"
+    arguments = {name.rstrip("?"): name for name in COMMAND_ARGUMENTS[op]}
+    notes += fields.unknown("op", *arguments)
+    command: dict[str, Any] = {"op": op}
+    for name, key in arguments.items():
+        if not key.endswith("?") or fields.has(name):
+            command[name] = _read_argument(fields, name, COMMAND_ARGUMENTS[op][key], nodes, services)
     if op == "service_delete":
-        services.discard(found["service"])
-    return found
+        services.discard(command["service"])
+    return command
 
 
 def _read_argument(
-    told: Fields, name: str, kind: str | Collection[str], nodes: Collection[str], services: set[str]
+    fields: Fields, name: str, kind: str | Collection[str], nodes: Collection[str], services: set[str]
 ) -> object:
     match kind:
         case "node":
-            return told.text(name, choices=nodes)
+            return fields.text(name, choices=nodes)
         case "service":
-            sid = told.text(name)
+            sid = fields.text(name)
             if sid not in services:
-                raise WrongScenario(f"{told.where}: there is no resource '{sid}' then. Add it to 'services'.")
+                raise WrongScenario(
+                    f"{fields.label}: there is no resource '{sid}' then. Add it to 'services'."
+                )
             return sid
         case "any":
-            return checked_sid(told.where, told.text(name))
+            return checked_sid(fields.label, fields.text(name))
         case "new":
-            sid = checked_sid(told.where, told.text(name))
+            sid = checked_sid(fields.label, fields.text(name))
             services.add(sid)
             return sid
         case "number":
-            return int(told.number(name))
+            return int(fields.number(name))
         case "stats":
-            pairs = told.any(name)
+            pairs = fields.any(name)
             pairs = list(pairs.items()) if isinstance(pairs, dict) else pairs
             if not isinstance(pairs, list) or not all(
                 isinstance(p, list | tuple) and len(p) == 2 for p in pairs
             ):
-                raise WrongScenario(f"{told.where}: '{name}' is no list of pairs such as ['maxcpu', '2'].")
-            return [(str(key), number(f"{told.where}: '{key}'", value)) for key, value in pairs]
+                raise WrongScenario(f"{fields.label}: '{name}' is no list of pairs such as ['maxcpu', '2'].")
+            return [(str(key), number(f"{fields.label}: '{key}'", value)) for key, value in pairs]
         case _:
-            return told.text(name, choices=kind)
+            return fields.text(name, choices=kind)
 
 
-def checked_sid(where: str, sid: str) -> str:
+def checked_sid(label: str, sid: str) -> str:
     """Returns ``sid`` if it is a valid resource id. Raises ``WrongScenario`` otherwise."""
     kind, _, number = sid.partition(":")
     if kind not in ("vm", "ct", "fa") or not (number.isascii() and number.isdigit()):
-        raise WrongScenario(f"{where}: '{sid}' is no resource. Write an id such as vm:100.")
+        raise WrongScenario(f"{label}: '{sid}' is no resource. Write an id such as vm:100.")
     return sid

@@ -44,7 +44,7 @@ class Corosync:
                 view = world.store.views[name]
                 if view is not None and not view.members <= members:
                     world.store.broken.add(name)
-            world.at(world.chance.uniform(*FORMING_SECONDS), partial(self._form, members, generation))
+            world.at(world.rng.uniform(*FORMING_SECONDS), partial(self._form, members, generation))
         for name in world.hosts.keys() - {name for group in groups.values() for name in group}:
             world.store.broken.add(name)
         if world.ballot.device_votes:
@@ -54,7 +54,7 @@ class Corosync:
         world = self._world
         if generation != self._generation:
             return
-        lives = {name: world.hosts[name].life.boot for name in members}
+        boots = {name: world.hosts[name].incarnation.boot for name in members}
         connected = all(world.side[name] >= 0 for name in members)
         wait = max(self._vote_loss_noticed_at.get(name, 0.0) for name in members) - world.now
         if connected and wait > 0 and all(self._keeps_view(name, members) for name in members):
@@ -63,19 +63,19 @@ class Corosync:
         if connected and world.ballot.device_votes and self._device_side < members:
             self._device_side, self._device_since = members, world.now
         ballots = Ballots([world.ballot])
-        alone = ballots.majority(members)
-        by_device = not alone and ballots.majority(members, device=True)
+        by_own_votes = ballots.majority(members)
+        by_device = not by_own_votes and ballots.majority(members, device=True)
         by_device = by_device and members <= self._device_side
-        alone, by_device = alone and connected, by_device and connected
+        by_own_votes, by_device = by_own_votes and connected, by_device and connected
         if by_device:
             since = self._device_since
             if world.now < since + world.timing.qdevice:
                 wait = since + world.timing.qdevice - world.now
                 world.at(wait + 0.01, partial(self._form, members, generation))
                 return
-            world.store.form(View(members, True, world.now, True), lives)
+            world.store.form(View(members, True, world.now, True), boots)
         else:
-            world.store.form(View(members, alone, world.now), lives)
+            world.store.form(View(members, by_own_votes, world.now), boots)
 
     def _ask_device(self, groups: list[frozenset[str]]) -> None:
         """Let the quorum device give its vote to one partition.
@@ -85,9 +85,9 @@ class Corosync:
         world = self._world
         side = self._device_side
         if not side or not any(group >= side for group in groups):
-            winner = max(groups, key=lambda group: (len(group), world.chance.random()), default=frozenset())
+            winner = max(groups, key=lambda group: (len(group), world.rng.random()), default=frozenset())
             for name in sorted(side - winner):
-                until = world.now + world.chance.uniform(0, FORMING_SECONDS[1] + world.timing.qdevice)
+                until = world.now + world.rng.uniform(0, FORMING_SECONDS[1] + world.timing.qdevice)
                 self._vote_loss_noticed_at[name] = until
             self._device_side, self._device_since = winner, world.now + FORMING_SECONDS[1]
 

@@ -26,11 +26,11 @@ RUN_SECONDS = 5.0
 class Disks:
     """The disks of all guests and their replicas. Each disk is stored on one node."""
 
-    def __init__(self, world: World, homes: Iterable[tuple[str, Owner]]) -> None:
+    def __init__(self, world: World, owners: Iterable[tuple[str, Owner]]) -> None:
         self._world = world
-        self.volumes = {sid: f"{sid}-0" for sid, _ in homes}
+        self.volumes = {sid: f"{sid}-0" for sid, _ in owners}
         """The volume in each guest's configuration."""
-        self.volume_nodes = {f"{sid}-0": home.node for sid, home in homes}
+        self.volume_nodes = {f"{sid}-0": owner.node for sid, owner in owners}
         """Maps each volume to the node that stores it."""
         self.waiting: dict[str, str] = {}
         """The guests that have failed over, but are not yet switched to their replica's disks.
@@ -41,8 +41,8 @@ class Disks:
         names = list(world.hosts)
         replicas = min(1 + (len(names) > 3), len(names) - 1)
         self._targets = {
-            sid: set(world.chance.sample([name for name in names if name != home.node], replicas))
-            for sid, home in homes
+            sid: set(world.rng.sample([name for name in names if name != owner.node], replicas))
+            for sid, owner in owners
         }
 
     def replicate(self) -> None:
@@ -53,23 +53,23 @@ class Disks:
                 for name in sorted(self._targets[sid]):
                     target = self._world.hosts[name]
                     works = host.power and target.power and not (host.frozen or target.frozen)
-                    if works and self._world.reaches(host, target) and self._world.chance.random() < 0.9:
+                    if works and self._world.reaches(host, target) and self._world.rng.random() < 0.9:
                         self._copies[name, sid] = Copy(
                             job=sid, vmid=0, guest=sid, at=self._world.now, disks={"scsi0": self.volumes[sid]}
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
         """Returns the working nodes that have a usable replica of the guest, each with the replica's time."""
-        needs, found = Needs(sid, {"scsi0": self.volumes[sid]}), {}
+        needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
             if copy is not None and host.power and not host.frozen and failover.newest(needs, 0, [copy]):
-                found[name] = copy.at
+                times[name] = copy.at
         if sid in self.waiting:
-            found[self.waiting[sid]] = math.inf
+            times[self.waiting[sid]] = math.inf
         else:
-            found.pop(self.volume_nodes[self.volumes[sid]], None)
-        return found
+            times.pop(self.volume_nodes[self.volumes[sid]], None)
+        return times
 
     def coverage(self) -> frozenset[tuple[str, str]]:
         """Returns a (resource id, node) pair for each complete replica."""
@@ -89,13 +89,17 @@ class Disks:
         Only members of the quorate partition are compared. A node in maintenance is left out, except if it is
         the guest's current node and has the guest's disks.
         """
-        for each in takeovers:
-            place = self.volume_nodes[self.volumes[each.sid]]
-            found = {**self.copies(each.sid), place: math.inf}
-            allowed = members - (in_maintenance - {place} if place == each.source else in_maintenance)
-            newest = max((at for node, at in found.items() if node in allowed), default=0.0)
-            if each.point is not None and each.point != newest:
-                self._world.fail(f"{each.sid} goes on from {each.point} on {each.target}, not from {newest}")
+        for takeover in takeovers:
+            disk_node = self.volume_nodes[self.volumes[takeover.sid]]
+            times = {**self.copies(takeover.sid), disk_node: math.inf}
+            allowed = members - (
+                in_maintenance - {disk_node} if disk_node == takeover.source else in_maintenance
+            )
+            newest = max((at for node, at in times.items() if node in allowed), default=0.0)
+            if takeover.point is not None and takeover.point != newest:
+                self._world.fail(
+                    f"{takeover.sid} goes on from {takeover.point} on {takeover.target}, not from {newest}"
+                )
 
     def committed(self, change: Transaction) -> None:
         """Update the disks' state after the store has committed a takeover or a migration."""

@@ -22,20 +22,20 @@ Only the longest pause allows that.
 
 def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) -> World:
     """Simulate a cluster with repeated failures. Raises ``Violation``."""
-    chance = random.Random(seed)  # noqa: S311 - a simulation needs no secrets
-    world = World(chance, shape, timing)
+    rng = random.Random(seed)  # noqa: S311 - a simulation needs no secrets
+    world = World(rng, shape, timing)
     world.run(20)
     end = world.now + seconds
     while world.now < end:
-        fault = chance.choice(FAULTS)
+        fault = rng.choice(FAULTS)
         world.log_event("fault", what=fault.__name__.replace("_", " "))
-        fault(world, chance.choice(list(world.hosts.values())))
-        world.run(chance.choice(PAUSES))
+        fault(world, rng.choice(list(world.hosts.values())))
+        world.run(rng.choice(PAUSES))
     return world
 
 
-def _later(world: World, action: Callable[[], None], least: float, most: float) -> None:
-    world.at(world.chance.uniform(least, most), action)
+def _later(world: World, action: Callable[[], None], min_s: float, max_s: float) -> None:
+    world.at(world.rng.uniform(min_s, max_s), action)
 
 
 def power_cut(world: World, host: Host) -> None:
@@ -46,21 +46,21 @@ def power_cut(world: World, host: Host) -> None:
 
 def blackout(world: World, host: Host) -> None:
     """All nodes lose power, and return one after the other."""
-    for each in world.hosts.values():
-        power_cut(world, each)
+    for other in world.hosts.values():
+        power_cut(world, other)
 
 
 def freeze(world: World, host: Host) -> None:
     """The whole node freezes, except for its watchdog."""
     if not host.power or host.frozen:
         return
-    boot, feeding = host.life.boot, _about_to_feed(world, host)
+    boot, feeding = host.incarnation.boot, _about_to_feed(world, host)
     host.frozen = True
     world.reconnect()
 
     def thaw() -> None:
         world.check_watchdog(host)
-        if host.power and host.life.boot == boot:
+        if host.power and host.incarnation.boot == boot:
             host.thaw()
             world.reconnect()
             if feeding:
@@ -71,21 +71,21 @@ def freeze(world: World, host: Host) -> None:
 
 def pause_daemons(world: World, host: Host) -> None:
     """The HA daemons freeze, while guests, Corosync and the store continue."""
-    liveness, agent, boot = host.liveness, host.agent, host.life
+    liveness, agent, boot = host.liveness, host.agent, host.incarnation
     if liveness is None or host.frozen:
         return
     feeding = _about_to_feed(world, host)
-    host.liveness, world.changed = None, world.now
+    host.liveness, world.changed_at = None, world.now
 
-    def go_on() -> None:
+    def resume() -> None:
         world.check_watchdog(host)
-        if host.power and host.life == boot and host.liveness is None:
+        if host.power and host.incarnation == boot and host.liveness is None:
             host.liveness, host.agent = liveness, agent
-            world.changed = world.now
+            world.changed_at = world.now
             if feeding:
                 host.feed()
 
-    _later(world, go_on, 0.2, 15)
+    _later(world, resume, 0.2, 15)
 
 
 def _about_to_feed(world: World, host: Host) -> bool:
@@ -94,7 +94,7 @@ def _about_to_feed(world: World, host: Host) -> bool:
     The result can be true only if the watchdog is armed and the lease is valid.
     """
     holds = host.liveness is not None and host.liveness.lease.holds(host.clock())
-    return host.armed and holds and world.chance.random() < 0.5
+    return host.armed and holds and world.rng.random() < 0.5
 
 
 def restart_daemons(world: World, host: Host) -> None:
@@ -102,16 +102,16 @@ def restart_daemons(world: World, host: Host) -> None:
     if host.liveness is None or host.frozen:
         return
     host.stop_daemons()
-    world.changed = world.now
-    boot = host.life
+    world.changed_at = world.now
+    boot = host.incarnation
 
     def start() -> None:
         world.check_watchdog(host)
-        if host.power and host.life == boot and host.liveness is None:
+        if host.power and host.incarnation == boot and host.liveness is None:
             host.start_daemons()
-            world.changed = world.now
+            world.changed_at = world.now
 
-    _later(world, start, 0.2, world.chance.choice((1, 1, 1, 12)))
+    _later(world, start, 0.2, world.rng.choice((1, 1, 1, 12)))
 
 
 def partition(world: World, host: Host) -> None:
@@ -130,16 +130,16 @@ def heartbeat_partition(world: World, host: Host) -> None:
 
 
 def _split(world: World, *, corosync: bool, direct: bool) -> None:
-    paths = [world.side] if corosync else []
-    paths += [world.direct] if direct else []
-    sides = {name: world.chance.randint(0, 1) for name in world.hosts}
-    for path in paths:
-        path.update(sides)
+    networks = [world.side] if corosync else []
+    networks += [world.direct] if direct else []
+    sides = {name: world.rng.randint(0, 1) for name in world.hosts}
+    for network in networks:
+        network.update(sides)
     world.reconnect()
 
     def heal() -> None:
-        for path in paths:
-            path.update(dict.fromkeys(path, 0))
+        for network in networks:
+            network.update(dict.fromkeys(network, 0))
         world.reconnect()
 
     _later(world, heal, 1, 60)
@@ -173,13 +173,13 @@ def guest_crash(world: World, host: Host) -> None:
     """A guest's QEMU ends."""
     if host.running:
         host.running.remove(min(host.running))
-        world.changed = world.now
+        world.changed_at = world.now
 
 
 def migration(world: World, host: Host) -> None:
     """An administrator moves a guest."""
-    sid = world.chance.choice(list(world.resources))
-    world.changed = world.now
+    sid = world.rng.choice(list(world.resources))
+    world.changed_at = world.now
     world.orders.append(ResourceOrder(sid, Move(State.MIGRATE, host.name)))
 
 
@@ -195,11 +195,11 @@ def changed_votes(world: World, host: Host) -> None:
 
 def disarm(world: World, host: Host) -> None:
     """An administrator disarms HA for a while."""
-    world.changed = world.now
-    world.orders.append(ArmOrder(Disarm(freeze=world.chance.random() < 0.5)))
+    world.changed_at = world.now
+    world.orders.append(ArmOrder(Disarm(freeze=world.rng.random() < 0.5)))
 
     def arm() -> None:
-        world.changed = world.now
+        world.changed_at = world.now
         world.orders.append(ArmOrder(None))
 
     _later(world, arm, 5, 60)
@@ -209,11 +209,11 @@ def maintenance(world: World, host: Host) -> None:
     """An administrator puts the node into maintenance for a while, and may reboot it meanwhile."""
 
     def order(*, on: bool) -> None:
-        world.changed = world.now
+        world.changed_at = world.now
         world.orders.append(MaintenanceOrder(host.name, on))
 
     order(on=True)
-    if world.chance.random() < 0.5:
+    if world.rng.random() < 0.5:
         _later(world, host.begin_reboot, 1, 20)
     _later(world, lambda: order(on=False), 5, 120)
 

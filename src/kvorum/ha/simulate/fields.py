@@ -17,15 +17,15 @@ class WrongScenario(ValueError):
 class Fields:
     """The fields of one part of a scenario. A field that is ``null`` counts as missing."""
 
-    def __init__(self, where: str, value: object) -> None:
+    def __init__(self, label: str, value: object) -> None:
         """Wrap the JSON object ``value``. Raises ``WrongScenario`` if it is not an object.
 
-        ``where`` names this part of the scenario in error messages.
+        ``label`` names this part of the scenario in error messages.
         """
         if not isinstance(value, Mapping):
-            raise WrongScenario(f"{where} is {_format_value(value)}. Write an object with names and values.")
-        self.where = where
-        self.values: Mapping[str, Any] = {str(key): each for key, each in value.items() if each is not None}
+            raise WrongScenario(f"{label} is {_format_value(value)}. Write an object with names and values.")
+        self.label = label
+        self.values: Mapping[str, Any] = {str(key): item for key, item in value.items() if item is not None}
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.values)
@@ -34,9 +34,9 @@ class Fields:
         """Returns a sentence for each field that is not in ``known``."""
         names = ", ".join(known)
         return [
-            f"{self.where} has an unknown field '{each}', which is ignored. Known are {names}."
-            for each in self.values
-            if each not in known
+            f"{self.label} has an unknown field '{name}', which is ignored. Known are {names}."
+            for name in self.values
+            if name not in known
         ]
 
     def has(self, name: str) -> bool:
@@ -46,7 +46,7 @@ class Fields:
     def any(self, name: str) -> Any:
         """Returns a required field of any type."""
         if name not in self.values:
-            raise WrongScenario(f"{self.where} has no '{name}'. Add it.")
+            raise WrongScenario(f"{self.label} has no '{name}'. Add it.")
         return self.values[name]
 
     def text(self, name: str, default: str | None = None, choices: Collection[str] = ()) -> str:
@@ -54,16 +54,16 @@ class Fields:
 
         If ``choices`` is not empty, the value must be one of them.
         """
-        found = default if default is not None and name not in self.values else self.any(name)
-        if not isinstance(found, str) or (choices and found not in choices):
+        value = default if default is not None and name not in self.values else self.any(name)
+        if not isinstance(value, str) or (choices and value not in choices):
             hint = f"Choose one of {', '.join(sorted(choices))}." if choices else "Write a text."
-            raise WrongScenario(f"{self.where}: '{name}' is {_format_value(found)}. {hint}")
-        return found
+            raise WrongScenario(f"{self.label}: '{name}' is {_format_value(value)}. {hint}")
+        return value
 
     def number(self, name: str, default: float | None = None) -> float:
         """Returns a field as a number of 0 or more. The number may also be written as a string."""
-        found = default if default is not None and name not in self.values else self.any(name)
-        return number(f"{self.where}: '{name}'", found)
+        value = default if default is not None and name not in self.values else self.any(name)
+        return number(f"{self.label}: '{name}'", value)
 
     def flag(self, name: str, *, default: bool = False) -> bool:
         """Returns whether a field is set: true, 1 or "1"."""
@@ -71,26 +71,26 @@ class Fields:
 
     def part(self, name: str) -> Fields:
         """Returns a nested object, or an empty one if the field is missing."""
-        where = name if self.where == SCENARIO else f"{self.where}, {name}"
-        return Fields(where, self.values.get(name, {}))
+        label = name if self.label == SCENARIO else f"{self.label}, {name}"
+        return Fields(label, self.values.get(name, {}))
 
     def list(self, name: str) -> list[Any]:
         """Returns a list field, or an empty list if the field is missing."""
-        found = self.values.get(name, [])
-        if not isinstance(found, list):
-            raise WrongScenario(f"{self.where}: '{name}' is {_format_value(found)}. Write a list.")
-        return found
+        value = self.values.get(name, [])
+        if not isinstance(value, list):
+            raise WrongScenario(f"{self.label}: '{name}' is {_format_value(value)}. Write a list.")
+        return value
 
 
-def number(where: str, value: object) -> float:
+def number(label: str, value: object) -> float:
     """Returns ``value`` as a number of 0 or more. Raises ``WrongScenario``."""
     try:
-        found = float(value) if isinstance(value, str | int | float) else math.nan
+        result = float(value) if isinstance(value, str | int | float) else math.nan
     except ValueError:
-        found = math.nan
-    if not 0 <= found < math.inf:
-        raise WrongScenario(f"{where} is {_format_value(value)}. Write a number from 0 on.")
-    return found
+        result = math.nan
+    if not 0 <= result < math.inf:
+        raise WrongScenario(f"{label} is {_format_value(value)}. Write a number from 0 on.")
+    return result
 
 
 def _format_value(value: object) -> str:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from kvorum.ha import agent as lrm
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.ballots import Ballot
-from kvorum.ha.crm import EMPTY, Shown, Transaction, observe_node, write
+from kvorum.ha.crm import EMPTY, StoredState, Transaction, observe_node, write
 from kvorum.ha.heartbeat import Beat, Incarnation
 from kvorum.ha.liveness import Liveness, Question
 from kvorum.ha.manager import decide
@@ -44,7 +44,7 @@ class Host:
     power: bool = True
     frozen: bool = False
     booted: float = 0.0
-    life: Incarnation = field(default_factory=lambda: Incarnation(1, 1))
+    incarnation: Incarnation = field(default_factory=lambda: Incarnation(1, 1))
     liveness: Liveness | None = None
     """The heartbeat and lease state of the HA daemons, or ``None`` while they are stopped or paused."""
     agent: Agent | None = None
@@ -66,12 +66,15 @@ class Host:
     """The LRM's last report: its mode, and the results of the manager's orders."""
     _lease: tuple[float, float] = (0.0, 0.0)
     """The pair (end of the lease, watchdog timeout). A real LRM saves both values in /run."""
-    _final: object = None
+    _confirmed_status: object = None
     """The latest manager status that the store has confirmed to this node as committed."""
     _status: object = None
-    _shown: object = None
-    _seen: object = None
-    _decided: object = None
+    """The manager status from which the LRM last took its mode."""
+    _applied_records: object = None
+    _lrm_inputs: object = None
+    """The inputs of the LRM's last plan. The simulation skips the LRM's work until they change."""
+    _crm_inputs: object = None
+    """The inputs of the CRM's last round. The simulation skips a round if these and ``_nodes`` are equal."""
     _nodes: object = None
     _asking: bool = False
     _confirming: bool = False
@@ -81,9 +84,9 @@ class Host:
         """Returns the node's monotonic time."""
         return (self.world.now - self.booted) * self.rate + 1000.0
 
-    def files(self) -> Shown:
+    def files(self) -> StoredState:
         """Returns HA's state as this node's store shows it."""
-        return self.world.store.shown[self.name]
+        return self.world.store.states[self.name]
 
     def sees_cluster(self) -> bool:
         """Returns whether the node receives changes of corosync.conf."""
@@ -95,7 +98,7 @@ class Host:
         """Whether the node uses a short lease or a short watchdog timeout."""
         return self.fast or self.timeout <= FAST.watchdog
 
-    def present(self) -> set[str]:
+    def guests_with_process(self) -> set[str]:
         """Returns the guests that have a process on this node, including guests paused for a migration."""
         if not self.world.moving:
             return self.running
@@ -104,18 +107,18 @@ class Host:
     def boot(self) -> None:
         """Switch the node on."""
         self.power, self.frozen, self.armed = True, False, False
-        self.booted, self.life = self.world.now, Incarnation(self.life.boot + 1, 0)
+        self.booted, self.incarnation = self.world.now, Incarnation(self.incarnation.boot + 1, 0)
         self.running.clear()
         self.inbox.clear()
         self._lease = (0.0, 0.0)
-        boot = self.life
+        boot = self.incarnation
 
         def start() -> None:
-            if self.power and self.life == boot:
-                self.world.changed = self.world.now
+            if self.power and self.incarnation == boot:
+                self.world.changed_at = self.world.now
                 self.start_daemons()
 
-        self.world.at(self.world.chance.uniform(0, self.world.chance.choice(START_SECONDS)), start)
+        self.world.at(self.world.rng.uniform(0, self.world.rng.choice(START_SECONDS)), start)
 
     def cut_power(self) -> None:
         """Switch the node off without a warning."""
@@ -127,7 +130,7 @@ class Host:
         """Begin an orderly reboot. The node goes off when its LRM has nothing left to do."""
         if self.agent is not None and self.agent.leaving is None:
             self.agent = lrm.leave(self.agent, Leaving.REBOOT, Policy.CONDITIONAL)
-            self._status, self.world.changed = None, self.world.now
+            self._status, self.world.changed_at = None, self.world.now
 
     def thaw(self) -> None:
         """Unfreeze the node."""
@@ -139,10 +142,10 @@ class Host:
 
     def start_daemons(self) -> None:
         """Start the HA daemons. They know only what is in the store and in /run."""
-        self.life = Incarnation(self.life.boot, self.life.start + 1)
+        self.incarnation = Incarnation(self.incarnation.boot, self.incarnation.start + 1)
         self.liveness = Liveness(
             self.name,
-            self.life,
+            self.incarnation,
             self.ballots or [self.world.ballot],
             self.world.timing,
             self._records(),
@@ -151,7 +154,9 @@ class Host:
             watchdog=self._lease[1],
         )
         self.agent, self.power_of_others = Agent(self.name), Power()
-        self._final = self._status = self._shown = self._seen = self._decided = None
+        self._confirmed_status = self._status = self._applied_records = self._lrm_inputs = (
+            self._crm_inputs
+        ) = None
         self._asking = self._confirming = self._deciding = False
 
     def stop_daemons(self) -> None:
@@ -168,19 +173,21 @@ class Host:
         liveness, agent = self.liveness, self.agent
         if liveness is None or agent is None:
             return
-        if self.files().records is not self._shown:
-            self._shown = self.files().records
+        if self.files().records is not self._applied_records:
+            self._applied_records = self.files().records
             liveness.apply_records(self._records())
         if self.sees_cluster() and liveness.ballots.newest != self.world.ballot:
             liveness.apply_ballot(self.world.ballot, self.clock())
-        self.ballots = liveness.ballots.kept
+        self.ballots = liveness.ballots.active
         if self.fast and self.armed and self.timeout > FAST.watchdog:
             self.timeout = FAST.watchdog
             self.resets_at = self.world.now + self.timeout
         timing = announced_timing(
             self.world.timing, fast=self.fast, armed=self.timeout if self.armed else None
         )
-        self.world.broadcast_beat(self, liveness.beat(self.clock(), idle=not self.present(), timing=timing))
+        self.world.broadcast_beat(
+            self, liveness.beat(self.clock(), idle=not self.guests_with_process(), timing=timing)
+        )
         self._guard(liveness, agent)
         if not self.power:
             return
@@ -191,13 +198,13 @@ class Host:
             self._asking = True
             expected = {self.name: None} if question.beat else {}
             change = Transaction(record_versions=expected)
-            self._send(change, lambda done: self._answered(liveness, question, done))
+            self._send(change, lambda committed: self._on_answer(liveness, question, committed))
             if self.power:
                 self._act(liveness, agent)
 
-    def _answered(self, liveness: Liveness, question: Question, done: bool) -> None:
+    def _on_answer(self, liveness: Liveness, question: Question, committed: bool) -> None:
         self._asking = False
-        if done:
+        if committed:
             liveness.answer(question, self.world.store.files.version)
             if self.power and not self.frozen and self.liveness is liveness and self.agent is not None:
                 self._guard(liveness, self.agent)
@@ -209,10 +216,10 @@ class Host:
 
     def _guard(self, liveness: Liveness, agent: Agent) -> None:
         """Feed the watchdog while the lease is valid, or disarm the watchdog if the node does not need it."""
-        present, status = self.present(), self.files().status
+        present, status = self.guests_with_process(), self.files().status
         ends = agent.leaving is not None and lrm.may_end(agent, status, present)
         needed = not ends and lrm.needs_lease(agent, status, present)
-        if not needed and self.armed and not lrm.may_disarm(present, final=status is self._final):
+        if not needed and self.armed and not lrm.may_disarm(present, final=status is self._confirmed_status):
             needed = True
             self._confirm(status)
         if ends and not needed:
@@ -226,16 +233,16 @@ class Host:
     def _confirm(self, status: ManagerStatus) -> None:
         """Ask the store to confirm that the manager's ``status`` is committed.
 
-        If the store confirms it, ``status`` is saved in ``_final``.
+        If the store confirms it, ``status`` is saved in ``_confirmed_status``.
         """
         if self._confirming:
             return
-        self._confirming, life = True, self.life
+        self._confirming, incarnation = True, self.incarnation
 
-        def answered(done: bool) -> None:
-            if self.life == life:
+        def answered(committed: bool) -> None:
+            if self.incarnation == incarnation:
                 self._confirming = False
-                self._final = status if done else None
+                self._confirmed_status = status if committed else None
 
         self._send(Transaction(status_version=self.files().status_version), answered)
 
@@ -256,17 +263,17 @@ class Host:
             self._status = files.status
             agent = replace(agent, mode=lrm.plan(agent, files.status, {}, ())[0].mode)
             self.agent, self.reports = agent, (agent.mode, self.reports[1])
-        seen = (files.version, frozenset(self.running), agent)
-        if not self.armed or seen == self._seen or not liveness.may_act(self.clock(), files.version):
+        inputs = (files.version, frozenset(self.running), agent)
+        if not self.armed or inputs == self._lrm_inputs or not liveness.may_act(self.clock(), files.version):
             return
         resources = self._resources(files)
-        agent, jobs = lrm.plan(agent, files.status, resources, self.present())
+        agent, jobs = lrm.plan(agent, files.status, resources, self.guests_with_process())
         for job in jobs:
             agent = self._carry_out(job, agent, resources)
         self.agent = agent
         self.reports = (agent.mode, agent.results)
         waits = any(job.sid in self.running for job in jobs if job.target)
-        self._seen = None if waits else (files.version, frozenset(self.running), agent)
+        self._lrm_inputs = None if waits else (files.version, frozenset(self.running), agent)
 
     def _carry_out(self, job: Job, agent: Agent, resources: Mapping[str, Resource]) -> Agent:
         disks = self.world.disks
@@ -286,13 +293,13 @@ class Host:
 
     def _use_replica(self, disks: Disks, sid: str) -> None:
         """Switch a guest to its replica's disks on this node, once the store has committed the change."""
-        life, version = self.life, self.files().homes[sid].version
+        incarnation, version = self.incarnation, self.files().owners[sid].version
 
-        def written(done: bool) -> None:
-            if done and self.life == life:
+        def written(committed: bool) -> None:
+            if committed and self.incarnation == incarnation:
                 disks.switch_to_replica(self, sid)
 
-        self._send(Transaction(home_versions={sid: version}), written)
+        self._send(Transaction(owner_versions={sid: version}), written)
 
     def _migrate(self, job: Job) -> None:
         """Migrate a guest. The guest is paused while the store moves its configuration to the target."""
@@ -302,21 +309,21 @@ class Host:
         self.world.moving[job.sid] = self.name
         self.running.discard(job.sid)
 
-        def answered(done: bool) -> None:
+        def answered(committed: bool) -> None:
             del self.world.moving[job.sid]
-            if runs and done:
+            if runs and committed:
                 self.world.arrive(self, job.target, job.sid)
             elif runs:
                 self.world.start(self, job.sid)
             if self.agent is not None:
-                self.agent = lrm.finish(self.agent, job, done, {})
+                self.agent = lrm.finish(self.agent, job, committed, {})
 
-        version = self.files().homes[job.sid].version
-        change = Transaction(move={job.sid: job.target}, home_versions={job.sid: version})
+        version = self.files().owners[job.sid].version
+        change = Transaction(move={job.sid: job.target}, owner_versions={job.sid: version})
         self._send(change, answered)
 
-    def _resources(self, files: Shown) -> dict[str, Resource]:
-        return self.world.located(files.homes)
+    def _resources(self, files: StoredState) -> dict[str, Resource]:
+        return self.world.located(files.owners)
 
     # The CRM
 
@@ -329,12 +336,12 @@ class Host:
             self._switch_off_lost(files)
         reports = [self.world.hosts[name].reports for name in view.members]
         disks = self.world.disks
-        covered = disks.coverage() if disks is not None else None
-        basis = (view, files.version, reports, len(self.world.orders), covered)
-        if basis == self._decided and len(view.members) == len(self.world.hosts) and not files.records:
+        coverage = disks.coverage() if disks is not None else None
+        inputs = (view, files.version, reports, len(self.world.orders), coverage)
+        if inputs == self._crm_inputs and len(view.members) == len(self.world.hosts) and not files.records:
             return
         nodes = {name: self._observe_node(liveness, name, view, files) for name in self.world.hosts}
-        if (basis, nodes) == (self._decided, self._nodes):
+        if (inputs, nodes) == (self._crm_inputs, self._nodes):
             return
         facts = Facts(
             nodes,
@@ -350,13 +357,13 @@ class Host:
             in_maintenance |= {name for name in states if states[name] is NodeState.MAINTENANCE}
             disks.check_choices(decisions.takeovers, view.members, in_maintenance)
         self.world.orders.clear()
-        self._decided, self._nodes = basis, nodes
+        self._crm_inputs, self._nodes = inputs, nodes
         change = write(decisions, nodes, files, liveness.judge)
         if change != EMPTY:
             self._deciding = True
             self._send(change, self._decision_written)
 
-    def _observe_node(self, liveness: Liveness, name: str, view: View, files: Shown) -> Node:
+    def _observe_node(self, liveness: Liveness, name: str, view: View, files: StoredState) -> Node:
         now, (mode, results) = self.clock(), self.world.hosts[name].reports
         since = now - (self.world.now - view.since) * self.rate if view.by_device else None
         return observe_node(
@@ -371,7 +378,7 @@ class Host:
             powered_off=self.power_of_others.off.get(name, 0),
         )
 
-    def _switch_off_lost(self, files: Shown) -> None:
+    def _switch_off_lost(self, files: StoredState) -> None:
         """Switch lost nodes off with fence agents, and on again once their guests are recovered."""
         power, world = self.power_of_others, self.world
         lost = {name for name, state in files.status.nodes.items() if state is NodeState.FENCE}
@@ -384,13 +391,13 @@ class Host:
         def ended(switched_off: bool) -> None:
             power.ended(name, version, switched_off=switched_off)
 
-        def proven(done: bool) -> None:
-            if done:
+        def proven(committed: bool) -> None:
+            if committed:
                 self.world.run_fence_agent(self, name, version, ended)
             else:
                 ended(False)
 
         self._send(Transaction(record_versions={name: version}), proven)
 
-    def _decision_written(self, done: bool) -> None:
+    def _decision_written(self, committed: bool) -> None:
         self._deciding = False

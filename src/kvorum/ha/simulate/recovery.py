@@ -23,7 +23,7 @@ def check_recovery(world: World) -> None:
     The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
     that can run must be running. A node in maintenance may only keep guests that can't move.
     """
-    if world.now - world.changed < RECOVERY_DEADLINE_SECONDS:
+    if world.now - world.changed_at < RECOVERY_DEADLINE_SECONDS:
         return
     members = frozenset[str]()
     for name, host in world.hosts.items():
@@ -42,17 +42,17 @@ def check_recovery(world: World) -> None:
     targets = members - in_maintenance - leaving
     for sid in world.resources:
         status = world.store.files.status.resources.get(sid)
-        possible = bool(targets) if world.disks is None else world.disks.has_data_on(sid, targets)
+        can_run = bool(targets) if world.disks is None else world.disks.has_data_on(sid, targets)
         if status and status.node in in_maintenance and status.state is not State.RECOVERY:
-            if possible and not status.failed_moves:
+            if can_run and not status.failed_moves:
                 world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")
-        elif running[sid] == 0 and not possible:
+        elif running[sid] == 0 and not can_run:
             continue
         if running[sid] == 0 and status and not status.seen and status.node not in members:
             continue  # its node was lost while HA was disarmed, so the guest may still run there
         if running[sid] != 1 and not (status and _may_keep_guests(world, status.node, members)):
-            much = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
-            world.fail(f"{much}: {status}")
+            problem = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
+            world.fail(f"{problem}: {status}")
 
 
 def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:
@@ -61,5 +61,5 @@ def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:
     This is the case if the node runs at least one guest and its heartbeats still reach a member.
     """
     host = world.hosts[node]
-    heard = any(world.reaches(host, world.hosts[name]) for name in members)
-    return node not in members and heard and bool(host.running) and host.liveness is not None
+    is_reachable = any(world.reaches(host, world.hosts[name]) for name in members)
+    return node not in members and is_reachable and bool(host.running) and host.liveness is not None

@@ -50,35 +50,37 @@ class Scenario:
 
 def read(data: object) -> Scenario:
     """Read a scenario from its JSON object. Raises ``WrongScenario`` for the first mistake."""
-    told, notes = Fields(SCENARIO, data), list[str]()
-    notes += told.unknown(*_FIELDS, *_DESCRIPTION)
+    fields, notes = Fields(SCENARIO, data), list[str]()
+    notes += fields.unknown(*_FIELDS, *_DESCRIPTION)
     for name in ("nodes", "services", "cmdlist"):
-        told.any(name)
-    nodes = {name: Fields(f"Node {name}", each) for name, each in _entries(told, "nodes")}
+        fields.any(name)
+    nodes = {name: Fields(f"Node {name}", entry) for name, entry in _entries(fields, "nodes")}
     if not nodes:
         raise WrongScenario("The scenario has no nodes. Add one to 'nodes'.")
-    sizes = {sid: _usage(each, GUEST_SIZE) for sid, each in _parts(told, "static_service_stats")}
-    usages = {sid: _usage(each, GUEST_USAGE) for sid, each in _parts(told, "dynamic_service_stats")}
+    sizes = {sid: _usage(entry, GUEST_SIZE) for sid, entry in _parts(fields, "static_service_stats")}
+    usages = {sid: _usage(entry, GUEST_USAGE) for sid, entry in _parts(fields, "dynamic_service_stats")}
     resources = {}
-    for sid, each in _parts(told, "services"):
-        found = _resource(sid, each, notes)
-        if found.node not in nodes:
-            notes.append(f"{sid} is on node '{found.node}', which 'nodes' does not have.")
+    for sid, entry in _parts(fields, "services"):
+        guest = _resource(sid, entry, notes)
+        if guest.node not in nodes:
+            notes.append(f"{sid} is on node '{guest.node}', which 'nodes' does not have.")
         size, usage = sizes.get(sid, GUEST_SIZE), usages.get(sid, GUEST_USAGE)
-        resources[sid] = replace(found, size=size, usage=usage)
-    options = told.part("datacenter")
+        resources[sid] = replace(guest, size=size, usage=usage)
+    options = fields.part("datacenter")
     policy = options.part("ha").text("shutdown_policy", "conditional", choices=tuple(Policy))
     return Scenario(
-        nodes={name: _usage(each, NODE_SIZE) for name, each in nodes.items()},
-        powered=frozenset(name for name, each in nodes.items() if each.text("power", "off", _ON_OFF) == "on"),
-        connected=frozenset(n for n, each in nodes.items() if each.text("network", "off", _ON_OFF) == "on"),
+        nodes={name: _usage(entry, NODE_SIZE) for name, entry in nodes.items()},
+        powered=frozenset(
+            name for name, entry in nodes.items() if entry.text("power", "off", _ON_OFF) == "on"
+        ),
+        connected=frozenset(n for n, entry in nodes.items() if entry.text("network", "off", _ON_OFF) == "on"),
         resources=resources,
-        groups=tuple(_group(Fields("A group", each)) for each in told.list("groups")),
-        rules=tuple(_rule(Fields("A rule", each)) for each in told.list("rules")),
+        groups=tuple(_group(Fields("A group", entry)) for entry in fields.list("groups")),
+        rules=tuple(_rule(Fields("A rule", entry)) for entry in fields.list("rules")),
         scheduler=Scheduler.read(options.part("crs").values),
         policy=Policy(policy),
-        status=_status(told.part("manager_status")),
-        batches=_batches(told, nodes, set(resources), notes),
+        status=_status(fields.part("manager_status")),
+        batches=_batches(fields, nodes, set(resources), notes),
         sizes=sizes,
         usages=usages,
         notes=tuple(notes),
@@ -90,89 +92,93 @@ def resource(sid: str, data: Mapping[str, Any]) -> Resource:
     return _resource(sid, Fields(f"Resource {sid}", data), [])
 
 
-def _entries(told: Fields, name: str) -> list[tuple[str, object]]:
-    return list(told.part(name).values.items())
+def _entries(fields: Fields, name: str) -> list[tuple[str, object]]:
+    return list(fields.part(name).values.items())
 
 
-def _parts(told: Fields, name: str) -> list[tuple[str, Fields]]:
-    return [(sid, Fields(f"Resource {checked_sid(name, sid)}", each)) for sid, each in _entries(told, name)]
+def _parts(fields: Fields, name: str) -> list[tuple[str, Fields]]:
+    return [
+        (sid, Fields(f"Resource {checked_sid(name, sid)}", entry)) for sid, entry in _entries(fields, name)
+    ]
 
 
-def _resource(sid: str, told: Fields, notes: list[str]) -> Resource:
-    notes += told.unknown("node", "state", "max_restart", "max_relocate", "failback", "group", "type", "name")
-    request = told.text("state", "disabled", choices=(*Request, "enabled"))
+def _resource(sid: str, fields: Fields, notes: list[str]) -> Resource:
+    notes += fields.unknown(
+        "node", "state", "max_restart", "max_relocate", "failback", "group", "type", "name"
+    )
+    request = fields.text("state", "disabled", choices=(*Request, "enabled"))
     return Resource(
         sid,
         Request.STARTED if request == "enabled" else Request(request),
-        int(told.number("max_restart", 1)),
-        int(told.number("max_relocate", 1)),
-        told.flag("failback", default=True),
-        told.text("group", ""),
-        told.text("node"),
+        int(fields.number("max_restart", 1)),
+        int(fields.number("max_relocate", 1)),
+        fields.flag("failback", default=True),
+        fields.text("group", ""),
+        fields.text("node"),
     )
 
 
-def _usage(told: Fields, default: Usage) -> Usage:
-    cpus = told.number("maxcpu", told.number("cpu", default.cpus))
-    return Usage(cpus, told.number("maxmem", told.number("mem", default.memory)))
+def _usage(fields: Fields, default: Usage) -> Usage:
+    cpus = fields.number("maxcpu", fields.number("cpu", default.cpus))
+    return Usage(cpus, fields.number("maxmem", fields.number("mem", default.memory)))
 
 
-def _priorities(told: Fields) -> dict[str, int]:
-    told.any("nodes")
-    nodes = told.part("nodes")
+def _priorities(fields: Fields) -> dict[str, int]:
+    fields.any("nodes")
+    nodes = fields.part("nodes")
     return {name: int(nodes.number(name)) for name in nodes}
 
 
-def _group(told: Fields) -> Group:
-    nodes = _priorities(told)
-    return Group(told.text("id"), nodes, told.flag("restricted"), not told.flag("nofailback"))
+def _group(fields: Fields) -> Group:
+    nodes = _priorities(fields)
+    return Group(fields.text("id"), nodes, fields.flag("restricted"), not fields.flag("nofailback"))
 
 
-def _rule(told: Fields) -> Rule:
-    name = told.text("id")
-    told.where = f"Rule {name}"
-    kind = told.text("type", choices=("node-affinity", "resource-affinity"))
-    told.any("resources")
-    members = frozenset(checked_sid(told.where, str(each)) for each in told.list("resources"))
+def _rule(fields: Fields) -> Rule:
+    name = fields.text("id")
+    fields.label = f"Rule {name}"
+    kind = fields.text("type", choices=("node-affinity", "resource-affinity"))
+    fields.any("resources")
+    members = frozenset(checked_sid(fields.label, str(entry)) for entry in fields.list("resources"))
     if kind == "node-affinity":
-        return NodeAffinity(name, members, _priorities(told), told.flag("strict"))
-    affinity = told.text("affinity", choices=("positive", "negative"))
+        return NodeAffinity(name, members, _priorities(fields), fields.flag("strict"))
+    affinity = fields.text("affinity", choices=("positive", "negative"))
     return ResourceAffinity(name, members, affinity == "positive")
 
 
 def _batches(
-    told: Fields, nodes: Collection[str], services: set[str], notes: list[str]
+    fields: Fields, nodes: Collection[str], services: set[str], notes: list[str]
 ) -> tuple[tuple[Mapping[str, Any], ...], ...]:
-    found = []
-    for number, batch in enumerate(told.list("cmdlist"), 1):
+    batches = []
+    for number, batch in enumerate(fields.list("cmdlist"), 1):
         if not isinstance(batch, list):
             raise WrongScenario(f"Batch {number} of 'cmdlist' is no list. Write a list of commands.")
-        places = (f"Command {place} of batch {number}" for place in itertools.count(1))
-        found.append(
+        labels = (f"Command {position} of batch {number}" for position in itertools.count(1))
+        batches.append(
             tuple(
-                read_command(where, each, nodes, services, notes)
-                for where, each in zip(places, batch, strict=False)
+                read_command(label, entry, nodes, services, notes)
+                for label, entry in zip(labels, batch, strict=False)
             )
         )
-    return tuple(found)
+    return tuple(batches)
 
 
-def _status(told: Fields) -> ManagerStatus:
+def _status(fields: Fields) -> ManagerStatus:
     resources = {}
-    for sid, value in _entries(told, "service_status"):
-        each = Fields(f"The status of {sid}", value)
+    for sid, value in _entries(fields, "service_status"):
+        entry = Fields(f"The status of {sid}", value)
         resources[sid] = Status(
-            State(each.text("state", choices=tuple(State))),
-            each.text("node"),
-            each.text("uid", ""),
-            each.text("target", ""),
+            State(entry.text("state", choices=tuple(State))),
+            entry.text("node"),
+            entry.text("uid", ""),
+            entry.text("target", ""),
             seen=True,
-            running=each.flag("running"),
-            failed_nodes=tuple(each.list("failed_nodes")),
-            maintenance_node=each.text("maintenance_node", ""),
+            running=entry.flag("running"),
+            failed_nodes=tuple(entry.list("failed_nodes")),
+            maintenance_node=entry.text("maintenance_node", ""),
         )
-    states = told.part("node_status")
+    states = fields.part("node_status")
     nodes = {name: NodeState(states.text(name, choices=tuple(NodeState))) for name in states}
-    asked = _entries(told, "node_request")
-    maintenance = frozenset(name for name, each in asked if Fields(name, each).flag("maintenance"))
+    requests = _entries(fields, "node_request")
+    maintenance = frozenset(name for name, entry in requests if Fields(name, entry).flag("maintenance"))
     return ManagerStatus(resources, nodes, maintenance)

@@ -14,29 +14,29 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from kvorum.ha.crm import EMPTY, Owner, Record, Shown, Transaction
+from kvorum.ha.crm import EMPTY, Owner, Record, StoredState, Transaction
 
 
-def carry_out(change: Transaction, shown: Shown, version: int) -> Shown | None:
-    """Apply ``change`` to the state ``shown``, and return the new state with the version ``version``.
+def carry_out(change: Transaction, state: StoredState, version: int) -> StoredState | None:
+    """Apply ``change`` to ``state``, and return the new state with the version ``version``.
 
-    Returns ``None`` if a file in ``shown`` does not have the version that the change expects.
+    Returns ``None`` if a file in ``state`` does not have the version that the change expects.
     """
-    if change.status_version not in (None, shown.status_version):
+    if change.status_version not in (None, state.status_version):
         return None
-    if any(shown.homes[sid].version != expected for sid, expected in change.home_versions.items()):
+    if any(state.owners[sid].version != expected for sid, expected in change.owner_versions.items()):
         return None
-    found = {node: record.version for node, record in shown.records.items()}
-    if any(found.get(node) != expected for node, expected in change.record_versions.items()):
+    versions = {node: record.version for node, record in state.records.items()}
+    if any(versions.get(node) != expected for node, expected in change.record_versions.items()):
         return None
     if replace(change, status_version=None, record_versions={}) == EMPTY:
-        return shown
-    records = {node: record for node, record in shown.records.items() if node not in change.release}
+        return state
+    records = {node: record for node, record in state.records.items() if node not in change.release}
     records |= {node: Record(version, boot) for node, boot in change.fence.items() if node not in records}
-    changed = replace(shown, version=version, records=records)
+    changed = replace(state, version=version, records=records)
     if change.move:
         moved = {sid: Owner(node, version) for sid, node in change.move.items()}
-        changed = replace(changed, homes={**shown.homes, **moved})
+        changed = replace(changed, owners={**state.owners, **moved})
     if change.status is not None:
         changed = replace(changed, status=change.status, status_version=version)
     return changed
@@ -59,7 +59,7 @@ Answer = Callable[[bool], None]
 @dataclass(slots=True)
 class _Pending:
     node: str
-    life: int
+    boot: int
     change: Transaction
     on_answer: Answer
     holders: frozenset[str]
@@ -74,24 +74,22 @@ class _Pending:
 class Store:
     """The stores of all nodes."""
 
-    def __init__(self, files: Shown, nodes: Iterable[str]) -> None:
+    def __init__(self, files: StoredState, nodes: Iterable[str]) -> None:
         self.files = files
-        self.shown = dict.fromkeys(nodes, files)
+        self.states = dict.fromkeys(nodes, files)
         """The state that each node's store shows, by node."""
-        self.views: dict[str, View | None] = dict.fromkeys(self.shown)
+        self.views: dict[str, View | None] = dict.fromkeys(self.states)
         self.broken = set[str]()
-        """The nodes that have lost contact with a member of their view, and have not formed a new
-        view yet.
-        """
+        """The nodes that have lost contact with a member of their view, until they form a new view."""
         self.conflicts = self.overtaken = 0
         self.on_commit: Callable[[Transaction], None] = lambda change: None
         self._pending: list[_Pending] = []
         self._versions = itertools.count(2)
 
     def send(
-        self, node: str, life: int, change: Transaction, on_answer: Answer, reached: Collection[str] = ()
+        self, node: str, boot: int, change: Transaction, on_answer: Answer, reached: Collection[str] = ()
     ) -> None:
-        """Send a change to the store. ``on_answer`` is told whether the change was committed.
+        """Send a change to the store. ``on_answer`` is called with whether the change was committed.
 
         If the sender has no quorum or has lost contact with a member, the change stays pending. Only the
         members in ``reached`` then receive it. Their copies of the store show the change although it is not
@@ -103,15 +101,15 @@ class Store:
             return
         self.overtaken += 1
         reached = view.members.intersection(reached) if view is not None else frozenset()
-        self._pending.append(_Pending(node, life, change, on_answer, reached | {node}))
+        self._pending.append(_Pending(node, boot, change, on_answer, reached | {node}))
         for member in sorted(reached):
-            before = self.shown[member]
-            self.shown[member] = carry_out(change, before, next(self._versions)) or before
+            before = self.states[member]
+            self.states[member] = carry_out(change, before, next(self._versions)) or before
 
-    def form(self, view: View, lives: Mapping[str, int]) -> None:
+    def form(self, view: View, boots: Mapping[str, int]) -> None:
         """Install a new view on its members. If it is quorate, commit their pending changes.
 
-        ``lives`` maps each member to its current boot number.
+        ``boots`` maps each member to its current boot number.
         """
         for node in view.members:
             self.views[node] = view
@@ -119,18 +117,18 @@ class Store:
         if not view.quorate:
             return
         for node in view.members:
-            self.shown[node] = self.files
+            self.states[node] = self.files
         waiting, self._pending = self._pending, []
-        for each in waiting:
-            here = each.node in view.members
-            if here and each.life != lives[each.node]:
-                here, each.holders = False, each.holders - {each.node}
-            if each.done is None and (here or each.holders & view.members):
-                each.done = self._commit(each.change)
-            if here and each.done is not None:
-                each.on_answer(each.done)
-            elif each.holders:
-                self._pending.append(each)
+        for pending in waiting:
+            sender_is_member = pending.node in view.members
+            if sender_is_member and pending.boot != boots[pending.node]:
+                sender_is_member, pending.holders = False, pending.holders - {pending.node}
+            if pending.done is None and (sender_is_member or pending.holders & view.members):
+                pending.done = self._commit(pending.change)
+            if sender_is_member and pending.done is not None:
+                pending.on_answer(pending.done)
+            elif pending.holders:
+                self._pending.append(pending)
 
     def _commit(self, change: Transaction) -> bool:
         files = carry_out(change, self.files, next(self._versions))
@@ -141,5 +139,5 @@ class Store:
         self.on_commit(change)
         for node, view in self.views.items():
             if view is not None and view.quorate and node not in self.broken:
-                self.shown[node] = files
+                self.states[node] = files
         return True

@@ -20,7 +20,7 @@ from functools import partial
 from typing import NoReturn
 
 from kvorum.ha.ballots import Ballot
-from kvorum.ha.crm import Owner, Shown, Transaction
+from kvorum.ha.crm import Owner, StoredState, Transaction
 from kvorum.ha.heartbeat import Beat
 from kvorum.ha.model import Resource
 from kvorum.ha.orders import Order
@@ -43,8 +43,8 @@ RESET_SECONDS = 12.0
 class Violation(AssertionError):
     """HA broke a guarantee. The attribute ``events`` lists the events that led up to the violation."""
 
-    def __init__(self, world: World, what: str) -> None:
-        super().__init__(f"{world.now:.1f} s: {what}")
+    def __init__(self, world: World, message: str) -> None:
+        super().__init__(f"{world.now:.1f} s: {message}")
         self.events = world.events
 
 
@@ -67,8 +67,8 @@ class Shape:
 class World:
     """The cluster, and everything that happens in it."""
 
-    def __init__(self, chance: random.Random, shape: Shape, timing: Timing | None = None) -> None:
-        self.chance, self.shape, self.timing = chance, shape, timing or Timing()
+    def __init__(self, rng: random.Random, shape: Shape, timing: Timing | None = None) -> None:
+        self.rng, self.shape, self.timing = rng, shape, timing or Timing()
         names = [f"n{number}" for number in range(1, shape.nodes + 1)]
         self.ballot = Ballot(1, dict.fromkeys(names, 1), int(shape.device))
         self.now = 0.0
@@ -77,9 +77,9 @@ class World:
         self.orders: list[Order] = []
         self.moving: dict[str, str] = {}
         """The guests that are paused for a migration, each with its source node."""
-        homes = {sid: Owner(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
-        self.store = Store(Shown(homes=homes), names)
-        self.hosts = {name: Host(name, self, rate=1 + chance.uniform(-0.002, 0.002)) for name in names}
+        owners = {sid: Owner(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
+        self.store = Store(StoredState(owners=owners), names)
+        self.hosts = {name: Host(name, self, rate=1 + rng.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
             host.fast = shape.fast and not shape.device
         self.side = dict.fromkeys(names, 0)
@@ -96,13 +96,13 @@ class World:
 
         A downtime is not recorded if another failure or a repair happened during it.
         """
-        self.changed = 0.0
+        self.changed_at = 0.0
         """The time of the last failure or repair."""
-        self.disks = Disks(self, list(homes.items())) if shape.replicas else None
+        self.disks = Disks(self, list(owners.items())) if shape.replicas else None
         if self.disks is not None:
             self.store.on_commit = self.disks.committed
         self._off_since: dict[str, float] = {}
-        self._homes: Mapping[str, Owner] = {}
+        self._owners: Mapping[str, Owner] = {}
         self._located: dict[str, Resource] = {}
         self._last_unhealthy_at = dict.fromkeys(names, 0.0)
         self.corosync = Corosync(self)
@@ -120,7 +120,7 @@ class World:
         if not self._queue:
             for host in self.hosts.values():
                 host.boot()
-                self.at(self.chance.random(), partial(self._tick, host))
+                self.at(self.rng.random(), partial(self._tick, host))
             self.reconnect()
             if self.disks is not None:
                 self.disks.replicate()
@@ -136,9 +136,9 @@ class World:
         self.counts[kind] += 1
         self.events.append({"t": round(self.now, 3), "kind": kind, **facts})
 
-    def fail(self, what: str) -> NoReturn:
+    def fail(self, message: str) -> NoReturn:
         """Raise ``Violation``."""
-        raise Violation(self, what)
+        raise Violation(self, message)
 
     def _tick(self, host: Host) -> None:
         self.at(FAST.interval if host.fast else 1.0, partial(self._tick, host))
@@ -166,9 +166,9 @@ class World:
         for target in self.hosts.values():
             if target is source or not self.reaches(source, target):
                 continue
-            if self.chance.random() < 0.01:
-                late = self.chance.choice((0.3, 2.0, 8.0))
-                self.at(late, partial(self._deliver, target, beat))
+            if self.rng.random() < 0.01:
+                delay = self.rng.choice((0.3, 2.0, 8.0))
+                self.at(delay, partial(self._deliver, target, beat))
                 for host in (source, target):
                     if host.has_short_times:  # short times need heartbeats without delays
                         self._last_unhealthy_at[host.name] = self.now
@@ -187,26 +187,28 @@ class World:
         While Corosync is forming a new membership, delivery is random. The change may be lost, reach only the
         sender's partition, or reach all nodes.
         """
-        chance, reached = self.chance.random(), list(self.hosts)
-        if chance < 0.3:
+        draw, reached = self.rng.random(), list(self.hosts)
+        if draw < 0.3:
             reached = []
-        elif chance < 0.8:
+        elif draw < 0.8:
             side = self.side[host.name]
-            reached = [each for each in reached if each == host.name or 0 <= side == self.side[each]]
-        self.store.send(host.name, host.life.boot, change, on_answer, reached)
+            reached = [name for name in reached if name == host.name or 0 <= side == self.side[name]]
+        self.store.send(host.name, host.incarnation.boot, change, on_answer, reached)
 
     def reconnect(self) -> None:
         """Let Corosync form new memberships after a failure or a repair."""
-        self.changed = self.now
+        self.changed_at = self.now
         self.corosync.regroup()
 
     # Guests
 
-    def located(self, homes: Mapping[str, Owner]) -> dict[str, Resource]:
+    def located(self, owners: Mapping[str, Owner]) -> dict[str, Resource]:
         """Returns the resources by id, each with ``node`` set to the node that has its configuration."""
-        if homes is not self._homes:
-            self._homes = homes
-            self._located = {sid: replace(each, node=homes[sid].node) for sid, each in self.resources.items()}
+        if owners is not self._owners:
+            self._owners = owners
+            self._located = {
+                sid: replace(resource, node=owners[sid].node) for sid, resource in self.resources.items()
+            }
         if self.disks is not None:
             return {sid: replace(r, copies=self.disks.copies(sid)) for sid, r in self._located.items()}
         return self._located
@@ -224,7 +226,7 @@ class World:
         host.running.add(sid)
         since = self._off_since.pop(sid, None)
         self.log_event("service_started", service=sid, node=host.name)
-        if since is not None and self.changed <= since:
+        if since is not None and self.changed_at <= since:
             self.outages.append(self.now - since)
 
     def arrive(self, source: Host, target: str, sid: str) -> None:
@@ -257,20 +259,20 @@ class World:
         """Switch a node off, and on again a little later."""
         self.power_off(host)
         self._off_since.clear()
-        self.at(self.chance.uniform(5, 40), partial(self.power_on, host))
+        self.at(self.rng.uniform(5, 40), partial(self.power_on, host))
 
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
         """Let the node ``source`` switch the node ``name`` off. This takes some time and may fail.
 
         The fence agent is cancelled if the fencing record is deleted, or if ``source`` loses quorum.
         """
-        fails = self.chance.random() < AGENT_FAILS
+        fails = self.rng.random() < AGENT_FAILS
 
         def end() -> None:
             host = self.hosts[name]
             record, view = source.files().records.get(name), self.store.views[source.name]
-            called_off = record is None or record.version != version or view is None or not view.quorate
-            if fails or called_off or not source.power or source.frozen:
+            cancelled = record is None or record.version != version or view is None or not view.quorate
+            if fails or cancelled or not source.power or source.frozen:
                 on_end(False)
                 return
             self.check_watchdog(host)
@@ -280,7 +282,7 @@ class World:
             self.power_off(host)
             on_end(True)
 
-        self.at(self.chance.uniform(*AGENT_SECONDS), end)
+        self.at(self.rng.uniform(*AGENT_SECONDS), end)
 
     def power_off(self, host: Host) -> None:
         """Switch a node off."""
@@ -322,4 +324,4 @@ class World:
     def services(self) -> dict[str, dict[str, str]]:
         """Returns the state and the node of each resource."""
         resources = self.store.files.status.resources
-        return {sid: {"state": str(each.state), "node": each.node} for sid, each in resources.items()}
+        return {sid: {"state": str(status.state), "node": status.node} for sid, status in resources.items()}

@@ -93,17 +93,17 @@ class Events:
 
         ``still_valid`` raises ``AuthenticationError`` when the client's credentials are no longer valid.
         """
-        answer = web.StreamResponse(headers=_HEADERS)
+        response = web.StreamResponse(headers=_HEADERS)
         with self._counted(identity.user):
             self._listeners += 1
             try:
                 self._sources.request_compare()
-                first, cursor = self._begin(request.headers.get("Last-Event-ID", ""))
-                await answer.prepare(request)
-                await self._stream(answer, request, identity, still_valid, first, cursor)
+                greeting, cursor = self._greeting(request.headers.get("Last-Event-ID", ""))
+                await response.prepare(request)
+                await self._stream(response, request, identity, still_valid, greeting, cursor)
             finally:
                 self._listeners -= 1
-        return answer
+        return response
 
     async def follow(
         self,
@@ -112,10 +112,7 @@ class Events:
         follower: Follower,
         still_valid: Callable[[], object],
     ) -> web.StreamResponse:
-        """Stream a task's log from the line after ``Last-Event-ID`` to its end.
-
-        Raises ``TooManyListeners``.
-        """
+        """Stream a task's log, from the line after ``Last-Event-ID``. Raises ``TooManyListeners``."""
         with self._counted(identity.user):
             return await self._stream_log(request, follower, still_valid)
 
@@ -136,44 +133,44 @@ class Events:
     async def _stream_log(
         self, request: web.BaseRequest, follower: Follower, still_valid: Callable[[], object]
     ) -> web.StreamResponse:
-        last = request.headers.get("Last-Event-ID", "")
-        follower.skip(int(last) if last.isascii() and last.isdigit() and len(last) < 12 else 0)
-        answer = web.StreamResponse(headers=_HEADERS)
-        await answer.prepare(request)
+        last_id = request.headers.get("Last-Event-ID", "")
+        follower.skip(int(last_id) if last_id.isascii() and last_id.isdigit() and len(last_id) < 12 else 0)
+        response = web.StreamResponse(headers=_HEADERS)
+        await response.prepare(request)
         while not self._ended.is_set():
-            news = await self._next(follower)
-            if news is None:
+            events = await self._next_log_events(follower)
+            if events is None:
                 break
-            frames = [_task_frame(one) for one in news] or [b": still here\n\n"]
-            if not await _try_write(answer, request, b"".join(frames)):
+            frames = [_task_frame(event) for event in events] or [b": still here\n\n"]
+            if not await _try_write(response, request, b"".join(frames)):
                 break
-            if any(isinstance(one, LogEnd) for one in news):
+            if any(isinstance(event, LogEnd) for event in events):
                 break
             try:
                 still_valid()
             except AuthenticationError as error:
-                await _try_write(answer, request, _frame("expired", {"message": str(error)}))
+                await _try_write(response, request, _frame("expired", {"message": str(error)}))
                 break
-        return answer
+        return response
 
-    async def _next(self, follower: Follower) -> list[LogEvent] | None:
+    async def _next_log_events(self, follower: Follower) -> list[LogEvent] | None:
         """Returns the next events of a task, or ``None`` if the daemon stops in the meantime."""
-        asked = asyncio.create_task(follower.next(KEEP_ALIVE_S))
+        next_events = asyncio.create_task(follower.next(KEEP_ALIVE_S))
         ending = asyncio.create_task(self._ended.wait())
-        return asked.result() if asked in await until_first(asked, ending) else None
+        return next_events.result() if next_events in await until_first(next_events, ending) else None
 
     def require(self, identity: Identity, right: Right) -> None:
         """Raise ``PermissionDenied`` if the caller lacks a right."""
-        if not self._may(identity, right):
+        if not self._is_allowed(identity, right):
             raise PermissionDenied(f"Permission check failed ({right.path}, {right.privilege})")
 
-    def _may(self, identity: Identity, right: Right) -> bool:
+    def _is_allowed(self, identity: Identity, right: Right) -> bool:
         if not right.path or identity.owns(right.user):
             return True
         privileges = (name for name in (right.privilege, right.alternative) if name)
         return any(self._authority.allowed(identity, right.path, name) for name in privileges)
 
-    def _begin(self, last_id: str) -> tuple[bytes, int]:
+    def _greeting(self, last_id: str) -> tuple[bytes, int]:
         """Returns the first message for a new client, and the client's initial cursor in the ring buffer."""
         if last_id:
             try:
@@ -187,30 +184,30 @@ class Events:
 
     async def _stream(
         self,
-        answer: web.StreamResponse,
+        response: web.StreamResponse,
         request: web.BaseRequest,
         identity: Identity,
         still_valid: Callable[[], object],
-        first: bytes,
+        greeting: bytes,
         cursor: int,
     ) -> None:
-        chunk = first
-        while await _try_write(answer, request, chunk) and not self._ended.is_set():
-            news = self._wakeup
+        chunk = greeting
+        while await _try_write(response, request, chunk) and not self._ended.is_set():
+            wakeup = self._wakeup
             if cursor == self._ring.end:
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_S):
-                        await news.wait()
+                        await wakeup.wait()
                 except TimeoutError:
                     pass
             try:
                 still_valid()
                 chunk, cursor = self._ring.take(
-                    cursor, identity.name, lambda right: self._may(identity, right)
+                    cursor, identity.name, lambda right: self._is_allowed(identity, right)
                 )
             except (Lagged, AuthenticationError) as error:
                 name = "cut" if isinstance(error, Lagged) else "expired"
-                await _try_write(answer, request, _frame(name, {"message": str(error)}))
+                await _try_write(response, request, _frame(name, {"message": str(error)}))
                 return
             chunk = chunk or b"id: %s\n: still here\n\n" % self._ring.id_at(cursor)
 
@@ -224,14 +221,14 @@ class Events:
         self._wakeup = asyncio.Event()
 
 
-async def _try_write(answer: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
+async def _try_write(response: web.StreamResponse, request: web.BaseRequest, data: bytes) -> bool:
     """Write ``data`` to the stream, and return whether the client is still connected.
 
     A client that reads nothing for ``WRITE_TIMEOUT_S`` is disconnected.
     """
     try:
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            await answer.write(data)
+            await response.write(data)
     except TimeoutError:
         with suppress(AttributeError):
             request.transport.abort()  # type: ignore[union-attr]  # the connection may have ended
@@ -246,8 +243,8 @@ def _frame(name: str, data: object, last_id: bytes = b"") -> bytes:
     return head + b"event: %s\ndata: %s\n\n" % (name.encode(), to_json(data))
 
 
-def _task_frame(one: LogEvent) -> bytes:
-    match one:
+def _task_frame(event: LogEvent) -> bytes:
+    match event:
         case LogLine(number, text):
             return _frame("log", {"n": number, "t": text}, str(number).encode())
         case LogProgress(fraction, doing):

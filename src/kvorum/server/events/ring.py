@@ -14,7 +14,7 @@ from dataclasses import dataclass
 MAX_EVENTS = 8192
 MAX_BYTES = 4 << 20
 CHUNK_BYTES = 256 << 10
-_KEPT_CHUNKS = 64
+_MAX_CACHED_CHUNKS = 64
 
 
 class Lagged(Exception):
@@ -47,10 +47,10 @@ class Ring:
     Every event id begins with ``epoch``, so that ids from before a restart of the daemon are recognised.
     """
 
-    def __init__(self, epoch: str, most_events: int = MAX_EVENTS, most_bytes: int = MAX_BYTES) -> None:
+    def __init__(self, epoch: str, max_events: int = MAX_EVENTS, max_bytes: int = MAX_BYTES) -> None:
         self._epoch = epoch
-        self._most_events = most_events
-        self._most_bytes = most_bytes
+        self._max_events = max_events
+        self._max_bytes = max_bytes
         self._entries: deque[_Entry] = deque()
         self._bytes = 0
         self._first = 0
@@ -69,7 +69,7 @@ class Ring:
         frame = b"id: %s\nevent: %s\ndata: %s\n\n" % (self.id_at(self.end + 1), name.encode(), data)
         self._entries.append(_Entry(frame, right))
         self._bytes += len(frame)
-        while len(self._entries) > self._most_events or self._bytes > self._most_bytes:
+        while len(self._entries) > self._max_events or self._bytes > self._max_bytes:
             self._bytes -= len(self._entries.popleft().frame)
             self._first += 1
 
@@ -98,24 +98,24 @@ class Ring:
         if cursor < self._first:
             raise Lagged("this client reads too slowly and was disconnected; read all data again")
         key = (viewer, cursor, self.end)
-        found = self._chunks.get(key)
-        if found is None:
-            found = self._chunks[key] = self._join(cursor, allowed)
-            if len(self._chunks) > _KEPT_CHUNKS:
+        chunk = self._chunks.get(key)
+        if chunk is None:
+            chunk = self._chunks[key] = self._join(cursor, allowed)
+            if len(self._chunks) > _MAX_CACHED_CHUNKS:
                 self._chunks.popitem(last=False)
-        return found
+        return chunk
 
     def _join(self, cursor: int, allowed: Allowed) -> tuple[bytes, int]:
-        known: dict[Right, bool] = {}
+        allowed_by_right: dict[Right, bool] = {}
         frames: list[bytes] = []
         size = 0
         while cursor < self.end and size < CHUNK_BYTES:
             entry = self._entries[cursor - self._first]
             cursor += 1
-            may = known.get(entry.right)
-            if may is None:
-                may = known[entry.right] = allowed(entry.right)
-            if may:
+            is_allowed = allowed_by_right.get(entry.right)
+            if is_allowed is None:
+                is_allowed = allowed_by_right[entry.right] = allowed(entry.right)
+            if is_allowed:
                 frames.append(entry.frame)
                 size += len(entry.frame)
         return b"".join(frames), cursor

@@ -58,7 +58,7 @@ class Sources:
         self._has_listeners = has_listeners
         self._compare_requested = asyncio.Event()
         self._resources: Mapping[str, bytes] = {}
-        self._bare: Mapping[str, bytes] = {}
+        self._basic_node_rows: Mapping[str, bytes] = {}
         self._tasks: Mapping[str, bytes] = {}
 
     def request_compare(self) -> None:
@@ -68,7 +68,7 @@ class Sources:
     async def run(self) -> None:
         """Watch all sources until cancelled."""
         self._resources, self._tasks = dict(self._rows.all()), self._task_rows()[0]
-        self._bare = self._rows.bare_nodes()
+        self._basic_node_rows = self._rows.bare_nodes()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_store())
             group.create_task(self._watch_membership())
@@ -89,16 +89,16 @@ class Sources:
 
     async def _watch_membership(self) -> None:
         before = self._store.membership
-        async for now in self._store.watch_membership():
-            if now == before:
+        async for membership in self._store.watch_membership():
+            if membership == before:
                 continue
-            before = now
+            before = membership
             data: dict[str, object] = {
-                "name": now.cluster,
-                "quorate": now.quorate,
-                "reason": now.reason,
-                "online": now.online,
-                "offline": [member.name for member in now.members if not member.online],
+                "name": membership.cluster,
+                "quorate": membership.quorate,
+                "reason": membership.reason,
+                "online": membership.online,
+                "offline": [member.name for member in membership.members if not member.online],
             }
             self._ring.add("cluster", to_json(plain(data)), _AUDIT)
             self._on_event()
@@ -145,18 +145,18 @@ class Sources:
         Every user may see these events. ``_compare`` adds the full rows, which only users with Sys.Audit on
         the node receive.
         """
-        bare = self._rows.bare_nodes()
-        for name, row in bare.items():
-            if self._bare.get(name) != row:
+        basic_rows = self._rows.bare_nodes()
+        for name, row in basic_rows.items():
+            if self._basic_node_rows.get(name) != row:
                 self._ring.add("resource", row, _ANYBODY)
-        for name in self._bare.keys() - bare.keys():
+        for name in self._basic_node_rows.keys() - basic_rows.keys():
             self._ring.add("resource", to_json({"id": f"node/{name}", "gone": 1}), _ANYBODY)
-        self._bare = bare
+        self._basic_node_rows = basic_rows
 
     def _task_rows(self) -> tuple[dict[str, bytes], dict[str, Right]]:
-        found = cluster_rows(self._store)
-        rows = {row["upid"]: to_json(plain(row)) for row in reversed(found)}
-        return rows, {row["upid"]: Right("/", "Sys.Audit", Upid.parse(row["upid"]).user) for row in found}
+        tasks = cluster_rows(self._store)
+        rows = {row["upid"]: to_json(plain(row)) for row in reversed(tasks)}
+        return rows, {row["upid"]: Right("/", "Sys.Audit", Upid.parse(row["upid"]).user) for row in tasks}
 
 
 def _right_of(name: str) -> Right:

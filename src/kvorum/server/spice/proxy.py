@@ -88,7 +88,7 @@ class SpiceProxy:
         self._daemon = daemon
         self._port = port
         self._session: aiohttp.ClientSession | None = None
-        self._open: set[asyncio.Task[None]] = set()
+        self._connections: set[asyncio.Task[None]] = set()
         self.idle = asyncio.Event()
         """Set while there are no connections."""
         self.idle.set()
@@ -97,32 +97,32 @@ class SpiceProxy:
 
     def begin(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one connection. ``asyncio.start_server`` calls this."""
-        crowd = len(self._open)
-        if crowd >= 2 * MAX_CONNECTIONS:
+        open_count = len(self._connections)
+        if open_count >= 2 * MAX_CONNECTIONS:
             writer.transport.abort()
             return
         _keep_alive(writer)
-        serving = self._serve(reader, writer, crowded=crowd >= MAX_CONNECTIONS)
+        serving = self._serve(reader, writer, over_limit=open_count >= MAX_CONNECTIONS)
         task = asyncio.create_task(serving, name="SPICE client")
-        self._open.add(task)
-        task.add_done_callback(self._ended)
+        self._connections.add(task)
+        task.add_done_callback(self._on_connection_end)
         self.idle.clear()
         self.busy.set()
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        self._open.discard(task)
-        if not self._open:
+    def _on_connection_end(self, task: asyncio.Task[None]) -> None:
+        self._connections.discard(task)
+        if not self._connections:
             self.busy.clear()
             self.idle.set()
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("a connection failed with an unexpected error", exc_info=error)
 
     async def _serve(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, crowded: bool
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, over_limit: bool
     ) -> None:
         """Handle one connection from its request to its end."""
         try:
-            if crowded:
+            if over_limit:
                 raise Refused(503, f"{MAX_CONNECTIONS} connections are open, which is the limit; close some")
             await self._answer(reader, writer)
         except Refused as refused:
@@ -135,7 +135,7 @@ class SpiceProxy:
 
     async def close(self) -> None:
         """Close all connections."""
-        tasks = [*self._open]
+        tasks = [*self._connections]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -143,20 +143,20 @@ class SpiceProxy:
             await self._session.close()
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        asked = parse(await _head(reader, 408, "no request was received"))
-        ticket = self._cluster.ticket(asked.ticket)
+        connect = parse(await _read_head(reader, 408, "no request was received"))
+        ticket = self._cluster.ticket(connect.ticket)
         if ticket is None:
             raise Refused(403, "the ticket is invalid or has expired; request a new connection file")
         if ticket.node == self._cluster.node.lower():
-            await self._connect_local(asked, ticket, reader, writer)
-        elif asked.forwarded:
+            await self._connect_local(connect, ticket, reader, writer)
+        elif connect.forwarded:
             raise Refused(502, f"node '{ticket.node}' is not this node")
         else:
-            await self._forward_to_node(asked, ticket, reader, writer)
+            await self._forward_to_node(connect, ticket, reader, writer)
 
     async def _connect_local(
         self,
-        asked: ConnectRequest,
+        connect: ConnectRequest,
         ticket: SpiceTicket,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
@@ -167,7 +167,7 @@ class SpiceProxy:
         the client's TLS.
         """
         path = f"/api2/json/kvorum/nodes/{self._cluster.node}/qemu/{ticket.vmid}/spicesocket"
-        url = f"http://pvedaemon{path}?ticket={quote(asked.ticket, safe='')}"
+        url = f"http://pvedaemon{path}?ticket={quote(connect.ticket, safe='')}"
         if self._session is None:
             self._session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(self._daemon), limit=0))
         try:
@@ -190,7 +190,7 @@ class SpiceProxy:
 
     async def _forward_to_node(
         self,
-        asked: ConnectRequest,
+        connect: ConnectRequest,
         ticket: SpiceTicket,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
@@ -201,38 +201,38 @@ class SpiceProxy:
             raise Refused(502, f"no such cluster node '{ticket.node}'")
         try:
             async with asyncio.timeout(CONNECT_DEADLINE_S):
-                far, near = await asyncio.open_connection(address, self._port)
+                node_reader, node_writer = await asyncio.open_connection(address, self._port)
         except (OSError, TimeoutError):
             raise Refused(
                 502, f"node '{ticket.node}' ({address}) does not answer on port {self._port}"
             ) from None
         try:
-            near.write(request(asked.ticket, self._cluster.node))
-            head = await _head(far, 502, f"node '{ticket.node}' gave no answer")
+            node_writer.write(request(connect.ticket, self._cluster.node))
+            head = await _read_head(node_reader, 502, f"node '{ticket.node}' gave no answer")
             if status_of(head) != 200:
                 raise Refused(
                     403,
-                    error_message_of(await _read_error_body(far))
+                    error_message_of(await _read_error_body(node_reader))
                     or f"node '{ticket.node}' refused this ticket",
                 )
             writer.write(granted())
-            await _relay_both_ways(_to_stream(reader, near), _to_stream(far, writer))
+            await _relay_both_ways(_to_stream(reader, node_writer), _to_stream(node_reader, writer))
         finally:
-            await _close_writer(near)
+            await _close_writer(node_writer)
 
 
-async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> bytes:
+async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
     """Returns the header of a request or an answer, without the final blank line. Raises ``Refused``."""
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
             head = await reader.readuntil(END)
     except TimeoutError:
-        raise Refused(status, f"{sentence} within {HANDSHAKE_DEADLINE_S:g} s") from None
+        raise Refused(status, f"{message} within {HANDSHAKE_DEADLINE_S:g} s") from None
     except asyncio.LimitOverrunError:
         raise Refused(400, f"a request can have at most {MAX_HEAD_BYTES} bytes") from None
     except asyncio.IncompleteReadError as error:
         if error.partial or status != 408:
-            raise Refused(400 if status == 408 else status, sentence) from None
+            raise Refused(400 if status == 408 else status, message) from None
         raise
     if len(head) > MAX_HEAD_BYTES:
         raise Refused(400, f"a request can have at most {MAX_HEAD_BYTES} bytes")
@@ -242,8 +242,8 @@ async def _head(reader: asyncio.StreamReader, status: int, sentence: str) -> byt
 async def _fetch_error_message(session: aiohttp.ClientSession, url: str) -> str:
     """Repeats a refused websocket request as a plain GET, and returns pvedaemon's error message."""
     try:
-        async with asyncio.timeout(HANDSHAKE_DEADLINE_S), session.get(url) as answer:
-            return error_message_of((await answer.json())["message"].encode())
+        async with asyncio.timeout(HANDSHAKE_DEADLINE_S), session.get(url) as response:
+            return error_message_of((await response.json())["message"].encode())
     except (aiohttp.ClientError, TimeoutError, ValueError, KeyError):
         return "pvedaemon refused this ticket"
 
@@ -278,13 +278,13 @@ async def _from_channel(channel: aiohttp.ClientWebSocketResponse, writer: asynci
         log.info("a channel was closed: %s", message.extra)
 
 
-async def _relay_both_ways(*ways: Awaitable[None]) -> None:
+async def _relay_both_ways(*directions: Awaitable[None]) -> None:
     """Run both directions of a relay, and stop both as soon as one ends. Half-closing is not supported."""
-    await until_first(*map(asyncio.ensure_future, ways))
+    await until_first(*map(asyncio.ensure_future, directions))
 
 
 async def _send_final_response(
-    answer: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    response: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     """Send a final response, then discard the client's data until it closes the connection.
 
@@ -292,7 +292,7 @@ async def _send_final_response(
     """
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(CLOSING_S):
-            writer.write(answer)
+            writer.write(response)
             writer.write_eof()
             while await reader.read(CHUNK_BYTES):
                 pass

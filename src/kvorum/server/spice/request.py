@@ -26,8 +26,8 @@ _REASONS = {
 class Refused(Exception):
     """Raised to refuse a request with an HTTP status and an error message."""
 
-    def __init__(self, status: int, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
         self.status = status
 
 

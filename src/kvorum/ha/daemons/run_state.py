@@ -50,12 +50,12 @@ class Run(msgspec.Struct, frozen=True):
     """The longest watchdog timeout that the lease allows, in seconds (``Lease.watchdog``)."""
 
     @property
-    def life(self) -> Incarnation:
+    def incarnation(self) -> Incarnation:
         """The boot and start numbers, which identify this run in heartbeats."""
         return Incarnation(self.boot, self.start)
 
 
-def begin(state: Path, run: Path) -> Run:
+def begin(state_dir: Path, run_dir: Path) -> Run:
     """Save and return the record for a new run of the daemon. Blocks on disk I/O.
 
     If only the daemon has restarted, the new run inherits the previous run's lease and boot number.
@@ -63,35 +63,35 @@ def begin(state: Path, run: Path) -> Run:
     After a reboot, the run gets a new boot number, which is at least the time of the boot in Unix seconds.
     This keeps the boot numbers growing even if the disk is read-only or was replaced.
     """
-    before = _read(run / RUN, Run)
-    if before is None:
-        boots = _read(state / BOOTS, Boots) or Boots(0)
+    previous = _read(run_dir / RUN, Run)
+    if previous is None:
+        boots = _read(state_dir / BOOTS, Boots) or Boots(0)
         booted = int(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
-        before = Run(max(boots.number + 1, booted))
+        previous = Run(max(boots.number + 1, booted))
         with contextlib.suppress(OSError):
-            durable.write(state / BOOTS, msgspec.json.encode(Boots(before.boot)))
-    begun = Run(before.boot, before.start + 1, before.lease_until, before.needed, before.watchdog)
-    save_run(run, begun)
-    return begun
+            durable.write(state_dir / BOOTS, msgspec.json.encode(Boots(previous.boot)))
+    current = Run(previous.boot, previous.start + 1, previous.lease_until, previous.needed, previous.watchdog)
+    save_run(run_dir, current)
+    return current
 
 
-def save_run(run: Path, what: Run) -> None:
-    """Save ``what`` for the daemon's next start, in the tmpfs directory ``run``. Raises ``OSError``."""
-    draft = run / f"{RUN}.new"
-    draft.write_bytes(msgspec.json.encode(what))
-    draft.replace(run / RUN)
+def save_run(run_dir: Path, record: Run) -> None:
+    """Save ``record`` for the daemon's next start, in the tmpfs directory ``run_dir``. Raises ``OSError``."""
+    temporary = run_dir / f"{RUN}.new"
+    temporary.write_bytes(msgspec.json.encode(record))
+    temporary.replace(run_dir / RUN)
 
 
-def ballots(state: Path, present: Ballot) -> list[Ballot]:
-    """Returns the saved ballots that are older than ``present``, which is the current ballot."""
-    kept = _read(state / BALLOTS, list[Ballot]) or []
-    return [ballot for ballot in kept if ballot.version < present.version]
+def ballots(state_dir: Path, current: Ballot) -> list[Ballot]:
+    """Returns the saved ballots that are older than the ballot ``current``."""
+    saved = _read(state_dir / BALLOTS, list[Ballot]) or []
+    return [ballot for ballot in saved if ballot.version < current.version]
 
 
-def save_ballots(state: Path, kept: Sequence[Ballot]) -> None:
+def save_ballots(state_dir: Path, active: Sequence[Ballot]) -> None:
     """Save the ballots that some node may still use. Errors, such as a full disk, are ignored."""
     with contextlib.suppress(OSError):
-        durable.write(state / BALLOTS, msgspec.json.encode(kept))
+        durable.write(state_dir / BALLOTS, msgspec.json.encode(active))
 
 
 def _read(path: Path, kind: type[T]) -> T | None:
