@@ -79,7 +79,7 @@ class Authentication:
         self._former_logout = 0
         """The Unix time of root's last logout before this node joined or left a cluster.
 
-        ``keep_root_tickets`` saves the time here, because a join replaces the file that records logouts.
+        ``keep_root_logout`` saves the time here, because a join replaces the file that records logouts.
         """
         self._seen_nonces: dict[str, float] = {}
         """The nonces of recently accepted calls from other nodes, each with its time.
@@ -155,7 +155,14 @@ class Authentication:
         cluster's ``pve`` realm.
         """
         self._former_keys = (self._keys.public, self._clock() + FORMER_KEYS_LIFETIME_S)
-        self._former_logout = self._keys.logout_times.get(_ROOT, 0)
+        self.keep_root_logout()
+
+    def keep_root_logout(self) -> None:
+        """Remember the time of root's last logout, so that older tickets of root can't be renewed.
+
+        Call this just before the store's database is replaced, because root can log out until then.
+        """
+        self._former_logout = max(self._former_logout, self._keys.logout_times.get(_ROOT, 0))
 
     def is_former_root_ticket(self, ticket: str, user: str) -> bool:
         """Returns whether ``ticket`` is an unexpired ticket of root, signed with the node's former keys.

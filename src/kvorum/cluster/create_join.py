@@ -66,6 +66,8 @@ class Cluster:
     host: Host
     journal: Journal
     withdrawals: Withdrawals
+    on_database_replaced: Callable[[], None] = lambda: None
+    """Called when a join or a leave replaces the store's database. ``store`` still has the old content."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """The lock that is held while this node runs or recovers a create, join, leave or rename."""
     begun: asyncio.Event = field(default_factory=asyncio.Event)
@@ -75,6 +77,11 @@ class Cluster:
 
     The event wakes a background task, which finishes any remaining work (``service.finish``).
     """
+
+    def set_database_aside(self, backup: str) -> None:
+        """Move the store's database to the directory ``backup``. The store's daemon must be stopped."""
+        self.on_database_replaced()
+        self.host.set_database_aside(backup)
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
@@ -201,7 +208,7 @@ class Joining:
             ) from error
 
     async def set_aside(self) -> None:
-        self.cluster.host.set_database_aside(self.notes["backup"])
+        self.cluster.set_database_aside(self.notes["backup"])
 
     async def bring_back(self) -> None:
         self.cluster.host.bring_database_back(self.notes["backup"])

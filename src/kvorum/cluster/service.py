@@ -7,8 +7,9 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
+from kvorum.access import Authentication
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.config_sync import VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on, recover
@@ -47,6 +48,8 @@ _logger = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the package's services, and run its background work while the context is open."""
     cluster = cluster_on(store, paths)
+    if (authentication := services.find(Authentication)) is not None:
+        cluster = replace(cluster, on_database_replaced=authentication.keep_root_logout)
     services.add(Cluster, cluster)
     told = services.find(ClusterLog)
 

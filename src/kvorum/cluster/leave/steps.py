@@ -46,7 +46,7 @@ class Leaving:
 
     async def set_aside(self) -> None:
         if not self.notes.get("last"):
-            self.cluster.host.set_database_aside(self.notes["backup"])
+            self.cluster.set_database_aside(self.notes["backup"])
 
     async def remove_files(self) -> None:
         host = self.cluster.host
