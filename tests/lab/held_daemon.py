@@ -84,7 +84,7 @@ async def reload(self: CorosyncConfiguration) -> None:
 
     ``_reload`` may have nothing to do, because another node may just have triggered the reload.
     """
-    new = self._trial is not None
+    new = self._local.trial is not None
     if new:
         reach("before corosync reloads")
     await _reload(self)

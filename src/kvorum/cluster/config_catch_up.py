@@ -12,8 +12,8 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable
-from typing import Protocol
 
+from kvorum.cluster.config_local import LocalConfiguration
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.cluster.host import Host
 from kvorum.cluster.links.pending_change import FILE as LINK_CHANGE
@@ -37,22 +37,6 @@ CONFIG_API_PATH = "/kvorum/cluster/configuration"
 _logger = logging.getLogger(__name__)
 
 
-class LocalConfiguration(Protocol):
-    """Gives access to this node's corosync.conf. ``CorosyncConfiguration`` implements it."""
-
-    def effective_config(self) -> Configuration | None:
-        """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
-        ...
-
-    def on_trial(self, configuration: Configuration) -> bool:
-        """Returns whether this version came from the store and is not confirmed yet."""
-        ...
-
-    def install_config(self, configuration: Configuration) -> None:
-        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
-        ...
-
-
 class CatchingUp:
     """Reconnects a node's Corosync to the cluster, by restarting it with the newest corosync.conf."""
 
@@ -63,10 +47,10 @@ class CatchingUp:
         corosync: LocalCorosync,
         peers: Peers | None,
         changing: Callable[[], bool],
-        followed: LocalConfiguration,
+        local: LocalConfiguration,
     ) -> None:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
-        self._changing, self._followed = changing, followed
+        self._changing, self._local = changing, local
         self._starts = (0, 0)
         """A pair: an unconfirmed config_version, and how often Corosync has been started with it."""
         self._quorate_at = time.monotonic()
@@ -74,7 +58,7 @@ class CatchingUp:
     def aside(self) -> bool:
         """Returns whether this node is temporarily removed from corosync.conf for an address change."""
         under, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
-        if under is None or file is None or (own := self._followed.effective_config()) is None:
+        if under is None or file is None or (own := self._local.effective_config()) is None:
             return False
         try:
             change, now = PendingLinkChange.read(under.text).change, Configuration.read(file.text)
@@ -118,7 +102,7 @@ class CatchingUp:
         runs = await asyncio.to_thread(self._corosync.version) is not None
         if runs and (not cut_off or (await asyncio.to_thread(self._corosync.read_state)).quorate):
             return
-        own = await asyncio.to_thread(self._followed.effective_config)
+        own = await asyncio.to_thread(self._local.effective_config)
         if own is None:
             return
         best = await self._newest(own, self._peers)
@@ -140,7 +124,7 @@ class CatchingUp:
             if best is own:
                 self._starts = own.config_version, self._start_count(own) + 1
             else:
-                self._followed.install_config(best)
+                self._local.install_config(best)
             await self._host.restart_corosync()
         except (KvorumError, OSError) as error:
             _logger.error("corosync.conf: %s", error)
@@ -167,7 +151,7 @@ class CatchingUp:
 
         Only an unconfirmed configuration is retried, and it gets at most ``MAX_STARTS`` attempts.
         """
-        return self._followed.on_trial(own) and self._start_count(own) < MAX_STARTS
+        return self._local.on_trial(own) and self._start_count(own) < MAX_STARTS
 
     def _start_count(self, own: Configuration) -> int:
         version, count = self._starts

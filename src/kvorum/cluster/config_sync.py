@@ -5,30 +5,30 @@ nodes. When all nodes have the file, Corosync reloads it on all nodes at once. T
 it is rolled back if the cluster loses quorum with it (``config_rollback``).
 
 If an admin activates a version by hand on all nodes, that version is written to the store
-(``config_adoption``). A node that was off fetches the current version from its peers (``config_catch_up``).
+(``config_manual_edits``). A node that was off fetches the current version from its peers
+(``config_catch_up``). The module ``config_local`` reads this node's file and records the trial.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 
-from kvorum.cluster.config_adoption import config_to_adopt, replacement_for_refused
+from kvorum.cluster.config_adoption import replacement_for_refused
 from kvorum.cluster.config_catch_up import CatchingUp, is_renamed
+from kvorum.cluster.config_local import LocalConfiguration
+from kvorum.cluster.config_manual_edits import RUNS_KEY, ManualEdits
 from kvorum.cluster.config_rollback import JOIN_S, ROLLBACK_AFTER_S, Trial, Verdict, decide, prepare_rollback
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.host import Host
-from kvorum.cluster.leave import removed
 from kvorum.cluster.local_corosync import LocalCorosync, NotNow
 from kvorum.cluster.own_versions import OwnVersions, readable
-from kvorum.core import durable
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import Configuration, DocumentError, Running, judge
+from kvorum.corosync import Configuration, judge
 from kvorum.corosync.fixed import changed_addresses
 from kvorum.interface import Peers
 from kvorum.store import Store
@@ -36,8 +36,6 @@ from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_ve
 
 VERSION_KEY = RUNNING_VERSION_KEY
 STAGED_KEY = "corosync-config-staged"
-RUNS_KEY = "corosync-config-runs"
-"""The key under which each node publishes a digest of its running configuration (``Running.digest``)."""
 PUBLISH_EVERY_S = 10.0
 TRIAL_EVERY_S = 1.0
 STAGE_S = 5.0
@@ -80,13 +78,12 @@ class CorosyncConfiguration:
         """
         self._store = store
         self._host = host
-        self._journal = journal or host.configuration.with_name("corosync-trial.json")
-        self._note = note
         self._own = OwnVersions(store, note)
         self._corosync = corosync or LocalCorosync()
-        self._trial = self._load()
-        self._since = time.monotonic()
-        self.catching_up = CatchingUp(store, host, self._corosync, peers, changing, self)
+        journal = journal or host.configuration.with_name("corosync-trial.json")
+        self._local = LocalConfiguration(store, host, self._corosync, journal)
+        self.catching_up = CatchingUp(store, host, self._corosync, peers, changing, self._local)
+        self.manual_edits = ManualEdits(store, host, self._corosync, self._local, self._own, note)
         self._refused = b""
         """The last text of corosync.conf that Corosync refused. This node does not apply that text again."""
 
@@ -119,7 +116,7 @@ class CorosyncConfiguration:
             while True:
                 await self.apply_and_publish()
                 await self.check_trial()
-                await _logging_errors(self.adopt_running, self._own.note_refusals)
+                await _logging_errors(self.manual_edits.adopt_running, self._own.note_refusals)
                 await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
                 done, _ = await asyncio.wait([pending], timeout=self._poll_interval_s())
                 if done:
@@ -133,9 +130,11 @@ class CorosyncConfiguration:
     def _poll_interval_s(self) -> float:
         if self.catching_up.aside():
             return TRIAL_EVERY_S
-        if self._trial is None:
+        if self._local.trial is None:
             return PUBLISH_EVERY_S
-        young = time.monotonic() - self._since < self._trial.patience_s + PUBLISH_EVERY_S
+        young = (
+            time.monotonic() - self._local.trial_started_at < self._local.trial.patience_s + PUBLISH_EVERY_S
+        )
         return TRIAL_EVERY_S if young else PUBLISH_EVERY_S
 
     async def _await_acknowledgement(self) -> None:
@@ -178,7 +177,7 @@ class CorosyncConfiguration:
         refused; Corosync then keeps the old one.
         """
         staged = self.stage()
-        return self._reload_if_behind() or staged is not None
+        return self._local.reload_if_behind() or staged is not None
 
     def stage(self) -> int | None:
         """Write a newer corosync.conf from the store to disk, and record it as unconfirmed (on trial).
@@ -190,9 +189,9 @@ class CorosyncConfiguration:
         file = self._store.read(CONFIGURATION)
         if file is None or not self._host.configuration.exists() or file.data == self._refused:
             return None
-        old, new = self.effective_config(), Configuration.read(file.text)
+        old, new = self._local.effective_config(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
-            return None  # ``adopt_running`` handles a store whose version is not newer
+            return None  # ``ManualEdits`` handles a store whose version is not newer
         if old is not None and any(changed_addresses(old, new)):
             raise AddressMoved(new)
         judgement = judge(old, file.text, spread=True)
@@ -202,11 +201,13 @@ class CorosyncConfiguration:
             if is_renamed(old, new, self._store.node) or self.catching_up.aside():
                 return None  # a rename or an address change of this node applies the version itself
             raise KvorumError(f"the cluster's configuration no longer has this node '{self._store.node}'")
-        if (local := self.local()) is not None and local.text == file.text:
+        if (local := self._local.on_disk()) is not None and local.text == file.text:
             return None  # the file is already on disk and only has to be reloaded
         if old is not None:
             joins = any(old.node(node.name) is None for node in new.nodes)
-            self._begin(Trial(new.config_version, old.text, patience_s=JOIN_S if joins else ROLLBACK_AFTER_S))
+            self._local.begin_trial(
+                Trial(new.config_version, old.text, patience_s=JOIN_S if joins else ROLLBACK_AFTER_S)
+            )
         self._host.write_configuration(file.text)
         return new.config_version
 
@@ -236,29 +237,14 @@ class CorosyncConfiguration:
 
     async def _reload(self) -> None:
         try:
-            await asyncio.to_thread(self._reload_if_behind)  # a frozen Corosync would block the event loop
+            await asyncio.to_thread(
+                self._local.reload_if_behind
+            )  # a frozen Corosync would block the event loop
         except NotNow:
             raise
         except KvorumError:
             await self._refused_by_corosync()
             raise
-
-    def _reload_if_behind(self) -> bool:
-        """Reload Corosync if the file on disk is newer than the running version. Returns whether it reloaded.
-
-        This also completes an interrupted reload. The file is only reloaded if it came from the store or from
-        a rollback. A file that an admin has edited is left alone: the admin restarts Corosync when all nodes
-        have the new text.
-        """
-        local, running = self.local(), self._corosync.version()
-        if local is None or running is None or running >= local.config_version:
-            return False
-        file = self._store.read(CONFIGURATION)
-        on_trial = self._trial is not None and self._trial.version == local.config_version
-        if not on_trial and (file is None or file.text != local.text):
-            return False
-        self._corosync.reload()
-        return True
 
     async def _refused_by_corosync(self) -> None:
         """Handle a version of corosync.conf that Corosync has refused to load.
@@ -266,18 +252,18 @@ class CorosyncConfiguration:
         If the refused version only removes nodes, it stays on disk, and the reload is tried again later. Any
         other refused version is replaced by the running configuration, on disk and in the store.
         """
-        trial, refused = self._trial, self.local()
+        trial, refused = self._local.trial, self._local.on_disk()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
             return
-        runs = await asyncio.to_thread(self.effective_config)
+        runs = await asyncio.to_thread(self._local.effective_config)
         if runs is not None and replacement_for_refused(runs, refused) is not None:
             self._host.write_configuration(runs.text)
-            self._end()
+            self._local.end_trial()
             await self._replace_refused(refused)
 
     async def _replace_refused(self, refused: Configuration) -> None:
         """Write the running configuration to the store, in place of a version that Corosync refuses."""
-        runs, file = await asyncio.to_thread(self.effective_config), self._store.read(CONFIGURATION)
+        runs, file = await asyncio.to_thread(self._local.effective_config), self._store.read(CONFIGURATION)
         better = replacement_for_refused(runs, refused) if runs is not None else None
         if better is None or file is None or file.text != refused.text:
             return
@@ -286,81 +272,11 @@ class CorosyncConfiguration:
             file, better, f"corosync refused version {refused.config_version} of corosync.conf"
         )
 
-    # Versions that an admin activated by hand
-
-    async def adopt_running(self) -> None:
-        """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
-
-        This happens after an admin has edited the file on each node and restarted Corosync.
-        """
-        file, runs = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
-        if runs is None or file is None or self._trial is not None or not self._store.membership.quorate:
-            return
-        others = [node for node in self._store.membership.online if node != self._store.node]
-        stored = readable(file.text)
-        if not all(self._runs_too(node, runs) for node in others):
-            if stored is not None and stored.config_version == runs.version:
-                await self._switch_to_stored(stored, runs, others)
-            return
-        text = await asyncio.to_thread(self.effective_config)
-        gone = removed.names(self._store.read(removed.FILE))
-        new = config_to_adopt(stored, text, gone) if text is not None else None
-        if new is None:
-            return
-        try:
-            if await self._own.write(file, new, "corosync.conf as corosync runs it"):
-                self._note(
-                    f"version {runs.version} was activated by hand on all nodes that are online; it is "
-                    f"now in /etc/pve/corosync.conf (version {new.config_version})"
-                )
-        except KvorumError as error:
-            _logger.warning("corosync.conf: %s", error)
-
-    async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
-        """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
-
-        In this situation, the local file and the store's file have the same version number but different
-        content. This happens if an admin edits the local file while the cluster also writes a new version.
-        """
-        theirs = Running.of(stored)
-        if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
-            return
-        _logger.warning(
-            "version %d of corosync.conf differs between this node and the others; switching to theirs",
-            runs.version,
-        )
-        self._host.write_configuration(stored.text)
-        try:
-            await asyncio.to_thread(self._corosync.reload)
-        except NotNow as error:
-            _logger.warning("corosync.conf: %s", error)
-        except KvorumError:
-            await self._host.restart_corosync()
-
-    def _runs_too(self, node: str, runs: Running) -> bool:
-        """Returns whether another node's Corosync runs the configuration ``runs``.
-
-        If the node has an older Kvorum that publishes no digest, only the version numbers are compared.
-        """
-        mark = self._store.published(RUNS_KEY).get(node)
-        if mark is not None:
-            return mark.decode("ascii", "replace") == runs.digest()
-        return parse_config_version(self._store.published(VERSION_KEY).get(node)) == runs.version
-
-    def effective_config(self) -> Configuration | None:
-        """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
-        running, local = self._corosync.running(), self.local()
-        if running is None:
-            return local
-        file = self._store.read(CONFIGURATION)
-        texts = [file.text if file is not None else "", self._trial.before if self._trial is not None else ""]
-        return running.find_matching([local, *(readable(text) for text in texts)])
-
     # Versions on trial
 
     async def check_trial(self) -> None:
         """Confirm a new version of corosync.conf, or roll it back if the cluster has no quorum with it."""
-        trial = self._trial
+        trial = self._local.trial
         if trial is None:
             return
         try:
@@ -368,9 +284,9 @@ class CorosyncConfiguration:
                 await self._store_rollback(trial)
                 return
             seen = await asyncio.to_thread(self._corosync.read_state)
-            match decide(trial, seen, time.monotonic() - self._since):
+            match decide(trial, seen, time.monotonic() - self._local.trial_started_at):
                 case Verdict.KEEP:
-                    self._end()
+                    self._local.end_trial()
                 case Verdict.TAKE_BACK:
                     await asyncio.to_thread(self._roll_back, trial)
                 case Verdict.WAIT:
@@ -381,65 +297,24 @@ class CorosyncConfiguration:
     def _roll_back(self, trial: Trial) -> None:
         text, after = prepare_rollback(trial)
         _logger.error("corosync.conf: %s", _rollback_message(trial))
-        self._begin(after)
+        self._local.begin_trial(after)
         self._host.write_configuration(text)
-        self._reload_if_behind()
+        self._local.reload_if_behind()
 
     async def _store_rollback(self, trial: Trial) -> None:
         """Write the restored configuration to the store after a rollback, as soon as there is quorum.
 
         Nothing is written if another node has already done so.
         """
-        await asyncio.to_thread(self._reload_if_behind)
-        file, local = self._store.read(CONFIGURATION), self.local()
+        await asyncio.to_thread(self._local.reload_if_behind)
+        file, local = self._store.read(CONFIGURATION), self._local.on_disk()
         if not self._store.membership.quorate or file is None or local is None:
             return
         stored = readable(file.text)
         if stored is None or stored.config_version < local.config_version:
             before = replace(trial, version=trial.version - 1)
             await self._own.replace(file, local, _rollback_message(before))
-        self._end()
-
-    # Files on disk
-
-    def local(self) -> Configuration | None:
-        """Returns the configuration on this node's disk."""
-        try:
-            return Configuration.read(self._host.configuration.read_text())
-        except (DocumentError, UnicodeDecodeError, FileNotFoundError):
-            return None
-
-    def on_trial(self, configuration: Configuration) -> bool:
-        """Returns whether this version came from the store and is not confirmed yet."""
-        return self._trial is not None and self._trial.version == configuration.config_version
-
-    def install_config(self, configuration: Configuration) -> None:
-        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
-        self._host.write_configuration(configuration.text)
-        self._end()
-
-    def _load(self) -> Trial | None:
-        try:
-            return Trial(**json.loads(self._journal.read_text()))
-        except FileNotFoundError:
-            return None
-        except (ValueError, TypeError) as error:
-            _logger.error(
-                "can't read '%s' (%s); assuming that corosync.conf needs no rollback", self._journal, error
-            )
-            return None
-
-    def _save(self, trial: Trial) -> None:
-        durable.write(self._journal, json.dumps(asdict(trial)).encode(), 0o600)
-
-    def _begin(self, trial: Trial) -> None:
-        self._save(trial)
-        self._trial = trial
-        self._since = time.monotonic()
-
-    def _end(self) -> None:
-        self._journal.unlink(missing_ok=True)
-        self._trial = None
+        self._local.end_trial()
 
 
 async def _logging_errors(*steps: Callable[[], Awaitable[None]]) -> None:

@@ -13,8 +13,9 @@ from stand_ins import Everything, Lines
 
 from kvorum.cluster import config_catch_up, config_sync, local_corosync
 from kvorum.cluster.config_adoption import MAX_IN_A_ROW
+from kvorum.cluster.config_manual_edits import RUNS_KEY
 from kvorum.cluster.config_rollback import ROLLBACK_AFTER_S, CorosyncState
-from kvorum.cluster.config_sync import RUNS_KEY, STAGED_KEY, VERSION_KEY, CorosyncConfiguration
+from kvorum.cluster.config_sync import STAGED_KEY, VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
 from kvorum.cluster.leave import removed
@@ -531,16 +532,16 @@ async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
     cluster.host.write_configuration(MOVED.text)
     await follower.apply_and_publish()
-    await follower.adopt_running()
+    await follower.manual_edits.adopt_running()
     assert (stored(store).text, corosync.reloads) == (OLD.text, 0), "it merely lies on disk"
     corosync.start()
     store._published[RUNS_KEY] = {"n2": (Running.of(OLD).digest().encode(), 1e12)}
-    await follower.adopt_running()
+    await follower.manual_edits.adopt_running()
     assert stored(store).text == OLD.text, "n2 has not been restarted yet"
     by_hand(cluster, corosync, MOVED.text)
     for _ in range(3):
         await follower.apply_and_publish()
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
     assert stored(store).text == MOVED.text and len(notes) == 1
 
 
@@ -550,7 +551,7 @@ async def test_an_edit_without_a_higher_version_is_stored_under_the_next_one(
     by_hand(cluster, corosync, MOVED.with_version(OLD.config_version).text)
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(3):
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
         await follower.apply_and_publish()
         await follower.check_trial()
     assert stored(store).text == local(cluster).text == MOVED.text
@@ -574,7 +575,7 @@ async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     for _ in range(5):
         await follower.apply_and_publish()
         await follower.check_trial()
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
     assert stored(store).nodes == MOVED.nodes
     assert stored(store).config_version == late.config_version + 1 == corosync.runs.version
     assert local(cluster).text == stored(store).text
@@ -591,7 +592,7 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
     for _ in range(5):
         await follower.apply_and_publish()
         await follower.check_trial()
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
     assert stored(store).nodes == MOVED.without_node("n2").nodes == corosync.runs.nodes
 
 
@@ -609,13 +610,13 @@ async def test_automatic_versions_do_not_repeat_for_ever(
             MOVED.with_votes("n2", turn + 5).with_version(stored(store).config_version)
         )
         store._published[RUNS_KEY] = {"n2": (corosync.runs.digest().encode(), 1e12)}
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
     assert stored(store).config_version == NEW.config_version + MAX_IN_A_ROW
     assert "write the correct version to /etc/pve/corosync.conf" in store.published(REFUSED)["n1"].decode()
     admins = stored(store).with_votes("n1", 4).bumped()
     await store.write("corosync.conf", admins.text)
     by_hand(cluster, corosync, MOVED.with_version(admins.config_version).text)
-    await follower.adopt_running()
+    await follower.manual_edits.adopt_running()
     assert stored(store).config_version == admins.config_version + 1, (
         "an admin's change begins the count anew"
     )
@@ -647,7 +648,7 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
     follower = CorosyncConfiguration.of(cluster, None)
     for _ in range(2):
         await follower.apply_and_publish()
-        await follower.adopt_running()
+        await follower.manual_edits.adopt_running()
     assert corosync.runs == Running.of(NEW) and corosync.reloads == 1
     assert stored(store).text == local(cluster).text == NEW.text
 
@@ -664,7 +665,7 @@ async def test_following_goes_on_after_a_step_has_failed(
     async def last_step() -> None:
         raise NotImplementedError
 
-    monkeypatch.setattr(follower if failing == "adopt_running" else follower._own, failing, fail)
+    monkeypatch.setattr(follower.manual_edits if failing == "adopt_running" else follower._own, failing, fail)
     monkeypatch.setattr(follower.catching_up, "catch_up", last_step)
     with pytest.raises(NotImplementedError):
         await follower.follow()

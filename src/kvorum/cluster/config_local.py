@@ -1,0 +1,99 @@
+"""Reads this node's own corosync.conf, and records whether its version is confirmed.
+
+A new version is "on trial" until it is confirmed or rolled back (``config_rollback``). A journal file records
+the trial, so that the trial continues after a restart of pvedaemon.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from dataclasses import asdict
+from pathlib import Path
+
+from kvorum.cluster.config_rollback import Trial
+from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.host import Host
+from kvorum.cluster.local_corosync import LocalCorosync
+from kvorum.cluster.own_versions import readable
+from kvorum.core import durable
+from kvorum.corosync import Configuration, DocumentError
+from kvorum.store import Store
+
+_logger = logging.getLogger(__name__)
+
+
+class LocalConfiguration:
+    """This node's corosync.conf: the file on disk, the version that Corosync runs, and the trial."""
+
+    def __init__(self, store: Store, host: Host, corosync: LocalCorosync, journal: Path) -> None:
+        self._store, self._host, self._corosync, self._journal = store, host, corosync, journal
+        self.trial = self._load_trial()
+        """The unconfirmed version, or ``None`` if there is none."""
+        self.trial_started_at = time.monotonic()
+        """When the trial began or was resumed, in seconds of the monotonic clock."""
+
+    def on_disk(self) -> Configuration | None:
+        """Returns the configuration on this node's disk."""
+        try:
+            return Configuration.read(self._host.configuration.read_text())
+        except (DocumentError, UnicodeDecodeError, FileNotFoundError):
+            return None
+
+    def effective_config(self) -> Configuration | None:
+        """Returns Corosync's running configuration, or the one on disk if Corosync is stopped."""
+        running, local = self._corosync.running(), self.on_disk()
+        if running is None:
+            return local
+        file = self._store.read(CONFIGURATION)
+        texts = [file.text if file is not None else "", self.trial.before if self.trial is not None else ""]
+        return running.find_matching([local, *(readable(text) for text in texts)])
+
+    def reload_if_behind(self) -> bool:
+        """Reload Corosync if the file on disk is newer than the running version. Returns whether it reloaded.
+
+        This also completes an interrupted reload. The file is only reloaded if it came from the store or from
+        a rollback. A file that an admin has edited is left alone: the admin restarts Corosync when all nodes
+        have the new text.
+        """
+        local, running = self.on_disk(), self._corosync.version()
+        if local is None or running is None or running >= local.config_version:
+            return False
+        file = self._store.read(CONFIGURATION)
+        on_trial = self.trial is not None and self.trial.version == local.config_version
+        if not on_trial and (file is None or file.text != local.text):
+            return False
+        self._corosync.reload()
+        return True
+
+    def on_trial(self, configuration: Configuration) -> bool:
+        """Returns whether this version came from the store and is not confirmed yet."""
+        return self.trial is not None and self.trial.version == configuration.config_version
+
+    def install_config(self, configuration: Configuration) -> None:
+        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
+        self._host.write_configuration(configuration.text)
+        self.end_trial()
+
+    def begin_trial(self, trial: Trial) -> None:
+        """Record an unconfirmed version on disk, and start its timer."""
+        durable.write(self._journal, json.dumps(asdict(trial)).encode(), 0o600)
+        self.trial = trial
+        self.trial_started_at = time.monotonic()
+
+    def end_trial(self) -> None:
+        """Remove the record of the unconfirmed version."""
+        self._journal.unlink(missing_ok=True)
+        self.trial = None
+
+    def _load_trial(self) -> Trial | None:
+        try:
+            return Trial(**json.loads(self._journal.read_text()))
+        except FileNotFoundError:
+            return None
+        except (ValueError, TypeError) as error:
+            _logger.error(
+                "can't read '%s' (%s); assuming that corosync.conf needs no rollback", self._journal, error
+            )
+            return None

@@ -1,0 +1,108 @@
+"""Handles a corosync.conf that an admin has edited on the nodes and activated by restarting Corosync.
+
+If all online nodes run the edited version, it is written to the store (``config_adoption`` decides what to
+write). If only this node runs an edit that has the store's version number, the node switches to the store's
+file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from kvorum.cluster.config_adoption import config_to_adopt
+from kvorum.cluster.config_local import LocalConfiguration
+from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.host import Host
+from kvorum.cluster.leave import removed
+from kvorum.cluster.local_corosync import LocalCorosync, NotNow
+from kvorum.cluster.own_versions import OwnVersions, readable
+from kvorum.core.errors import KvorumError
+from kvorum.corosync import Configuration, Running
+from kvorum.store import Store
+from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
+
+RUNS_KEY = "corosync-config-runs"
+"""The key under which each node publishes a digest of its running configuration (``Running.digest``)."""
+_logger = logging.getLogger(__name__)
+
+
+class ManualEdits:
+    """Makes the store's corosync.conf and the running one agree again after an edit by hand."""
+
+    def __init__(
+        self,
+        store: Store,
+        host: Host,
+        corosync: LocalCorosync,
+        local: LocalConfiguration,
+        own: OwnVersions,
+        note: Callable[[str], None],
+    ) -> None:
+        self._store, self._host, self._corosync = store, host, corosync
+        self._local, self._own, self._note = local, own, note
+
+    async def adopt_running(self) -> None:
+        """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
+
+        This happens after an admin has edited the file on each node and restarted Corosync.
+        """
+        file, runs = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
+        if (
+            runs is None
+            or file is None
+            or self._local.trial is not None
+            or not self._store.membership.quorate
+        ):
+            return
+        others = [node for node in self._store.membership.online if node != self._store.node]
+        stored = readable(file.text)
+        if not all(self._runs_too(node, runs) for node in others):
+            if stored is not None and stored.config_version == runs.version:
+                await self._switch_to_stored(stored, runs, others)
+            return
+        text = await asyncio.to_thread(self._local.effective_config)
+        gone = removed.names(self._store.read(removed.FILE))
+        new = config_to_adopt(stored, text, gone) if text is not None else None
+        if new is None:
+            return
+        try:
+            if await self._own.write(file, new, "corosync.conf as corosync runs it"):
+                self._note(
+                    f"version {runs.version} was activated by hand on all nodes that are online; it is "
+                    f"now in /etc/pve/corosync.conf (version {new.config_version})"
+                )
+        except KvorumError as error:
+            _logger.warning("corosync.conf: %s", error)
+
+    async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
+        """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
+
+        In this situation, the local file and the store's file have the same version number but different
+        content. This happens if an admin edits the local file while the cluster also writes a new version.
+        """
+        theirs = Running.of(stored)
+        if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
+            return
+        _logger.warning(
+            "version %d of corosync.conf differs between this node and the others; switching to theirs",
+            runs.version,
+        )
+        self._host.write_configuration(stored.text)
+        try:
+            await asyncio.to_thread(self._corosync.reload)
+        except NotNow as error:
+            _logger.warning("corosync.conf: %s", error)
+        except KvorumError:
+            await self._host.restart_corosync()
+
+    def _runs_too(self, node: str, runs: Running) -> bool:
+        """Returns whether another node's Corosync runs the configuration ``runs``.
+
+        If the node has an older Kvorum that publishes no digest, only the version numbers are compared.
+        """
+        mark = self._store.published(RUNS_KEY).get(node)
+        if mark is not None:
+            return mark.decode("ascii", "replace") == runs.digest()
+        return parse_config_version(self._store.published(RUNNING_VERSION_KEY).get(node)) == runs.version
