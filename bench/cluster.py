@@ -83,7 +83,7 @@ def _death(ring: Ring) -> float:
         for number in survivors:
             with ring.inside(number):
                 quorum = stack.enter_context(
-                    Quorum(quorum_change=lambda _q, _ring, nodes, n=number: seen.update({n: nodes}))  # type: ignore[misc]
+                    Quorum(on_quorum_change=lambda _q, _ring, nodes, n=number: seen.update({n: nodes}))  # type: ignore[misc]
                 )
             quorum.track()
             watching[quorum.fileno] = quorum

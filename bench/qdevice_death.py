@@ -37,7 +37,7 @@ def change(quorate, ring, nodes):
         print(json.dumps(time.monotonic()), flush=True)
         told.set()
 async def main():
-    quorum = Quorum(quorum_change=change)
+    quorum = Quorum(on_quorum_change=change)
     quorum.attach(lambda error: told.set())
     quorum.track()
     print("ready", flush=True)

@@ -56,7 +56,7 @@ class Echo:
     """Sends 700 bytes to a Corosync group with no other members, and waits for the delivery."""
 
     def __init__(self) -> None:
-        self._cpg = Cpg(deliver=self._deliver, group_change=self._changed)
+        self._cpg = Cpg(on_message=self._deliver, on_group_change=self._changed)
         self._events = select.poll()
         self._events.register(self._cpg.fileno, select.POLLIN)
         self._joined = self._delivered = False

@@ -202,7 +202,7 @@ class Ring:
         while time.monotonic() < until:
             try:
                 with self.inside(number):
-                    quorum = Quorum(quorum_change=lambda _q, _ring, nodes: seen.append(nodes))
+                    quorum = Quorum(on_quorum_change=lambda _q, _ring, nodes: seen.append(nodes))
             except CorosyncError:
                 if not self.nodes[number].running:
                     raise RuntimeError(f"corosync on node {number} ended:\n{self.output(number)}") from None

@@ -62,9 +62,9 @@ class Log:
     def open(self, ring: object, number: int) -> Cpg:
         with ring.inside(number):
             cpg = Cpg(
-                deliver=lambda nodeid, _pid, data: self._note(self.messages, (nodeid, data)),
-                group_change=lambda *change: self._note(self.changes, change),
-                totem_change=lambda *change: self._note(self.rings, change),
+                on_message=lambda nodeid, _pid, data: self._note(self.messages, (nodeid, data)),
+                on_group_change=lambda *change: self._note(self.changes, change),
+                on_totem_change=lambda *change: self._note(self.rings, change),
             )
         cpg.attach(lambda error: self._note(self.gone, error))
         return cpg
@@ -181,7 +181,7 @@ async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) 
 
     with ring.inside(2):
         handles = [
-            Cpg(deliver=lambda *_: None, group_change=lambda *_: None),
+            Cpg(on_message=lambda *_: None, on_group_change=lambda *_: None),
             Quorum(),
             Votequorum(),
             Cmap(),
@@ -196,7 +196,7 @@ async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) 
             await told.wait()
     for handle in handles:
         with pytest.raises(CorosyncGone):
-            handle.dispatch() if not handle.closed else handle._require()
+            handle.dispatch() if not handle.closed else handle._require_open()
     with pytest.raises(CorosyncGone):
         handles[2].info()
     with ring.inside(2), pytest.raises(CorosyncGone, match="does not answer"):
@@ -207,7 +207,7 @@ async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) 
 async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
     states: asyncio.Queue[tuple[bool, tuple[int, ...]]] = asyncio.Queue()
     with ring.inside(1):
-        quorum = Quorum(quorum_change=lambda yes, _ring, nodes: states.put_nowait((yes, nodes)))
+        quorum = Quorum(on_quorum_change=lambda yes, _ring, nodes: states.put_nowait((yes, nodes)))
         votes = Votequorum()
     assert quorum.has_provider and quorum.quorate
     quorum.attach(lambda _error: None)
@@ -237,7 +237,7 @@ async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
 def test_votequorum_reports_each_nodes_votes_and_changes(ring: object) -> None:
     seen: list[dict[int, int]] = []
     with ring.inside(1):
-        votes = Votequorum(quorum_change=lambda _yes, nodes: seen.append(dict(nodes)))
+        votes = Votequorum(on_quorum_change=lambda _yes, nodes: seen.append(dict(nodes)))
     with votes:
         votes.track()
         votes.dispatch()

@@ -186,7 +186,7 @@ class World:
             case Verdict.KEEP:
                 node.trial = None
                 return True
-            case Verdict.TAKE_BACK:
+            case Verdict.ROLL_BACK:
                 text, node.trial = prepare_rollback(node.trial)
                 node.file = node.running = Configuration.read(text)
                 return True

@@ -99,9 +99,9 @@ def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:
     """
     if ahead_s is None or abs(ahead_s) <= MAX_CLOCK_SKEW_S:
         return []
-    way = "behind" if ahead_s > 0 else "ahead of"
+    direction = "behind" if ahead_s > 0 else "ahead of"
     return [
-        f"the clock of this node is {abs(ahead_s):.0f} s {way} that of {peer}; set both clocks by NTP "
+        f"the clock of this node is {abs(ahead_s):.0f} s {direction} that of {peer}; set both clocks by NTP "
         "(timedatectl set-ntp true)"
     ]
 
@@ -120,37 +120,37 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
     returned unchanged. This allows an interrupted join to be repeated.
     """
     refusals = _version_refusals(request)
-    given = addresses(request.links)
-    if not given:
+    new_addresses = addresses(request.links)
+    if not new_addresses:
         if len(configuration.links) > 1:
             refusals.append(link_mismatch_message(configuration.links))
         elif request.address:
-            given = {0: request.address}
+            new_addresses = {0: request.address}
         else:
             refusals.append(f"node '{request.node}' sent no address; use --link0")
-    elif tuple(given) != configuration.links:
+    elif tuple(new_addresses) != configuration.links:
         refusals.append(link_mismatch_message(configuration.links))
-    present = configuration.node(request.node)
-    if present is not None:
-        same = request.force and (
-            (request.nodeid in (None, present.nodeid))
-            and (request.votes in (None, present.votes))
-            and dict(present.addresses) == given
+    existing = configuration.node(request.node)
+    if existing is not None:
+        is_repeat = request.force and (
+            (request.nodeid in (None, existing.nodeid))
+            and (request.votes in (None, existing.votes))
+            and dict(existing.addresses) == new_addresses
         )
-        if same and not refusals:
+        if is_repeat and not refusals:
             return configuration, []
         refusals.append(
             f"can't add existing node '{request.node}'; remove it first (pvecm delnode), or repeat its "
             "join with --force and the same id, votes and addresses"
         )
-    refusals += _in_use_refusals(configuration, request, given)
+    refusals += _in_use_refusals(configuration, request, new_addresses)
     if refusals:
         return None, refusals
     new = ConfiguredNode(
         request.node,
         request.nodeid if request.nodeid is not None else configuration.free_nodeid(),
         request.votes if request.votes is not None else 1,
-        given,
+        new_addresses,
     )
     return configuration.with_node(new).bumped(), []
 
@@ -158,16 +158,18 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
 def _version_refusals(request: Admission) -> list[str]:
     if request.api_version is None or request.api_version == JOIN_API_VERSION:
         return []
-    newer = "the cluster's nodes" if request.api_version > JOIN_API_VERSION else f"node '{request.node}'"
+    outdated = "the cluster's nodes" if request.api_version > JOIN_API_VERSION else f"node '{request.node}'"
     return [
         f"node '{request.node}' uses version {request.api_version} of the join protocol, this cluster "
-        f"uses version {JOIN_API_VERSION}; upgrade {newer} first"
+        f"uses version {JOIN_API_VERSION}; upgrade {outdated} first"
     ]
 
 
-def _in_use_refusals(configuration: Configuration, request: Admission, given: Mapping[int, str]) -> list[str]:
+def _in_use_refusals(
+    configuration: Configuration, request: Admission, new_addresses: Mapping[int, str]
+) -> list[str]:
     others = [node for node in configuration.nodes if node.name != request.node]
-    return address_refusals({node.name: node.addresses for node in others}, given) + [
+    return address_refusals({node.name: node.addresses for node in others}, new_addresses) + [
         f"nodeid {request.nodeid} is already used by node '{node.name}'"
         for node in others
         if node.nodeid == request.nodeid
@@ -176,20 +178,22 @@ def _in_use_refusals(configuration: Configuration, request: Admission, given: Ma
 
 def link_mismatch_message(links: Collection[int]) -> str:
     """Returns the refusal for a node whose links differ from the cluster's."""
-    wanted = " ".join(f"--link{link} ADDRESS" for link in links)
-    return f"the cluster has link {', '.join(map(str, links))}; set exactly {wanted}"
+    options = " ".join(f"--link{link} ADDRESS" for link in links)
+    return f"the cluster has link {', '.join(map(str, links))}; set exactly {options}"
 
 
-def address_refusals(rings: Mapping[str, Mapping[int, str]], given: Mapping[int, str]) -> list[str]:
-    """Returns a refusal for each address in ``given`` that another node already uses.
+def address_refusals(
+    node_addresses: Mapping[str, Mapping[int, str]], new_addresses: Mapping[int, str]
+) -> list[str]:
+    """Returns a refusal for each address in ``new_addresses`` that another node already uses.
 
-    ``rings`` maps the name of each other node to its addresses by link number.
+    ``node_addresses`` maps the name of each other node to its addresses by link number.
     """
     return [
         f"link {link}: address '{address}' is already used by node '{name}'"
-        for name, ring in rings.items()
-        for link, address in given.items()
-        if address in ring.values()
+        for name, used in node_addresses.items()
+        for link, address in new_addresses.items()
+        if address in used.values()
     ]
 
 
@@ -197,9 +201,9 @@ def _link_refusals(facts: HostFacts, links: Mapping[int, Link]) -> list[str]:
     refusals = []
     for number, link in sorted(links.items()):
         if link.address not in facts.addresses:
-            here = ", ".join(facts.addresses) or "none"
+            local = ", ".join(facts.addresses) or "none"
             refusals.append(
-                f"link {number}: address '{link.address}' is not configured on this node (it has {here})"
+                f"link {number}: address '{link.address}' is not configured on this node (it has {local})"
             )
     used: dict[str, int] = {}
     for number, link in sorted(links.items()):

@@ -62,7 +62,7 @@ def make_node(
 ) -> Pair:
     """Returns a new TLS server and client certificate for a node, valid for all its names and addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
-    issuer, issuer_key = _certificate(authority.certificate), _private(authority.key)
+    issuer, issuer_key = _load_certificate(authority.certificate), _load_private_key(authority.key)
     subject = _name(fqdn or node, "Kvorum Node")
     certificate = (
         _builder(issuer.subject, subject, key.public_key(), x509.random_serial_number(), now, NODE_DAYS)
@@ -80,14 +80,18 @@ def make_node(
     return Pair(certificate.public_bytes(serialization.Encoding.PEM), _private_pem(key))
 
 
-def renewed(authority: Pair, node: str, present: bytes, now: datetime.datetime) -> Pair:
+def renewed(authority: Pair, node: str, old_certificate: bytes, now: datetime.datetime) -> Pair:
     """Returns a new certificate and key for a node, with the names and addresses of its old certificate."""
     try:
-        names = _certificate(present).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = (
+            _load_certificate(old_certificate)
+            .extensions.get_extension_for_class(x509.SubjectAlternativeName)
+            .value
+        )
     except (CertificateError, ValueError, x509.ExtensionNotFound):
         return make_node(authority, node, "", (), now)
-    known = {"localhost", node, f"{node}.nodes.kvorum"}
-    fqdn = next((name for name in names.get_values_for_type(x509.DNSName) if name not in known), "")
+    default_names = {"localhost", node, f"{node}.nodes.kvorum"}
+    fqdn = next((name for name in names.get_values_for_type(x509.DNSName) if name not in default_names), "")
     return make_node(authority, node, fqdn, [str(a) for a in names.get_values_for_type(x509.IPAddress)], now)
 
 
@@ -100,25 +104,25 @@ def is_still_valid(
     ``RENEW_DAYS`` days. It must also contain the node's name and all ``addresses``.
     """
     try:
-        certificate, key = _certificate(pair.certificate), _private(pair.key)
-        issuer = _certificate(authority)
+        certificate, key = _load_certificate(pair.certificate), _load_private_key(pair.key)
+        issuer = _load_certificate(authority)
         certificate.verify_directly_issued_by(issuer)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (CertificateError, InvalidSignature, ValueError, TypeError, x509.ExtensionNotFound):
         return False
-    has = {str(a) for a in names.get_values_for_type(x509.IPAddress)}
+    certified_ips = {str(a) for a in names.get_values_for_type(x509.IPAddress)}
     return (
         certificate.public_key() == key.public_key()
         and certificate.not_valid_after_utc > now + datetime.timedelta(days=RENEW_DAYS)
         and f"{node}.nodes.kvorum" in names.get_values_for_type(x509.DNSName)
-        and all(_canonical(address) in has for address in addresses)
+        and all(_canonical(address) in certified_ips for address in addresses)
     )
 
 
 @lru_cache(maxsize=128)
 def fingerprint(certificate: bytes) -> str:
     """Returns the SHA-256 fingerprint of a PEM certificate, ``AA:BB:…``; raises ``CertificateError``."""
-    return format_fingerprint(_certificate(certificate).fingerprint(hashes.SHA256()))
+    return format_fingerprint(_load_certificate(certificate).fingerprint(hashes.SHA256()))
 
 
 def format_fingerprint(digest: bytes) -> str:
@@ -138,7 +142,7 @@ def make_rsa(bits: int = 2048) -> Pair:
 def public_of(private: bytes) -> bytes:
     """Returns the public key that belongs to a private key. Both are in PEM format."""
     return (
-        _private(private)
+        _load_private_key(private)
         .public_key()
         .public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
     )
@@ -191,14 +195,14 @@ def _private_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
     )
 
 
-def _certificate(pem: bytes) -> x509.Certificate:
+def _load_certificate(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(pem)
     except ValueError as error:
         raise CertificateError(f"can't read a certificate of the cluster: {error}") from None
 
 
-def _private(pem: bytes) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
+def _load_private_key(pem: bytes) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError) as error:

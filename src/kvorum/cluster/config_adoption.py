@@ -1,5 +1,4 @@
-"""Decides what to write to the store if its corosync.conf differs from the one that Corosync runs. Does no
-I/O.
+"""Decides what to write to the store if its corosync.conf differs from the one that Corosync runs.
 
 There are two cases:
 
@@ -12,6 +11,8 @@ In both cases, a node that has been removed from the cluster stays removed.
 Kvorum counts the versions that it writes automatically (``AutoVersionRecord``). After ``MAX_IN_A_ROW``
 automatic versions in a row, it writes no more until an admin changes the file. This limit prevents an endless
 loop in which automatic changes undo each other.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -25,38 +26,38 @@ MAX_IN_A_ROW = 5
 
 
 def config_to_adopt(
-    stored: Configuration | None, runs: Configuration, removed: Collection[str]
+    stored: Configuration | None, running: Configuration, removed: Collection[str]
 ) -> Configuration | None:
     """Returns the corosync.conf that the store should adopt, or ``None`` if the store needs no change.
 
-    ``runs`` is the configuration that Corosync runs on all online nodes. ``stored`` is the store's
+    ``running`` is the configuration that Corosync runs on all online nodes. ``stored`` is the store's
     configuration, or ``None`` if its text can't be parsed. ``removed`` contains the names of removed nodes.
     """
     if stored is None:
-        return runs
-    if stored.config_version > runs.config_version:
+        return running
+    if stored.config_version > running.config_version:
         return None  # Corosync will load the store's newer version
-    gone = [node.name for node in runs.nodes if node.name in removed and stored.node(node.name) is None]
-    kept = without(runs, gone)
-    if not gone and stored.config_version < runs.config_version:
-        return runs
-    if Running.of(kept).nodes == Running.of(stored).nodes and not gone:
+    dropped = [node.name for node in running.nodes if node.name in removed and stored.node(node.name) is None]
+    remaining = without(running, dropped)
+    if not dropped and stored.config_version < running.config_version:
+        return running
+    if Running.of(remaining).nodes == Running.of(stored).nodes and not dropped:
         return None
-    return kept.with_version(runs.config_version + 1)
+    return remaining.with_version(running.config_version + 1)
 
 
-def replacement_for_refused(runs: Configuration, refused: Configuration) -> Configuration | None:
+def replacement_for_refused(running: Configuration, refused: Configuration) -> Configuration | None:
     """Returns the configuration to use instead of ``refused``, which Corosync would not load.
 
-    The replacement is the running configuration ``runs`` with a higher version number. If ``refused`` removes
-    nodes, the replacement removes them too, so that the cluster does not wait for their votes.
+    The replacement is the running configuration ``running`` with a higher version number. If ``refused``
+    removes nodes, the replacement removes them too, so that the cluster does not wait for their votes.
 
     Returns ``None`` if removing nodes is the only change that ``refused`` makes to the node list. Such a
     version is not replaced.
     """
-    gone = [node.name for node in runs.nodes if refused.node(node.name) is None]
-    kept = without(runs, gone).with_version(refused.config_version + 1)
-    return None if gone and Running.of(kept).nodes == Running.of(refused).nodes else kept
+    dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
+    remaining = without(running, dropped).with_version(refused.config_version + 1)
+    return None if dropped and Running.of(remaining).nodes == Running.of(refused).nodes else remaining
 
 
 def without(configuration: Configuration, names: Collection[str]) -> Configuration:

@@ -46,30 +46,32 @@ class CatchingUp:
         host: Host,
         corosync: LocalCorosync,
         peers: Peers | None,
-        changing: Callable[[], bool],
+        is_changing: Callable[[], bool],
         local: LocalConfiguration,
     ) -> None:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
-        self._changing, self._local = changing, local
+        self._is_changing, self._local = is_changing, local
         self._starts = (0, 0)
         """A pair: an unconfirmed config_version, and how often Corosync has been started with it."""
         self._quorate_at = time.monotonic()
 
-    def aside(self) -> bool:
+    def is_readdressing(self) -> bool:
         """Returns whether this node is temporarily removed from corosync.conf for an address change."""
-        under, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
-        if under is None or file is None or (own := self._local.effective_config()) is None:
+        record, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
+        if record is None or file is None or (current := self._local.effective_config()) is None:
             return False
         try:
-            change, now = PendingLinkChange.read(under.text).change, Configuration.read(file.text)
+            change, stored = PendingLinkChange.read(record.text).change, Configuration.read(file.text)
         except (ValueError, DocumentError):
             return False  # the node that finishes the link change reports this error
-        newer = now.config_version > own.config_version and now.cluster_name == own.cluster_name
-        return newer and is_temporarily_removed(change, self._store.node, now)
+        is_newer = (
+            stored.config_version > current.config_version and stored.cluster_name == current.cluster_name
+        )
+        return is_newer and is_temporarily_removed(change, self._store.node, stored)
 
     async def pause_for_readdress(self) -> None:
         """Stop Corosync while this node's address is being changed, so that no peer sees the old address."""
-        if not self.aside() or self._changing():
+        if not self.is_readdressing() or self._is_changing():
             return
         if await asyncio.to_thread(self._corosync.version) is None:
             return
@@ -81,7 +83,7 @@ class CatchingUp:
         except (KvorumError, OSError) as error:
             _logger.error("corosync.conf: %s", error)
 
-    def _cut_off(self) -> bool:
+    def _is_cut_off(self) -> bool:
         """Returns whether this node has had no quorum for ``CUT_OFF_S`` seconds.
 
         After such a long time, the node may have missed a new version of corosync.conf.
@@ -96,69 +98,69 @@ class CatchingUp:
         This is needed if Corosync has exited because its corosync.conf is outdated. The peers are also asked
         if Corosync runs without quorum, because a newer version may give this node a different address.
         """
-        cut_off = self._cut_off()
-        if self._peers is None or not self._host.authkey.exists() or self._changing():
+        cut_off = self._is_cut_off()
+        if self._peers is None or not self._host.authkey.exists() or self._is_changing():
             return
-        runs = await asyncio.to_thread(self._corosync.version) is not None
-        if runs and (not cut_off or (await asyncio.to_thread(self._corosync.read_state)).quorate):
+        is_running = await asyncio.to_thread(self._corosync.version) is not None
+        if is_running and (not cut_off or (await asyncio.to_thread(self._corosync.read_state)).quorate):
             return
-        own = await asyncio.to_thread(self._local.effective_config)
-        if own is None:
+        current = await asyncio.to_thread(self._local.effective_config)
+        if current is None:
             return
-        best = await self._newest(own, self._peers)
-        if best is own and (runs or not self._may_retry_start(own)):
+        newest = await self._fetch_newest(current, self._peers)
+        if newest is current and (is_running or not self._may_retry_start(current)):
             return
-        if best.node(self._store.node) is None:
-            if not is_renamed(own, best, self._store.node):
+        if newest.node(self._store.node) is None:
+            if not is_renamed(current, newest, self._store.node):
                 _logger.error("the cluster's configuration no longer has this node '%s'", self._store.node)
             return
-        if self._changing():
+        if self._is_changing():
             return  # a create, join or leave began while the peers were being asked
         _logger.warning(
             "corosync reaches no other node with version %d of corosync.conf; starting it with version %d of "
             "the cluster",
-            own.config_version,
-            best.config_version,
+            current.config_version,
+            newest.config_version,
         )
         try:
-            if best is own:
-                self._starts = own.config_version, self._start_count(own) + 1
+            if newest is current:
+                self._starts = current.config_version, self._start_count(current) + 1
             else:
-                self._local.install_config(best)
+                self._local.install_config(newest)
             await self._host.restart_corosync()
         except (KvorumError, OSError) as error:
             _logger.error("corosync.conf: %s", error)
 
-    async def _newest(self, own: Configuration, peers: Peers) -> Configuration:
-        """Ask each peer for its corosync.conf, and return the newest. Returns ``own`` if none is newer."""
-        best = own
-        for node in own.nodes:
+    async def _fetch_newest(self, current: Configuration, peers: Peers) -> Configuration:
+        """Ask each peer for its corosync.conf, and return the newest, or ``current`` if none is newer."""
+        newest = current
+        for node in current.nodes:
             if node.name == self._store.node:
                 continue
             try:
-                theirs = Configuration.read(
+                remote = Configuration.read(
                     str(await peers.call(node.name, "GET", CONFIG_API_PATH, timeout=ASK_S))
                 )
             except KvorumError as error:
                 _logger.info("can't ask %s for its version of corosync.conf: %s", node.name, error)
                 continue
-            if theirs.cluster_name == own.cluster_name and theirs.config_version > best.config_version:
-                best = theirs
-        return best
+            if remote.cluster_name == current.cluster_name and remote.config_version > newest.config_version:
+                newest = remote
+        return newest
 
-    def _may_retry_start(self, own: Configuration) -> bool:
-        """Returns whether to try again to start Corosync with the configuration ``own``.
+    def _may_retry_start(self, current: Configuration) -> bool:
+        """Returns whether to try again to start Corosync with the configuration ``current``.
 
         Only an unconfirmed configuration is retried, and it gets at most ``MAX_STARTS`` attempts.
         """
-        return self._local.on_trial(own) and self._start_count(own) < MAX_STARTS
+        return self._local.on_trial(current) and self._start_count(current) < MAX_STARTS
 
-    def _start_count(self, own: Configuration) -> int:
+    def _start_count(self, current: Configuration) -> int:
         version, count = self._starts
-        return count if version == own.config_version else 0
+        return count if version == current.config_version else 0
 
 
 def is_renamed(old: Configuration | None, new: Configuration, node: str) -> bool:
     """Returns whether the new configuration has this node under another name. A renamed node keeps its id."""
-    listed = old.node(node) if old is not None else None
-    return listed is not None and any(one.nodeid == listed.nodeid for one in new.nodes)
+    entry = old.node(node) if old is not None else None
+    return entry is not None and any(other.nodeid == entry.nodeid for other in new.nodes)

@@ -15,19 +15,19 @@ async def wait_until_applied(store: Store, version: int, *, timeout: float = 15.
     Returns the nodes that still run an older version after ``timeout`` seconds.
     """
 
-    async def behind() -> list[str]:
-        told = store.published(RUNNING_VERSION_KEY)
-        left = [
+    async def lagging_nodes() -> list[str]:
+        versions = store.published(RUNNING_VERSION_KEY)
+        lagging = [
             m.name
             for m in store.membership.members
-            if m.online and parse_config_version(told.get(m.name)) < version
+            if m.online and parse_config_version(versions.get(m.name)) < version
         ]
-        if store.node in left and (await asyncio.to_thread(running_version) or 0) >= version:
-            left.remove(store.node)  # without quorum, this node can't publish its version
-        return left
+        if store.node in lagging and (await asyncio.to_thread(running_version) or 0) >= version:
+            lagging.remove(store.node)  # without quorum, this node can't publish its version
+        return lagging
 
     loop = asyncio.get_running_loop()
-    until = loop.time() + timeout
-    while (left := await behind()) and loop.time() < until:  # noqa: ASYNC110
+    deadline = loop.time() + timeout
+    while (lagging := await lagging_nodes()) and loop.time() < deadline:  # noqa: ASYNC110
         await asyncio.sleep(0.1)  # the store has no event for published values
-    return left
+    return lagging

@@ -37,20 +37,20 @@ class ManualEdits:
         host: Host,
         corosync: LocalCorosync,
         local: LocalConfiguration,
-        own: OwnVersions,
-        note: Callable[[str], None],
+        auto_versions: OwnVersions,
+        log: Callable[[str], None],
     ) -> None:
         self._store, self._host, self._corosync = store, host, corosync
-        self._local, self._own, self._note = local, own, note
+        self._local, self._auto_versions, self._log = local, auto_versions, log
 
     async def adopt_running(self) -> None:
         """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
 
         This happens after an admin has edited the file on each node and restarted Corosync.
         """
-        file, runs = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
+        file, running = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
         if (
-            runs is None
+            running is None
             or file is None
             or self._local.trial is not None
             or not self._store.membership.quorate
@@ -58,36 +58,36 @@ class ManualEdits:
             return
         others = [node for node in self._store.membership.online if node != self._store.node]
         stored = readable(file.text)
-        if not all(self._runs_too(node, runs) for node in others):
-            if stored is not None and stored.config_version == runs.version:
-                await self._switch_to_stored(stored, runs, others)
+        if not all(self._node_runs(node, running) for node in others):
+            if stored is not None and stored.config_version == running.version:
+                await self._switch_to_stored(stored, running, others)
             return
-        text = await asyncio.to_thread(self._local.effective_config)
-        gone = removed.names(self._store.read(removed.FILE))
-        new = config_to_adopt(stored, text, gone) if text is not None else None
+        effective = await asyncio.to_thread(self._local.effective_config)
+        removed_nodes = removed.names(self._store.read(removed.FILE))
+        new = config_to_adopt(stored, effective, removed_nodes) if effective is not None else None
         if new is None:
             return
         try:
-            if await self._own.write(file, new, "corosync.conf as corosync runs it"):
-                self._note(
-                    f"version {runs.version} was activated by hand on all nodes that are online; it is "
+            if await self._auto_versions.write(file, new, "corosync.conf as corosync runs it"):
+                self._log(
+                    f"version {running.version} was activated by hand on all nodes that are online; it is "
                     f"now in /etc/pve/corosync.conf (version {new.config_version})"
                 )
         except KvorumError as error:
             _logger.warning("corosync.conf: %s", error)
 
-    async def _switch_to_stored(self, stored: Configuration, runs: Running, others: list[str]) -> None:
+    async def _switch_to_stored(self, stored: Configuration, running: Running, others: list[str]) -> None:
         """Switch to the store's corosync.conf if all other online nodes run it and this node does not.
 
         In this situation, the local file and the store's file have the same version number but different
         content. This happens if an admin edits the local file while the cluster also writes a new version.
         """
-        theirs = Running.of(stored)
-        if runs == theirs or not all(self._runs_too(node, theirs) for node in others):
+        expected = Running.of(stored)
+        if running == expected or not all(self._node_runs(node, expected) for node in others):
             return
         _logger.warning(
             "version %d of corosync.conf differs between this node and the others; switching to theirs",
-            runs.version,
+            running.version,
         )
         self._host.write_configuration(stored.text)
         try:
@@ -97,12 +97,12 @@ class ManualEdits:
         except KvorumError:
             await self._host.restart_corosync()
 
-    def _runs_too(self, node: str, runs: Running) -> bool:
-        """Returns whether another node's Corosync runs the configuration ``runs``.
+    def _node_runs(self, node: str, running: Running) -> bool:
+        """Returns whether another node's Corosync runs the configuration ``running``.
 
         If the node has an older Kvorum that publishes no digest, only the version numbers are compared.
         """
-        mark = self._store.published(RUNS_KEY).get(node)
-        if mark is not None:
-            return mark.decode("ascii", "replace") == runs.digest()
-        return parse_config_version(self._store.published(RUNNING_VERSION_KEY).get(node)) == runs.version
+        digest = self._store.published(RUNS_KEY).get(node)
+        if digest is not None:
+            return digest.decode("ascii", "replace") == running.digest()
+        return parse_config_version(self._store.published(RUNNING_VERSION_KEY).get(node)) == running.version

@@ -1,5 +1,4 @@
-"""Decides whether to keep a new corosync.conf, or to roll it back because the cluster lost quorum. Does no
-I/O.
+"""Decides whether to keep a new corosync.conf, or to roll it back because the cluster lost quorum.
 
 A new version is "on trial" until this decision is made. Each node decides on its own, but all nodes of a
 partition see the same members and so decide alike.
@@ -11,6 +10,8 @@ if every new majority overlaps every old majority.
 
 The old text is restored with a higher version number than the failed version has. Without the higher number,
 nodes that still run the failed version would not accept the old text.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class CorosyncState:
     version: int | None
     """The config_version that Corosync runs, or ``None`` if Corosync is not running."""
     quorate: bool = False
-    present: frozenset[int] = frozenset()
+    node_ids: frozenset[int] = frozenset()
     """The ids of the nodes in this node's partition."""
 
 
@@ -66,34 +67,34 @@ class Verdict(Enum):
 
     WAIT = "wait"
     KEEP = "keep"
-    TAKE_BACK = "take back"
+    ROLL_BACK = "take back"
 
 
-def decide(trial: Trial, seen: CorosyncState, waited_s: float) -> Verdict:
+def decide(trial: Trial, state: CorosyncState, waited_s: float) -> Verdict:
     """Returns whether to confirm a new version of corosync.conf, roll it back, or wait longer.
 
     ``waited_s`` is the time since Corosync's reload, or since the daemon's restart if that was later.
     """
-    if trial.taken_back or seen.version is None or seen.version < trial.version:
+    if trial.taken_back or state.version is None or state.version < trial.version:
         return Verdict.WAIT
-    if seen.version > trial.version:
+    if state.version > trial.version:
         return Verdict.KEEP
-    if seen.quorate:
+    if state.quorate:
         return Verdict.KEEP if waited_s >= SETTLE_S else Verdict.WAIT
-    if waited_s < trial.patience_s or not had_majority(trial.before, seen.present):
+    if waited_s < trial.patience_s or not had_majority(trial.before, state.node_ids):
         return Verdict.WAIT
-    return Verdict.TAKE_BACK
+    return Verdict.ROLL_BACK
 
 
-def had_majority(text: str, present: frozenset[int]) -> bool:
+def had_majority(text: str, node_ids: frozenset[int]) -> bool:
     """Returns whether a set of nodes has a majority according to the corosync.conf in ``text``.
 
-    ``present`` contains the ids of these nodes. The QDevice's vote counts towards the total, but the nodes
+    ``node_ids`` contains the ids of these nodes. The QDevice's vote counts towards the total, but the nodes
     must reach the majority without it.
     """
     configuration = Configuration.read(text)
-    here = sum(node.votes for node in configuration.nodes if node.nodeid in present)
-    return 2 * here > configuration.total_votes
+    votes = sum(node.votes for node in configuration.nodes if node.nodeid in node_ids)
+    return 2 * votes > configuration.total_votes
 
 
 def prepare_rollback(trial: Trial) -> tuple[str, Trial]:

@@ -66,25 +66,25 @@ class CorosyncConfiguration:
         host: Host,
         journal: Path | None = None,
         peers: Peers | None = None,
-        note: Callable[[str], None] = lambda _: None,
-        changing: Callable[[], bool] = lambda: False,
+        log: Callable[[str], None] = lambda _: None,
+        is_changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
         """Set up the object, and resume the trial of a new corosync.conf if the file ``journal`` records one.
 
-        ``peers`` is used to fetch versions that this node has missed. ``note`` writes a sentence to the
-        cluster's log. ``changing`` returns whether this node is creating, joining or leaving a cluster.
+        ``peers`` is used to fetch versions that this node has missed. ``log`` writes a sentence to the
+        cluster's log. ``is_changing`` returns whether this node is creating, joining or leaving a cluster.
         During such a change, ``catching_up`` does not stop or start Corosync.
         """
         self._store = store
         self._host = host
-        self._own = OwnVersions(store, note)
+        self._auto_versions = OwnVersions(store, log)
         self._corosync = corosync or LocalCorosync()
         journal = journal or host.configuration.with_name("corosync-trial.json")
         self._local = LocalConfiguration(store, host, self._corosync, journal)
-        self.catching_up = CatchingUp(store, host, self._corosync, peers, changing, self._local)
-        self.manual_edits = ManualEdits(store, host, self._corosync, self._local, self._own, note)
-        self._refused = b""
+        self.catching_up = CatchingUp(store, host, self._corosync, peers, is_changing, self._local)
+        self.manual_edits = ManualEdits(store, host, self._corosync, self._local, self._auto_versions, log)
+        self._refused_text = b""
         """The last text of corosync.conf that Corosync refused. This node does not apply that text again."""
 
     @classmethod
@@ -92,16 +92,16 @@ class CorosyncConfiguration:
         cls,
         cluster: Cluster,
         peers: Peers | None,
-        note: Callable[[str], None] = lambda _: None,
+        log: Callable[[str], None] = lambda _: None,
         corosync: LocalCorosync | None = None,
     ) -> CorosyncConfiguration:
         """Returns an instance that uses the store, host and state directory of ``cluster``."""
 
-        def changing() -> bool:
+        def is_changing() -> bool:
             return cluster.changing.locked() or cluster.journal.has_unfinished()
 
-        trial = cluster.paths.state / "corosync-trial.json"
-        return cls(cluster.store, cluster.host, trial, peers, note, changing, corosync)
+        journal = cluster.paths.state / "corosync-trial.json"
+        return cls(cluster.store, cluster.host, journal, peers, log, is_changing, corosync)
 
     async def follow(self) -> None:
         """Apply the store's corosync.conf now and after each change, until cancelled.
@@ -116,7 +116,7 @@ class CorosyncConfiguration:
             while True:
                 await self.apply_and_publish()
                 await self.check_trial()
-                await _logging_errors(self.manual_edits.adopt_running, self._own.note_refusals)
+                await _logging_errors(self.manual_edits.adopt_running, self._auto_versions.note_refusals)
                 await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
                 done, _ = await asyncio.wait([pending], timeout=self._poll_interval_s())
                 if done:
@@ -128,14 +128,14 @@ class CorosyncConfiguration:
             pending.cancel()
 
     def _poll_interval_s(self) -> float:
-        if self.catching_up.aside():
+        if self.catching_up.is_readdressing():
             return TRIAL_EVERY_S
         if self._local.trial is None:
             return PUBLISH_EVERY_S
-        young = (
+        is_recent = (
             time.monotonic() - self._local.trial_started_at < self._local.trial.patience_s + PUBLISH_EVERY_S
         )
-        return TRIAL_EVERY_S if young else PUBLISH_EVERY_S
+        return TRIAL_EVERY_S if is_recent else PUBLISH_EVERY_S
 
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
@@ -187,26 +187,26 @@ class CorosyncConfiguration:
         ``KvorumError`` if the new configuration is refused; Corosync then keeps the old one.
         """
         file = self._store.read(CONFIGURATION)
-        if file is None or not self._host.configuration.exists() or file.data == self._refused:
+        if file is None or not self._host.configuration.exists() or file.data == self._refused_text:
             return None
         old, new = self._local.effective_config(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
             return None  # ``ManualEdits`` handles a store whose version is not newer
         if old is not None and any(changed_addresses(old, new)):
             raise AddressMoved(new)
-        judgement = judge(old, file.text, spread=True)
+        judgement = judge(old, file.text, already_distributed=True)
         if judgement.errors:
             raise KvorumError("; ".join(judgement.errors))
         if new.node(self._store.node) is None:
-            if is_renamed(old, new, self._store.node) or self.catching_up.aside():
+            if is_renamed(old, new, self._store.node) or self.catching_up.is_readdressing():
                 return None  # a rename or an address change of this node applies the version itself
             raise KvorumError(f"the cluster's configuration no longer has this node '{self._store.node}'")
         if (local := self._local.on_disk()) is not None and local.text == file.text:
             return None  # the file is already on disk and only has to be reloaded
         if old is not None:
-            joins = any(old.node(node.name) is None for node in new.nodes)
+            adds_node = any(old.node(node.name) is None for node in new.nodes)
             self._local.begin_trial(
-                Trial(new.config_version, old.text, patience_s=JOIN_S if joins else ROLLBACK_AFTER_S)
+                Trial(new.config_version, old.text, patience_s=JOIN_S if adds_node else ROLLBACK_AFTER_S)
             )
         self._host.write_configuration(file.text)
         return new.config_version
@@ -217,11 +217,11 @@ class CorosyncConfiguration:
         A single reload can then apply the version on all nodes.
         """
         await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * PUBLISH_EVERY_S)
-        until = time.monotonic() + STAGE_S
-        while self._lacking(version) and time.monotonic() < until:  # noqa: ASYNC110
+        deadline = time.monotonic() + STAGE_S
+        while self._unstaged_nodes(version) and time.monotonic() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(0.02)  # the store has no event for published values
 
-    def _lacking(self, version: int) -> list[str]:
+    def _unstaged_nodes(self, version: int) -> list[str]:
         """Returns the other online nodes that don't have this version of corosync.conf on disk yet."""
         staged, running = self._store.published(STAGED_KEY), self._store.published(VERSION_KEY)
         return [
@@ -243,10 +243,10 @@ class CorosyncConfiguration:
         except NotNow:
             raise
         except KvorumError:
-            await self._refused_by_corosync()
+            await self._handle_refusal()
             raise
 
-    async def _refused_by_corosync(self) -> None:
+    async def _handle_refusal(self) -> None:
         """Handle a version of corosync.conf that Corosync has refused to load.
 
         If the refused version only removes nodes, it stays on disk, and the reload is tried again later. Any
@@ -255,21 +255,21 @@ class CorosyncConfiguration:
         trial, refused = self._local.trial, self._local.on_disk()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:
             return
-        runs = await asyncio.to_thread(self._local.effective_config)
-        if runs is not None and replacement_for_refused(runs, refused) is not None:
-            self._host.write_configuration(runs.text)
+        running = await asyncio.to_thread(self._local.effective_config)
+        if running is not None and replacement_for_refused(running, refused) is not None:
+            self._host.write_configuration(running.text)
             self._local.end_trial()
             await self._replace_refused(refused)
 
     async def _replace_refused(self, refused: Configuration) -> None:
         """Write the running configuration to the store, in place of a version that Corosync refuses."""
-        runs, file = await asyncio.to_thread(self._local.effective_config), self._store.read(CONFIGURATION)
-        better = replacement_for_refused(runs, refused) if runs is not None else None
-        if better is None or file is None or file.text != refused.text:
+        running, file = await asyncio.to_thread(self._local.effective_config), self._store.read(CONFIGURATION)
+        replacement = replacement_for_refused(running, refused) if running is not None else None
+        if replacement is None or file is None or file.text != refused.text:
             return
-        self._refused = file.data
-        await self._own.replace(
-            file, better, f"corosync refused version {refused.config_version} of corosync.conf"
+        self._refused_text = file.data
+        await self._auto_versions.replace(
+            file, replacement, f"corosync refused version {refused.config_version} of corosync.conf"
         )
 
     # Versions on trial
@@ -283,11 +283,11 @@ class CorosyncConfiguration:
             if trial.taken_back:
                 await self._store_rollback(trial)
                 return
-            seen = await asyncio.to_thread(self._corosync.read_state)
-            match decide(trial, seen, time.monotonic() - self._local.trial_started_at):
+            state = await asyncio.to_thread(self._corosync.read_state)
+            match decide(trial, state, time.monotonic() - self._local.trial_started_at):
                 case Verdict.KEEP:
                     self._local.end_trial()
-                case Verdict.TAKE_BACK:
+                case Verdict.ROLL_BACK:
                     await asyncio.to_thread(self._roll_back, trial)
                 case Verdict.WAIT:
                     pass
@@ -295,9 +295,9 @@ class CorosyncConfiguration:
             _logger.warning("corosync.conf: %s", error)
 
     def _roll_back(self, trial: Trial) -> None:
-        text, after = prepare_rollback(trial)
+        text, rolled_back = prepare_rollback(trial)
         _logger.error("corosync.conf: %s", _rollback_message(trial))
-        self._local.begin_trial(after)
+        self._local.begin_trial(rolled_back)
         self._host.write_configuration(text)
         self._local.reload_if_behind()
 
@@ -312,8 +312,8 @@ class CorosyncConfiguration:
             return
         stored = readable(file.text)
         if stored is None or stored.config_version < local.config_version:
-            before = replace(trial, version=trial.version - 1)
-            await self._own.replace(file, local, _rollback_message(before))
+            failed = replace(trial, version=trial.version - 1)
+            await self._auto_versions.replace(file, local, _rollback_message(failed))
         self._local.end_trial()
 
 

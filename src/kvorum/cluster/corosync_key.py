@@ -32,24 +32,29 @@ It returns the nodes that did not apply it in time.
 
 
 async def renew_corosync_key(
-    store: Store, host: Host, peers: Peers, followed: WaitUntilApplied, who: str, log: Callable[[str], None]
+    store: Store,
+    host: Host,
+    peers: Peers,
+    wait_until_applied: WaitUntilApplied,
+    who: str,
+    log: Callable[[str], None],
 ) -> None:
     """Replace the key on all nodes. Raises ``KvorumError``, which names any node that does not take part."""
-    named = _configuration(store).totem.get("keyfile")
-    if named and named != str(host.next_authkey):
-        raise KvorumError(f"corosync.conf uses its own key file '{named}'; replace that file by hand")
-    if named:
+    keyfile = _configuration(store).totem.get("keyfile")
+    if keyfile and keyfile != str(host.next_authkey):
+        raise KvorumError(f"corosync.conf uses its own key file '{keyfile}'; replace that file by hand")
+    if keyfile:
         log("an earlier renewal was interrupted; finishing it first")
-        await _settle(store, peers, followed, who)
+        await _finish_renewal(store, peers, wait_until_applied, who)
     await store.transact([Write(KEY, secrets.token_bytes(AUTHKEY_BYTES))], who=who)
     try:
-        await _on_all(store, peers, "stage")
+        await _run_step_on_all_nodes(store, peers, "stage")
     finally:
         await store.transact([Delete(KEY)], who=who)
     log("all nodes have received the new key")
-    await _write(store, followed, str(host.next_authkey), who)
+    await _set_keyfile(store, wait_until_applied, str(host.next_authkey), who)
     log("corosync uses the new key on all nodes")
-    await _settle(store, peers, followed, who)
+    await _finish_renewal(store, peers, wait_until_applied, who)
 
 
 def copy_key(store: Store, host: Host, step: str) -> None:
@@ -67,13 +72,13 @@ def copy_key(store: Store, host: Host, step: str) -> None:
     host.write_next_authkey(file.data)
 
 
-async def _settle(store: Store, peers: Peers, followed: WaitUntilApplied, who: str) -> None:
+async def _finish_renewal(store: Store, peers: Peers, wait_until_applied: WaitUntilApplied, who: str) -> None:
     """Copy the active key to ``authkey`` on all nodes, and remove ``keyfile`` from corosync.conf."""
-    await _on_all(store, peers, "adopt")
-    await _write(store, followed, None, who)
+    await _run_step_on_all_nodes(store, peers, "adopt")
+    await _set_keyfile(store, wait_until_applied, None, who)
 
 
-async def _on_all(store: Store, peers: Peers, step: str) -> None:
+async def _run_step_on_all_nodes(store: Store, peers: Peers, step: str) -> None:
     for node in _configuration(store).nodes:
         try:
             await peers.call(node.name, "POST", COPY.format(node=node.name), {"step": step})
@@ -84,7 +89,9 @@ async def _on_all(store: Store, peers: Peers, step: str) -> None:
             ) from None
 
 
-async def _write(store: Store, followed: WaitUntilApplied, keyfile: str | None, who: str) -> None:
+async def _set_keyfile(
+    store: Store, wait_until_applied: WaitUntilApplied, keyfile: str | None, who: str
+) -> None:
     """Set ``keyfile`` in corosync.conf, and wait for all nodes to apply it. ``None`` removes the option."""
     file = store.read(CONFIGURATION)
     assert file is not None, "the callers have read it"
@@ -92,11 +99,11 @@ async def _write(store: Store, followed: WaitUntilApplied, keyfile: str | None, 
     try:
         await store.transact([Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=who)
     except OutcomeUnknown:
-        if (now := store.read(CONFIGURATION)) is None or now.text != new.text:
+        if (current := store.read(CONFIGURATION)) is None or current.text != new.text:
             raise
-    if late := await followed(store, new.config_version):
+    if lagging := await wait_until_applied(store, new.config_version):
         raise KvorumError(
-            f"corosync on {', '.join(late)} does not run version {new.config_version} of corosync.conf "
+            f"corosync on {', '.join(lagging)} does not run version {new.config_version} of corosync.conf "
             "yet; check pvedaemon there, then run the same command again"
         )
 

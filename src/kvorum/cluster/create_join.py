@@ -93,10 +93,10 @@ def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
 
 def check_no_cluster_change(cluster: Cluster) -> None:
     """Raise ``Conflict`` if a create, join, leave or rename of this node is running or awaits recovery."""
-    found = cluster.journal.load()
-    if found is not None:
+    unfinished = cluster.journal.load()
+    if unfinished is not None:
         raise Conflict(
-            f"a {found[0]} of this node is still running or being undone; try again when it has ended "
+            f"a {unfinished[0]} of this node is still running or being undone; try again when it has ended "
             "('journalctl -u pvedaemon' shows the progress)"
         )
     if cluster.changing.locked():
@@ -162,11 +162,11 @@ CREATE: Plan[Creation] = Plan(
         Step("write corosync configuration to /etc/corosync", Creation.write_local, Creation.remove_local),
         Step(
             "start corosync",
-            lambda it: it.cluster.host.start_corosync(),
-            lambda it: it.cluster.host.stop_corosync(),
+            lambda steps: steps.cluster.host.start_corosync(),
+            lambda steps: steps.cluster.host.stop_corosync(),
         ),
-        Step("restart pve-cluster", lambda it: it.cluster.host.restart_store()),
-        Step("wait for quorum", lambda it: _wait_quorate(it.cluster.store, cluster=True)),
+        Step("restart pve-cluster", lambda steps: steps.cluster.host.restart_store()),
+        Step("wait for quorum", lambda steps: _wait_quorate(steps.cluster.store, cluster=True)),
         Step("generate node files", Creation.node_files),
     ),
     commit="generate node files",
@@ -197,12 +197,12 @@ class Joining:
         except (KvorumError, OSError) as error:
             if self.notes.get("refused") and isinstance(error, AuthenticationError):
                 return  # the peer never listed this node, so there is nothing to undo
-            kept = Withdrawal.of(node, self.notes)
-            if kept is None:
+            withdrawal = Withdrawal.of(node, self.notes)
+            if withdrawal is None:
                 raise
-            self.cluster.withdrawals.add(kept)
+            self.cluster.withdrawals.add(withdrawal)
             raise KvorumError(
-                f"{kept.host} may still list this node '{node}' and can't be told to remove it "
+                f"{withdrawal.host} may still list this node '{node}' and can't be told to remove it "
                 f"({error}); this node tells it as soon as it answers, and joining again removes the "
                 "entry too"
             ) from error
@@ -214,7 +214,7 @@ class Joining:
         self.cluster.host.bring_database_back(self.notes["backup"])
 
     async def write_files(self) -> None:
-        self.cluster.host.write_authkey(_key(self.notes["key"]))
+        self.cluster.host.write_authkey(_decode_key(self.notes["key"]))
         self.cluster.host.write_configuration(self.notes["configuration"])
 
     async def remove_files(self) -> None:
@@ -256,24 +256,24 @@ JOIN: Plan[Joining] = Plan(
         Step("request addition of this node", Joining.request, Joining.withdraw),
         Step(
             "stop pve-cluster service",
-            lambda it: it.cluster.host.stop_store(),
-            lambda it: it.cluster.host.restart_store(),
+            lambda steps: steps.cluster.host.stop_store(),
+            lambda steps: steps.cluster.host.restart_store(),
         ),
         Step("backup old database", Joining.set_aside, Joining.bring_back),
         Step("write corosync files", Joining.write_files, Joining.remove_files),
         Step(
             "start corosync",
-            lambda it: it.cluster.host.start_corosync(),
-            lambda it: it.cluster.host.stop_corosync(),
+            lambda steps: steps.cluster.host.start_corosync(),
+            lambda steps: steps.cluster.host.stop_corosync(),
         ),
         Step(
             "start pve-cluster service",
-            lambda it: it.cluster.host.restart_store(),
-            lambda it: it.cluster.host.stop_store(),
+            lambda steps: steps.cluster.host.restart_store(),
+            lambda steps: steps.cluster.host.stop_store(),
         ),
-        Step("wait for quorum", lambda it: _wait_quorate(it.cluster.store, cluster=True)),
+        Step("wait for quorum", lambda steps: _wait_quorate(steps.cluster.store, cluster=True)),
         Step("(re)generate node files", Joining.node_files),
-        Step("restart pveproxy", lambda it: it.cluster.host.restart_proxy()),
+        Step("restart pveproxy", lambda steps: steps.cluster.host.restart_proxy()),
     ),
     commit="(re)generate node files",
 )
@@ -310,10 +310,10 @@ async def join(
 
 async def recover(cluster: Cluster, log: Log) -> None:
     """Finish or undo a create or join that was interrupted when the daemon stopped, if there is one."""
-    found = cluster.journal.load()
-    if found is None:
+    unfinished = cluster.journal.load()
+    if unfinished is None:
         return
-    kind, state, notes = found
+    kind, state, notes = unfinished
     if kind == CREATE.kind:
         await _resume(CREATE, Creation(cluster, notes), cluster.journal, notes, log, state)
     elif kind == JOIN.kind:
@@ -324,11 +324,11 @@ async def recover(cluster: Cluster, log: Log) -> None:
 
 
 async def _resume(
-    plan: Plan[C], upon: C, journal: Journal, notes: dict[str, str], log: Log, state: State
+    plan: Plan[C], steps: C, journal: Journal, notes: dict[str, str], log: Log, state: State
 ) -> None:
     state = interrupted(plan, state, f"the {plan.kind} was interrupted, because pvedaemon ended")
     log(f"found an unfinished {plan.kind}; {'undoing it' if state.failure else 'continuing it'}")
-    await carry_out(plan, upon, journal, notes, log, state)
+    await carry_out(plan, steps, journal, notes, log, state)
 
 
 def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:
@@ -354,7 +354,7 @@ async def _wait_quorate(store: Store, *, cluster: bool) -> None:
     raise DeadlineExceeded(f"no quorum within {QUORUM_WAIT_S:g} s: {reason}")
 
 
-def _key(encoded: str) -> bytes:
+def _decode_key(encoded: str) -> bytes:
     try:
         return base64.b64decode(encoded, validate=True)
     except binascii.Error:

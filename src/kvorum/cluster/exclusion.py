@@ -32,46 +32,52 @@ def missing_address(paths: Paths, node: str) -> str:
     return missing_address_message(configuration, node, local_addresses())
 
 
-def missing_address_message(configuration: Configuration, node: str, here: Collection[str]) -> str:
-    """Returns a message if one of the node's addresses in corosync.conf is not in ``here``, else "". Does no
-    I/O.
+def missing_address_message(configuration: Configuration, node: str, local_ips: Collection[str]) -> str:
+    """Returns a message if the node lacks one of its addresses from corosync.conf, else "".
 
-    ``here`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped, because
-    Corosync checks them.
+    ``local_ips`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped,
+    because Corosync checks them.
+
+    Does no I/O.
     """
-    listed = configuration.node(node)
-    if listed is None:
+    entry = configuration.node(node)
+    if entry is None:
         return ""
-    known = {address for one in configuration.nodes for address in one.addresses.values()}
-    links = [link for link, address in listed.addresses.items() if _is_ip(address) and address not in here]
-    lost = [listed.addresses[link] for link in links]
-    if not lost:
+    configured = {address for member in configuration.nodes for address in member.addresses.values()}
+    links = [
+        link for link, address in entry.addresses.items() if _is_ip(address) and address not in local_ips
+    ]
+    missing = [entry.addresses[link] for link in links]
+    if not missing:
         return ""
-    others = sorted(set(here) - known)
-    has = f"{', '.join(others)} {'is' if len(others) == 1 else 'are'}" if others else "no other one is"
-    what = f"address {lost[0]} is" if len(lost) == 1 else f"addresses {' and '.join(lost)} are"
+    unused = sorted(set(local_ips) - configured)
+    unused_text = (
+        f"{', '.join(unused)} {'is' if len(unused) == 1 else 'are'}" if unused else "no other one is"
+    )
+    subject = f"address {missing[0]} is" if len(missing) == 1 else f"addresses {' and '.join(missing)} are"
     options = " ".join(f"--link{link} ADDRESS" for link in links)
     return (
-        f"This node's {what} on no interface ({has}). If only this node has a new address, run 'pvecm "
-        f"link set {node} {options}' on another node. If all nodes have new addresses, write them "
+        f"This node's {subject} on no interface ({unused_text}). If only this node has a new address, "
+        f"run 'pvecm link set {node} {options}' on another node. If all nodes have new addresses, write them "
         "to /etc/corosync/corosync.conf on every node, increase config_version there, then run "
         "'systemctl restart corosync' on all of them. The cluster then adopts this version."
     )
 
 
-def manual_edit_advice(paths: Paths, runs: int) -> str:
+def manual_edit_advice(paths: Paths, running_version: int) -> str:
     """Returns advice for the admin if Corosync runs a newer corosync.conf than the store has, else "".
 
-    ``runs`` is the config_version that Corosync runs on this node.
+    ``running_version`` is the config_version that Corosync runs on this node.
     """
     try:
         stored = Configuration.read((paths.etc_pve / "corosync.conf").read_text()).config_version
     except (OSError, UnicodeDecodeError, DocumentError):
         return ""
-    if runs <= stored:
+    if running_version <= stored:
         return ""
     return (
-        f"Corosync on this node runs version {runs} of corosync.conf, but /etc/pve has version {stored}. "
+        f"Corosync on this node runs version {running_version} of corosync.conf, but /etc/pve has "
+        f"version {stored}. "
         "To keep the version of this node, copy its /etc/corosync/corosync.conf to every other node and "
         "restart corosync there. To keep the version of the cluster, copy /etc/pve/corosync.conf to "
         "/etc/corosync and restart corosync here."

@@ -55,71 +55,75 @@ def read_import(text: str | None) -> GuestImport:
     return GuestImport(guests, storages)
 
 
-def clashes(brought: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
+def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
     """Returns a refusal if the node's guests have ids that the cluster already uses.
 
     ``taken`` maps the cluster's vmids to the paths of their configurations.
     """
-    both = [v for v in brought.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
-    if not both:
+    duplicates = [v for v in imported.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
+    if not duplicates:
         return []
-    said = ", ".join(f"VM {vmid} (exists on {_owner(taken[vmid])})" for vmid in sorted(both, key=int))
+    details = ", ".join(
+        f"VM {vmid} (exists on {_owner(taken[vmid])})" for vmid in sorted(duplicates, key=int)
+    )
     return [
-        f"these VM ids already exist in the cluster: {said}; use --renumber to give the guests of node "
+        f"these VM ids already exist in the cluster: {details}; use --renumber to give the guests of node "
         f"'{node}' free ids"
     ]
 
 
-def with_storages(cluster: str, brought: GuestImport, node: str) -> tuple[str, list[str]]:
+def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[str, list[str]]:
     """Returns the cluster's storage.cfg with the joining node's storages added, and a list of refusals.
 
     The added storages are restricted to the joining node. If the node and the cluster both have a storage of
     the same name, the cluster's definition is kept. If the node's guests have disks on that storage, both
     definitions must have the same type and location, or the join is refused.
     """
-    ours, theirs = StorageConfig.parse(cluster), StorageConfig.parse(brought.storages)
-    known = {entry.id: entry for entry in ours.entries}
-    used = {name for text in brought.guests.values() for name in _VOLUME.findall(text)}
+    cluster_config, node_config = StorageConfig.parse(cluster_text), StorageConfig.parse(imported.storages)
+    cluster_storages = {entry.id: entry for entry in cluster_config.entries}
+    used = {name for text in imported.guests.values() for name in _VOLUME.findall(text)}
     refusals: list[str] = []
-    entries = list(ours.entries)
-    for entry in theirs.entries:
-        here = known.get(entry.id)
-        if here is None:
+    entries = list(cluster_config.entries)
+    for entry in node_config.entries:
+        existing = cluster_storages.get(entry.id)
+        if existing is None:
             entries.append(StorageEntry(entry.type, entry.id, {**entry.options, "nodes": node}))
-        elif entry.id in used and _place(here) != _place(entry):
+        elif entry.id in used and _location(existing) != _location(entry):
             refusals.append(
-                f"storage '{entry.id}' is {_place(entry)} on node '{node}', but {_place(here)} in the "
-                "cluster, and guests have disks on it; rename it first"
+                f"storage '{entry.id}' is {_location(entry)} on node '{node}', but {_location(existing)} "
+                "in the cluster, and guests have disks on it; rename it first"
             )
-        elif entry.id in used and not here.available_on(node):
+        elif entry.id in used and not existing.available_on(node):
             refusals.append(
                 f"storage '{entry.id}' of the cluster is not available on node '{node}', and guests have "
                 f"disks on it; allow the node (pvesm set {entry.id} --nodes …)"
             )
-    lacking = sorted(used - {entry.id for entry in theirs.entries} - known.keys())
+    missing = sorted(used - {entry.id for entry in node_config.entries} - cluster_storages.keys())
     refusals += [
-        f"storage '{name}' does not exist, but guests have disks on it; add it first" for name in lacking
+        f"storage '{name}' does not exist, but guests have disks on it; add it first" for name in missing
     ]
     return (
-        replace(ours, entries=tuple(entries)).render() if len(entries) > len(known) else cluster
+        replace(cluster_config, entries=tuple(entries)).render()
+        if len(entries) > len(cluster_storages)
+        else cluster_text
     ), refusals
 
 
-def lost_storage_warnings(cluster: str, own: str, node: str) -> list[str]:
+def lost_storage_warnings(cluster_text: str, node_text: str, node: str) -> list[str]:
     """Returns a warning for each storage that the node loses by joining, because the cluster lacks it.
 
-    Each warning includes the command that adds the storage again. ``cluster`` is the text of the cluster's
-    storage.cfg, and ``own`` is the text of the node's storage.cfg.
+    Each warning includes the command that adds the storage again. ``cluster_text`` is the text of the
+    cluster's storage.cfg, and ``node_text`` is the text of the node's storage.cfg.
     """
-    known = {entry.id for entry in StorageConfig.parse(cluster).entries}
+    cluster_storages = {entry.id for entry in StorageConfig.parse(cluster_text).entries}
     return [
         (
             f"storage '{entry.id}' of this node is not in the cluster; to add it again, run: pvesm add "
             f"{entry.type} "
         )
         + " ".join([entry.id, *_options(entry), "--nodes", node])
-        for entry in StorageConfig.parse(own).entries
-        if entry.id not in known
+        for entry in StorageConfig.parse(node_text).entries
+        if entry.id not in cluster_storages
     ]
 
 
@@ -130,15 +134,15 @@ def lost_settings_warnings(store: Store) -> list[str]:
         file = store.read(path)
         return sections.parse(file.text) if file is not None else ()
 
-    found = {
+    names_by_kind = {
         "backup jobs": [job.id for job in entries(JOBS) if job.type == JOB_TYPE],
-        "HA resources": [f"{each.type}:{each.id}" for each in entries("ha/resources.cfg")],
+        "HA resources": [f"{resource.type}:{resource.id}" for resource in entries("ha/resources.cfg")],
         "pools": sorted(read_users(store).pools),
     }
     return [
-        f"the {what} of this node were not taken into the cluster: {', '.join(names)}; add them again if "
+        f"the {kind} of this node were not taken into the cluster: {', '.join(names)}; add them again if "
         "you need them"
-        for what, names in found.items()
+        for kind, names in names_by_kind.items()
         if names
     ]
 
@@ -147,14 +151,14 @@ def _options(entry: StorageEntry) -> list[str]:
     return [w for k, v in entry.options.items() if k != "nodes" for w in (f"--{k}", f"'{v or 1}'")]
 
 
-def _place(entry: StorageEntry) -> str:
+def _location(entry: StorageEntry) -> str:
     options = entry.options
     if "server" in options:  # the path of a network storage is only its mount point
         folder = options.get("export") or options.get("share", "") + options.get("subdir", "")
-        place = f"{options['server']}:{folder}"
+        location = f"{options['server']}:{folder}"
     else:
-        place = entry.path or options.get("pool") or ""
-    return f"{entry.type} {place}".strip()
+        location = entry.path or options.get("pool") or ""
+    return f"{entry.type} {location}".strip()
 
 
 def _owner(path: str) -> str:

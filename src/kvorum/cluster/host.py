@@ -24,7 +24,7 @@ STORE_UNIT = "pve-cluster.service"
 PROXY_UNIT = "pveproxy.service"
 HA_UNITS = ("pve-ha-crm.service", "pve-ha-lrm.service")
 AUTHKEY_BYTES = 256
-BACKUPS_KEPT = 10
+MAX_BACKUPS = 10
 
 
 class Host:
@@ -39,22 +39,22 @@ class Host:
         """The file with the key that will replace ``authkey`` during a key renewal (see ``corosync_key``)."""
         self.backups = paths.database.parent / "backup"
         self.removed = paths.database.with_name(REMOVED)
-        """The marker file that exists if the cluster removed this node. It contains the explanation."""
+        """The marker file that exists if the cluster removed this node. Its text tells the admin why."""
 
     async def facts(self) -> HostFacts:
         """Returns the facts that decide whether this node may create or join a cluster."""
         guests = []
-        for kind, word in (("qemu-server", "VM"), ("lxc", "CT")):
+        for kind, label in (("qemu-server", "VM"), ("lxc", "CT")):
             for name in self._store.names(f"nodes/{self._store.node}/{kind}"):
                 if name.endswith(".conf"):
-                    guests.append(f"{word} {name.removesuffix('.conf')}")
-        present = self._store.read("corosync.conf") is not None or self.configuration.exists()
+                    guests.append(f"{label} {name.removesuffix('.conf')}")
+        has_config = self._store.read("corosync.conf") is not None or self.configuration.exists()
         return HostFacts(
             node=self._store.node,
             addresses=tuple(local_addresses()),
             authkey_present=self.authkey.exists(),
-            configuration_present=present,
-            corosync_running=await self._active(COROSYNC_UNIT),
+            configuration_present=has_config,
+            corosync_running=await self._is_active(COROSYNC_UNIT),
             guests=tuple(guests),
             running=self.running_guests(),
         )
@@ -65,34 +65,34 @@ class Host:
         This is the local address that the node's name resolves to. If there is no such address but the node
         has only one address, that one is returned. In any other case, the method raises ``KvorumError``.
         """
-        here = local_addresses()
+        local = local_addresses()
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(10):
-                found = await loop.getaddrinfo(self._store.node, None, type=socket.SOCK_STREAM)
+                resolved = await loop.getaddrinfo(self._store.node, None, type=socket.SOCK_STREAM)
         except (OSError, TimeoutError):
-            found = []
-        for entry in found:
-            if str(entry[4][0]) in here:
+            resolved = []
+        for entry in resolved:
+            if str(entry[4][0]) in local:
                 return str(entry[4][0])
-        if len(here) == 1:
-            return here[0]
+        if len(local) == 1:
+            return local[0]
         raise KvorumError(
             f"the name '{self._store.node}' does not resolve to an address of this node "
-            f"({', '.join(here)}); correct it in /etc/hosts, or use --link0"
+            f"({', '.join(local)}); correct it in /etc/hosts, or use --link0"
         )
 
     def running_guests(self) -> tuple[str, ...]:
-        """Returns the vmids of the guests whose processes run here, whatever the store says about them."""
-        found = []
+        """Returns the vmids of the guests that have a process on this node. The store is not read."""
+        vmids = []
         for file in self._paths.guests_run.glob("*.pid"):
             try:
                 pid = int(file.read_text())
             except (OSError, ValueError):
                 continue
             if psutil.pid_exists(pid):
-                found.append(file.stem)
-        return tuple(sorted(found))
+                vmids.append(file.stem)
+        return tuple(sorted(vmids))
 
     def make_authkey(self) -> bool:
         """Make Corosync's key if there is none. Returns whether it was made."""
@@ -122,9 +122,9 @@ class Host:
         """Remove Corosync's configuration."""
         self.configuration.unlink(missing_ok=True)
 
-    def mark_removed(self, sentence: str) -> None:
+    def mark_removed(self, message: str) -> None:
         """Record that the cluster removed this node. The store turns read-only at its next status update."""
-        durable.write(self.removed, sentence.encode() + b"\n", 0o644)
+        durable.write(self.removed, message.encode() + b"\n", 0o644)
 
     def new_backup(self) -> str:
         """Returns the name of a new backup directory for the database. The directory is not made yet."""
@@ -139,14 +139,14 @@ class Host:
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)
-        moved = (target / self._paths.database.name).exists()
-        found = self._paths.database.parent.glob(self._paths.database.name + "*")
-        for file in sorted(found, reverse=True):
-            if moved:
+        already_moved = (target / self._paths.database.name).exists()
+        files = self._paths.database.parent.glob(self._paths.database.name + "*")
+        for file in sorted(files, reverse=True):
+            if already_moved:
                 file.unlink()
             else:
                 shutil.move(file, target / file.name)
-        for old in sorted(self.backups.glob("config-*"))[:-BACKUPS_KEPT]:
+        for old in sorted(self.backups.glob("config-*"))[:-MAX_BACKUPS]:
             if old.is_dir():
                 shutil.rmtree(old)
 
@@ -157,12 +157,12 @@ class Host:
         repeated, because SQLite's main file is always the last file to be deleted or moved.
         """
         database = self._paths.database
-        kept = {file.name: file for file in Path(backup).glob(database.name + "*")}
-        if database.name in kept and database.exists():
+        backup_files = {file.name: file for file in Path(backup).glob(database.name + "*")}
+        if database.name in backup_files and database.exists():
             for file in sorted(database.parent.glob(database.name + "*"), reverse=True):
                 file.unlink()
-        for name in sorted(kept, reverse=True):
-            shutil.move(kept[name], database.parent / name)
+        for name in sorted(backup_files, reverse=True):
+            shutil.move(backup_files[name], database.parent / name)
         shutil.rmtree(backup, ignore_errors=True)
 
     async def start_corosync(self) -> None:
@@ -208,10 +208,10 @@ class Host:
     async def restart_ha(self) -> None:
         """Restart the HA daemons that are running, so that they use the node's new name."""
         for unit in HA_UNITS:
-            if await self._active(unit):
+            if await self._is_active(unit):
                 async with Systemd() as systemd:
                     await systemd.restart(unit)
 
-    async def _active(self, unit: str) -> bool:
+    async def _is_active(self, unit: str) -> bool:
         async with Systemd() as systemd:
             return await systemd.active_state(unit) in ("active", "activating", "reloading")

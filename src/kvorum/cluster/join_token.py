@@ -29,7 +29,7 @@ PREFIX = "kvorum-join-"
 SECRET_BYTES = 16
 MAX_TOKENS = 100
 """The maximum number of tokens in the file. Beyond that, the oldest are removed."""
-KEPT_S = 86_400
+KEEP_EXPIRED_S = 86_400
 """Seconds for which an expired token is kept, so that an error can say "expired" instead of "not valid"."""
 
 
@@ -52,19 +52,21 @@ class JoinToken:
 
 def parse_token(text: str) -> JoinToken:
     """Parse a token's text; raises ``ParameterError``."""
-    wrong = ParameterError({"token": "is not a complete join token; copy the whole output of 'pvecm token'"})
-    coded = text.strip().removeprefix(PREFIX)
-    if coded == text.strip() or len(coded) > 2000:
-        raise wrong
+    invalid = ParameterError(
+        {"token": "is not a complete join token; copy the whole output of 'pvecm token'"}
+    )
+    encoded = text.strip().removeprefix(PREFIX)
+    if encoded == text.strip() or len(encoded) > 2000:
+        raise invalid
     try:
-        packed = base64.urlsafe_b64decode(coded + "=" * (-len(coded) % 4))
+        packed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
         version, address, digest, links, secret = msgspec.msgpack.decode(
             packed, type=tuple[int, str, bytes, dict[int, str], bytes]
         )
     except (binascii.Error, ValueError, msgspec.MsgspecError):
-        raise wrong from None
+        raise invalid from None
     if version != 1 or len(digest) != 32 or len(secret) != SECRET_BYTES:
-        raise wrong
+        raise invalid
     return JoinToken(address, digest.hex(":").upper(), links, secret.hex())
 
 
@@ -108,9 +110,9 @@ class Tokens:
         The record contains only a hash of the secret.
         """
         secret = secret or new_secret()
-        kept = TokenRecord(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
-        rows = [row for row in self.rows if row.expires > now - KEPT_S]
-        return Tokens((*rows, kept)[-MAX_TOKENS:]), kept, secret
+        record = TokenRecord(secrets.token_hex(3), _hash(secret), int(now) + 60 * minutes, by)
+        rows = [row for row in self.rows if row.expires > now - KEEP_EXPIRED_S]
+        return Tokens((*rows, record)[-MAX_TOKENS:]), record, secret
 
     def revoked(self, id: str) -> Tokens:
         """Remove a token. Raises ``ParameterError`` if there is none with this id."""
@@ -131,39 +133,39 @@ class Tokens:
         ``node``.
         """
         digest = _hash(secret)
-        found = next((row for row in self.rows if hmac.compare_digest(row.hash, digest)), None)
-        if found is None:
+        record = next((row for row in self.rows if hmac.compare_digest(row.hash, digest)), None)
+        if record is None:
             raise AuthenticationError(
                 "this join token is not valid for this cluster; create a new one with 'pvecm token'"
             )
-        if found.node and found.node != node:
+        if record.node and record.node != node:
             raise AuthenticationError(
-                f"this join token was used by node '{found.node}' at {_time(found.used)}; each token is "
+                f"this join token was used by node '{record.node}' at {_time(record.used)}; each token is "
                 "for one node, so create a new one with 'pvecm token'"
             )
-        if found.expires <= now:
+        if record.expires <= now:
             raise AuthenticationError(
-                f"this join token expired at {_time(found.expires)}; create a new one with 'pvecm token'"
+                f"this join token expired at {_time(record.expires)}; create a new one with 'pvecm token'"
             )
-        return found
+        return record
 
     def check_allowing_used(self, secret: str, now: float) -> TokenRecord:
         """Returns the token with this secret. Unlike ``check``, this accepts a token that any node has used.
 
         The first requests of a join need this method, because they don't say which node is joining.
         """
-        used = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
-        return self.check(secret, now, used)
+        used_by = next((row.node for row in self.rows if hmac.compare_digest(row.hash, _hash(secret))), "")
+        return self.check(secret, now, used_by)
 
     def was_used_by(self, secret: str, node: str) -> bool:
         """Returns whether a node joined with this token. The token may have expired since."""
         digest = _hash(secret)
         return any(row.node == node and hmac.compare_digest(row.hash, digest) for row in self.rows)
 
-    def bind_to_node(self, kept: TokenRecord, node: str, now: float) -> Tokens:
+    def bind_to_node(self, record: TokenRecord, node: str, now: float) -> Tokens:
         """Bind the token to the node that joined with it."""
-        bound = replace(kept, node=node, used=int(now))
-        return Tokens(tuple(bound if row.id == kept.id else row for row in self.rows))
+        bound = replace(record, node=node, used=int(now))
+        return Tokens(tuple(bound if row.id == record.id else row for row in self.rows))
 
 
 def new_secret() -> str:

@@ -11,7 +11,7 @@ from kvorum.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone
 
 RELOAD_S = 10.0
 """Seconds for which a reload is retried while Corosync is busy."""
-RELOAD_AGAIN_S = 0.05
+RELOAD_RETRY_S = 0.05
 
 
 class NotNow(KvorumError):
@@ -40,8 +40,8 @@ class LocalCorosync:
             view = read_cluster_view()
         except CorosyncError:
             return CorosyncState(None)
-        present = frozenset(member.nodeid for member in view.members)
-        return CorosyncState(int(view.config_version), view.local.quorate, present)
+        node_ids = frozenset(member.nodeid for member in view.members)
+        return CorosyncState(int(view.config_version), view.local.quorate, node_ids)
 
     def reload(self) -> None:
         """Make Corosync reload its files, on all nodes at once.
@@ -49,16 +49,16 @@ class LocalCorosync:
         Raises ``NotNow`` if Corosync is busy or not running, and ``KvorumError`` if Corosync refuses the
         file.
         """
-        until = time.monotonic() + RELOAD_S
+        deadline = time.monotonic() + RELOAD_S
         while True:
             try:
                 with Cfg() as cfg:
                     cfg.reload()
                 return
             except CorosyncBusy as error:  # other nodes are reloading too, or the membership is changing
-                if time.monotonic() >= until:
+                if time.monotonic() >= deadline:
                     raise NotNow(f"corosync could not reload its configuration yet: {error}") from error
-                time.sleep(RELOAD_AGAIN_S)
+                time.sleep(RELOAD_RETRY_S)
             except CorosyncGone as error:
                 raise NotNow(f"corosync ended before it reloaded its configuration: {error}") from error
             except CorosyncError as error:

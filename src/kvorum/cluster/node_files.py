@@ -45,10 +45,10 @@ async def ensure_node_files(
     same time, only one CA is created, because the second transaction fails. Raises ``NoQuorum`` if the store
     is read-only, and ``Conflict`` if every attempt collided with another change.
     """
-    here = list(addresses) if addresses is not None else local_addresses()
+    ips = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)
     for attempt in range(_ATTEMPTS):
-        operations, expect = _missing(store, paths, here, name, new_certificate)
+        operations, expect = _missing_files(store, paths, ips, name, new_certificate)
         if not operations:
             return attempt > 0
         try:
@@ -89,15 +89,15 @@ def trusting_nodes(store: Store) -> ssl.SSLContext | None:
 
 def local_addresses() -> list[str]:
     """Returns this node's own addresses, without loopback and link-local ones."""
-    found = []
+    addresses = []
     for entries in psutil.net_if_addrs().values():
         for entry in entries:
             if entry.family not in (socket.AF_INET, socket.AF_INET6):
                 continue
             address = ipaddress.ip_address(entry.address.partition("%")[0])
             if not (address.is_loopback or address.is_link_local):
-                found.append(str(address))
-    return sorted(dict.fromkeys(found))
+                addresses.append(str(address))
+    return sorted(dict.fromkeys(addresses))
 
 
 def node_fingerprint(store: Store, node: str) -> str:
@@ -120,7 +120,7 @@ class _Draft:
         self.expect.append(Expect(path, file.version if file else None))
 
 
-def _missing(
+def _missing_files(
     store: Store, paths: Paths, addresses: Sequence[str], fqdn: str, new_certificate: bool
 ) -> tuple[list[Operation], list[Expect]]:
     draft = _Draft(store)
@@ -140,8 +140,8 @@ def _missing(
         draft.write("storage.cfg", _STORAGE.format(local).encode())
     if store.read("user.cfg") is None:
         draft.write("user.cfg", _USERS.encode())
-    own = store.names(f"nodes/{store.node}")
-    if "qemu-server" not in own:
+    node_folder = store.names(f"nodes/{store.node}")
+    if "qemu-server" not in node_folder:
         draft.operations.append(MakeDirectory(f"nodes/{store.node}/qemu-server"))
     return draft.operations, draft.expect
 
@@ -150,10 +150,10 @@ def _authority(draft: _Draft) -> Pair:
     certificate, key = draft.store.read(CA), draft.store.read(CA_KEY)
     if certificate is not None and key is not None:
         return Pair(certificate.data, key.data)
-    made = certificates.make_authority(_now())
-    draft.write(CA, made.certificate)
-    draft.write(CA_KEY, made.key)
-    return made
+    new_pair = certificates.make_authority(_now())
+    draft.write(CA, new_pair.certificate)
+    draft.write(CA_KEY, new_pair.key)
+    return new_pair
 
 
 def _node_certificate(
@@ -166,9 +166,9 @@ def _node_certificate(
         pair = Pair(certificate.data, key.data)
         if certificates.is_still_valid(pair, authority.certificate, node, addresses, _now()):
             return
-    made = certificates.make_node(authority, node, fqdn, addresses, _now())
-    draft.write(f"{path}.key", made.key)
-    draft.write(f"{path}.pem", made.certificate)
+    new_pair = certificates.make_node(authority, node, fqdn, addresses, _now())
+    draft.write(f"{path}.key", new_pair.key)
+    draft.write(f"{path}.pem", new_pair.certificate)
 
 
 def _fqdn(node: str) -> str:

@@ -25,18 +25,18 @@ _logger = logging.getLogger(__name__)
 class OwnVersions:
     """Writes automatic changes to corosync.conf, such as rollbacks, and publishes the reason for each."""
 
-    def __init__(self, store: Store, note: Callable[[str], None]) -> None:
-        """Set up the writer. ``note`` is a function that writes a sentence to the cluster's log."""
-        self._store, self._note = store, note
-        self._noted, self._noted_with = b"", b""
+    def __init__(self, store: Store, log: Callable[[str], None]) -> None:
+        """Set up the writer. ``log`` is a function that writes a sentence to the cluster's log."""
+        self._store, self._log = store, log
+        self._logged_reason, self._logged_config = b"", b""
         """The last refusal written to the cluster's log, and the store's corosync.conf at that time."""
 
-    async def replace(self, file: File, new: Configuration, why: str) -> None:
+    async def replace(self, file: File, new: Configuration, reason: str) -> None:
         """Replace the store's corosync.conf after it was refused or rolled back, and publish the reason."""
-        if await self.write(file, new, why):
-            await self._store.publish(REFUSED, why.encode(), REFUSED_SECONDS)
+        if await self.write(file, new, reason):
+            await self._store.publish(REFUSED, reason.encode(), REFUSED_SECONDS)
 
-    async def write(self, file: File, new: Configuration, why: str) -> bool:
+    async def write(self, file: File, new: Configuration, reason: str) -> bool:
         """Write ``new`` to the store in place of ``file``. Returns whether it was written.
 
         Nothing is written if Kvorum has already written too many automatic versions in a row, or if another
@@ -44,20 +44,22 @@ class OwnVersions:
         """
         stored = readable(file.text)
         version = stored.config_version if stored is not None else 0
-        written = AutoVersionRecord.next(version, new.config_version, self._store.published(WRITTEN_KEY))
-        if written is None:
-            said = (
+        record = AutoVersionRecord.next(version, new.config_version, self._store.published(WRITTEN_KEY))
+        if record is None:
+            message = (
                 f"Kvorum changed corosync.conf {MAX_IN_A_ROW} times in a row without an administrator's "
                 f"change, so it stopped at version {version}; write the correct version to "
                 "/etc/pve/corosync.conf"
             )
-            if self._store.published(REFUSED).get(self._store.node) != said.encode():
-                _logger.error("%s (the next change would be: %s)", said, why)
-                await self._store.publish(REFUSED, said.encode(), REFUSED_SECONDS)
+            if self._store.published(REFUSED).get(self._store.node) != message.encode():
+                _logger.error("%s (the next change would be: %s)", message, reason)
+                await self._store.publish(REFUSED, message.encode(), REFUSED_SECONDS)
             return False
-        await self._store.publish(WRITTEN_KEY, written.text(), WRITTEN_S)
+        await self._store.publish(WRITTEN_KEY, record.text(), WRITTEN_S)
         try:
-            await self._store.transact([Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=why)
+            await self._store.transact(
+                [Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=reason
+            )
         except Conflict:
             return False  # another node was faster
         return True
@@ -68,15 +70,18 @@ class OwnVersions:
         The reason is read from the value that this node has published under ``REFUSED``. Each reason is
         logged only once. The published value is cleared when the store's corosync.conf changes again.
         """
-        why, file = self._store.published(REFUSED).get(self._store.node, b""), self._store.read(CONFIGURATION)
+        reason, file = (
+            self._store.published(REFUSED).get(self._store.node, b""),
+            self._store.read(CONFIGURATION),
+        )
         data = file.data if file is not None else b""
-        if why and why == self._noted and data != self._noted_with:
-            why = b""
-            await self._store.publish(REFUSED, why, REFUSED_SECONDS)
-        if why and why != self._noted:
-            self._note(why.decode())
-        if why != self._noted:
-            self._noted, self._noted_with = why, data
+        if reason and reason == self._logged_reason and data != self._logged_config:
+            reason = b""
+            await self._store.publish(REFUSED, reason, REFUSED_SECONDS)
+        if reason and reason != self._logged_reason:
+            self._log(reason.decode())
+        if reason != self._logged_reason:
+            self._logged_reason, self._logged_config = reason, data
 
 
 def readable(text: str) -> Configuration | None:

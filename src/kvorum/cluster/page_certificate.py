@@ -29,11 +29,11 @@ def active_certificate_name(store: Store, node: str) -> str:
 def page_certificate(store: Store) -> dict[str, str]:
     """Returns the web interface's certificate and key, to be saved in the journal during a join."""
     name = active_certificate_name(store, store.node)
-    files = [store.read(f"nodes/{store.node}/{name}.{end}") for end in ("pem", "key")]
+    files = [store.read(f"nodes/{store.node}/{name}.{suffix}") for suffix in ("pem", "key")]
     if files[0] is None or files[1] is None:
         return {}
-    kept = OWN if name == OWN else FORMER
-    return {"page": kept, "page_pem": files[0].text, "page_key": files[1].text}
+    saved_name = OWN if name == OWN else FORMER
+    return {"page": saved_name, "page_pem": files[0].text, "page_key": files[1].text}
 
 
 async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
@@ -60,9 +60,9 @@ async def delete_former(store: Store, node: str, who: str) -> bool:
     The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there
     was a certificate to delete. Raises the errors of ``Store.transact``.
     """
-    files = [store.read(f"nodes/{node}/{FORMER}.{end}") for end in ("pem", "key")]
-    found = [file for file in files if file is not None]
-    operations: list[Operation] = [Delete(file.path) for file in found]
+    files = [store.read(f"nodes/{node}/{FORMER}.{suffix}") for suffix in ("pem", "key")]
+    existing = [file for file in files if file is not None]
+    operations: list[Operation] = [Delete(file.path) for file in existing]
     if operations:
-        await store.transact(operations, [Expect.of(file) for file in found], who=who)
+        await store.transact(operations, [Expect.of(file) for file in existing], who=who)
     return bool(operations)

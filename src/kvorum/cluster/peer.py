@@ -34,9 +34,9 @@ _ADDRESS = re.compile(r"ring([0-7])_addr")
 
 
 async def check_cluster(
-    remote: RemoteNode, node: str, own: Ring, secret: str | None, *, force: bool = False
+    remote: RemoteNode, node: str, addresses: Ring, secret: str | None, *, force: bool = False
 ) -> None:
-    """Check that ``node`` can join with the addresses ``own``. If not, raise ``Conflict`` with all reasons.
+    """Check that ``node`` can join with ``addresses``. If not, raise ``Conflict`` with all reasons.
 
     ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in as root. With
     ``force``, the node is accepted even if the cluster already lists its name.
@@ -56,12 +56,12 @@ async def check_cluster(
         refusals.append(f"the cluster already has a node '{node}'; rename this node first")
     rings = {str(row.get("name")): _ring(row) for row in rows}
     others = {name: ring for name, ring in rings.items() if name != node}
-    refusals += address_refusals(others, own)
+    refusals += address_refusals(others, addresses)
     links = sorted({link for ring in rings.values() for link in ring})
-    if links != sorted(own):
+    if links != sorted(addresses):
         refusals.append(link_mismatch_message(links))
     elif not refusals:
-        refusals += reach_refusals(own, others, await silent_links(own, others))
+        refusals += reach_refusals(addresses, others, await silent_links(addresses, others))
     if refusals:
         raise Conflict(format_refusals(refusals))
 
@@ -70,12 +70,14 @@ async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> d
     """Returns the configuration path of each guest in the cluster by vmid, except for guests on ``node``."""
     if secret is None:
         rows = await remote.call("GET", "/cluster/resources?type=vm")
-        found = [(str(r.get("vmid")), str(r.get("node"))) for r in rows] if isinstance(rows, list) else []
+        guest_nodes = (
+            [(str(r.get("vmid")), str(r.get("node"))) for r in rows] if isinstance(rows, list) else []
+        )
     else:
-        told = await remote.call("POST", INFORMATION, {"secret": secret})
-        guests = told.get("guests") if isinstance(told, dict) else None
-        found = list(guests.items()) if isinstance(guests, dict) else []
-    return {vmid: f"nodes/{where}/qemu-server/{vmid}.conf" for vmid, where in found if where != node}
+        information = await remote.call("POST", INFORMATION, {"secret": secret})
+        guests = information.get("guests") if isinstance(information, dict) else None
+        guest_nodes = list(guests.items()) if isinstance(guests, dict) else []
+    return {vmid: f"nodes/{owner}/qemu-server/{vmid}.conf" for vmid, owner in guest_nodes if owner != node}
 
 
 async def _information(remote: RemoteNode, secret: str | None) -> tuple[object, list[Mapping[str, object]]]:
@@ -120,8 +122,8 @@ class RemotePeer:
         if not isinstance(answer, dict) or not {"corosync_conf", "corosync_authkey"} <= answer.keys():
             raise KvorumError(f"{self._remote.host} did not send the configuration of its cluster")
         self._secret = str(answer.get("withdrawal") or "") or self._secret
-        noted = {"configuration": str(answer["corosync_conf"]), "key": str(answer["corosync_authkey"])}
-        return noted | ({"secret": self._secret} if self._secret else {})
+        notes = {"configuration": str(answer["corosync_conf"]), "key": str(answer["corosync_authkey"])}
+        return notes | ({"secret": self._secret} if self._secret else {})
 
     async def withdraw(self) -> None:
         """Ask the peer to remove this node from its node list, because the join has failed."""

@@ -18,40 +18,42 @@ Ring = Mapping[int, str]
 
 
 async def silent_links(
-    own: Ring, nodes: Mapping[str, Ring], port: int = PORT, probe_s: float = PROBE_S
+    addresses: Ring, nodes: Mapping[str, Ring], port: int = PORT, probe_s: float = PROBE_S
 ) -> dict[str, list[int]]:
     """Returns, for each node, the links on which it did not answer. All links are tried at the same time."""
-    tries = [(name, link) for name, ring in nodes.items() for link in ring if link in own]
+    probes = [(name, link) for name, ring in nodes.items() for link in ring if link in addresses]
     answers = await asyncio.gather(
-        *(_answers(own[link], nodes[name][link], port, probe_s) for name, link in tries)
+        *(_answers(addresses[link], nodes[name][link], port, probe_s) for name, link in probes)
     )
     silent: dict[str, list[int]] = {name: [] for name in nodes}
-    for (name, link), answered in zip(tries, answers, strict=True):
+    for (name, link), answered in zip(probes, answers, strict=True):
         if not answered:
             silent[name].append(link)
     return silent
 
 
-def reach_refusals(own: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
+def reach_refusals(addresses: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
     """Returns a refusal for each link on which a node of the cluster did not answer. Does no I/O.
 
     As long as at least one node answers, a node that is silent on all links is assumed to be powered off, and
     is ignored.
     """
-    off = [name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(own)]
-    asked = [name for name in nodes if name not in off] or list(nodes)
+    powered_off = [
+        name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(addresses)
+    ]
+    checked = [name for name in nodes if name not in powered_off] or list(nodes)
     return [
-        f"link {link}: node '{name}' does not answer at {nodes[name][link]} from {own[link]}; check that "
-        "network (cable, switch, firewall, address), or use another address"
-        for name in asked
+        f"link {link}: node '{name}' does not answer at {nodes[name][link]} from {addresses[link]}; "
+        "check that network (cable, switch, firewall, address), or use another address"
+        for name in checked
         for link in silent.get(name, ())
     ]
 
 
-async def _answers(own: str, other: str, port: int, probe_s: float) -> bool:
+async def _answers(source: str, target: str, port: int, probe_s: float) -> bool:
     try:
         async with asyncio.timeout(probe_s):
-            _, writer = await asyncio.open_connection(other, port, local_addr=(own, 0))
+            _, writer = await asyncio.open_connection(target, port, local_addr=(source, 0))
     except ConnectionRefusedError:
         return True
     except (OSError, TimeoutError):

@@ -19,9 +19,9 @@ from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 PORT = 8006
 _FINGERPRINT = re.compile(r"([A-Fa-f0-9]{2}:){31}[A-Fa-f0-9]{2}")
-GONE_S = 20
+PEER_TIMEOUT_S = 20
 """Seconds after which a silent peer counts as lost. This is long enough to survive a brief outage."""
-_LIMIT = aiohttp.ClientTimeout(total=180, connect=10)
+_TIMEOUT = aiohttp.ClientTimeout(total=180, connect=10)
 """The timeout of a call. It is long, because a join request may have to wait for another node's join."""
 
 
@@ -66,7 +66,7 @@ class RemoteNode:
 
     async def __aenter__(self) -> Self:
         connector = aiohttp.TCPConnector(socket_factory=_keepalive_socket)
-        self._session = aiohttp.ClientSession(timeout=_LIMIT, connector=connector)
+        self._session = aiohttp.ClientSession(timeout=_TIMEOUT, connector=connector)
         try:
             if self._password is not None:
                 await self._log_in(self._password)
@@ -123,21 +123,21 @@ class RemoteNode:
 
 
 def _keepalive_socket(info: aiohttp.AddrInfoType) -> socket.socket:
-    """Returns a socket that uses TCP keepalive to fail after ``GONE_S`` seconds without an answer (tcp(7)).
+    """Returns a socket that fails after ``PEER_TIMEOUT_S`` seconds of silence (TCP keepalive, tcp(7)).
 
     A peer that has lost power sends nothing, not even a reset. Without keepalive, a caller would wait for the
     whole timeout.
     """
     family, kind, protocol, _, _ = info
-    made = socket.socket(family, kind, protocol)
+    sock = socket.socket(family, kind, protocol)
     for level, option, value in (
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, GONE_S // 4),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, GONE_S // 4),
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, GONE_S * 1000),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PEER_TIMEOUT_S // 4),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PEER_TIMEOUT_S // 4),
+        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, PEER_TIMEOUT_S * 1000),
     ):
-        made.setsockopt(level, option, value)
-    return made
+        sock.setsockopt(level, option, value)
+    return sock
 
 
 def _error_message(body: object, reason: str | None) -> str:

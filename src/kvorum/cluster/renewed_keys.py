@@ -35,10 +35,10 @@ async def renew_keys(store: Store, who: str) -> list[str]:
     }
     nodes = []
     for node in sorted(store.names("nodes")):
-        present = store.read(f"nodes/{node}/pve-ssl.pem")
-        if present is not None:
-            made = certificates.renewed(authority, node, present.data, now)
-            new |= {f"nodes/{node}/pve-ssl.pem": made.certificate, f"nodes/{node}/pve-ssl.key": made.key}
+        old_certificate = store.read(f"nodes/{node}/pve-ssl.pem")
+        if old_certificate is not None:
+            pair = certificates.renewed(authority, node, old_certificate.data, now)
+            new |= {f"nodes/{node}/pve-ssl.pem": pair.certificate, f"nodes/{node}/pve-ssl.key": pair.key}
             nodes.append(node)
     operations: list[Operation] = [Write(path, data) for path, data in new.items()]
     if store.read(_FORMER) is not None:

@@ -101,16 +101,16 @@ Action: TypeAlias = Do | Undo | Done
 def decide(plan: Plan[C], state: State) -> Action:
     """Returns the next action."""
     if state.failure:
-        left = [step for step in state.begun if step not in state.undone]
-        return Undo(left[-1]) if left else Done(state.failure)
-    left = [step for step in plan.steps if step not in state.finished]
-    return Do(left[0]) if left else Done()
+        remaining = [step for step in state.begun if step not in state.undone]
+        return Undo(remaining[-1]) if remaining else Done(state.failure)
+    remaining = [step for step in plan.steps if step not in state.finished]
+    return Do(remaining[0]) if remaining else Done()
 
 
 def committed(plan: Plan[C], state: State) -> bool:
     """Returns whether the plan has passed its commit point, and so can no longer be undone."""
-    before = plan.steps[: plan.steps.index(plan.commit)]
-    return not state.failure and all(step in state.finished for step in before)
+    earlier_steps = plan.steps[: plan.steps.index(plan.commit)]
+    return not state.failure and all(step in state.finished for step in earlier_steps)
 
 
 def interrupted(plan: Plan[C], state: State, reason: str) -> State:
@@ -146,8 +146,8 @@ class Journal:
 
         Raises ``Unreadable`` if the journal can't be read.
         """
-        found = self._intent.read()
-        return (found.kind, found.state, found.notes) if found is not None else None
+        change = self._intent.read()
+        return (change.kind, change.state, change.notes) if change is not None else None
 
     def has_unfinished(self) -> bool:
         """Returns whether there is an unfinished plan."""
@@ -164,13 +164,13 @@ class Journal:
 
 async def carry_out(
     plan: Plan[C],
-    upon: C,
+    context: C,
     journal: Journal,
     notes: dict[str, str],
     log: Callable[[str], None],
     state: State | None = None,
 ) -> None:
-    """Carry out a plan, starting at ``state``. ``upon`` is the object that the steps work on.
+    """Carry out a plan, starting at ``state``. ``context`` is the object that the steps work on.
 
     If a step fails before the commit point, the steps that have begun are undone, and ``SequenceFailed`` is
     raised. A cancellation before the commit point also undoes them. If a step fails after the commit point,
@@ -178,7 +178,7 @@ async def carry_out(
     """
     state = state or State()
     cancelled: asyncio.CancelledError | None = None
-    left = ""
+    undo_error = ""
     while True:
         action = decide(plan, state)
         match action:
@@ -188,7 +188,7 @@ async def carry_out(
                 journal.save(plan.kind, state, notes)
                 log(name)
                 try:
-                    await plan.step(name).do(upon)
+                    await plan.step(name).do(context)
                 except asyncio.CancelledError as error:
                     if committed(plan, state):
                         raise
@@ -204,7 +204,7 @@ async def carry_out(
                     state = replace(state, finished=(*state.finished, name))
                 journal.save(plan.kind, state, notes)
             case Undo(name):
-                left = await _undo(plan.step(name), upon, log) or left
+                undo_error = await _undo(plan.step(name), context, log) or undo_error
                 state = replace(state, undone=(*state.undone, name))
                 journal.save(plan.kind, state, notes)
             case Done(failure):
@@ -212,17 +212,17 @@ async def carry_out(
                 if cancelled is not None:
                     raise cancelled
                 if failure:
-                    raise SequenceFailed(f"{failure}; {left or 'all changes were reverted'}")
+                    raise SequenceFailed(f"{failure}; {undo_error or 'all changes were reverted'}")
                 return
 
 
-async def _undo(step: Step[C], upon: C, log: Callable[[str], None]) -> str:
+async def _undo(step: Step[C], context: C, log: Callable[[str], None]) -> str:
     """Undo one step. Returns "" on success, else a message. Errors are logged instead of raised."""
     if step.undo is None:
         return ""
     log(f"undo: {step.name}")
     try:
-        await asyncio.shield(step.undo(upon))
+        await asyncio.shield(step.undo(context))
     except Exception as error:
         log(f"undo: {step.name}: {error}")
         return f"not all changes were reverted: {error}"

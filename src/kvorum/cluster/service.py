@@ -39,7 +39,7 @@ from kvorum.store import ClusterLog, Membership, Severity, Store
 __all__ = ["VERSION_KEY", "CorosyncConfiguration", "running"]
 
 RENEW_EVERY_S = 43_200.0
-AGAIN_S = 10.0
+RETRY_S = 10.0
 """Seconds until the next attempt to finish an interrupted change."""
 _logger = logging.getLogger(__name__)
 
@@ -51,16 +51,16 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     if (authentication := services.find(Authentication)) is not None:
         cluster = replace(cluster, on_database_replaced=authentication.keep_root_logout)
     services.add(Cluster, cluster)
-    told = services.find(ClusterLog)
+    cluster_log = services.find(ClusterLog)
 
-    def warn(sentence: str) -> None:
-        if told is not None:
-            told.note("root@pam", sentence, Severity.WARNING)
+    def warn(message: str) -> None:
+        if cluster_log is not None:
+            cluster_log.note("root@pam", message, Severity.WARNING)
 
-    def note(why: str) -> None:
-        warn(f"corosync.conf: {why}")
+    def warn_about_config(reason: str) -> None:
+        warn(f"corosync.conf: {reason}")
 
-    follower = CorosyncConfiguration.of(cluster, services.find(Peers), note)
+    follower = CorosyncConfiguration.of(cluster, services.find(Peers), warn_about_config)
     services.add(CorosyncConfiguration, follower)
     renaming = Renaming(cluster, LocalName(paths, cluster.host), services.find(Peers))
     services.add(Renaming, renaming)
@@ -75,7 +75,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     recovery = Recovery(store.watch_membership)
     recovery.register(
-        "changes of the cluster", finish_changes, cluster.ended, interval_without_quorum_s=AGAIN_S
+        "changes of the cluster", finish_changes, cluster.ended, interval_without_quorum_s=RETRY_S
     )
     work = [
         keep_running("apply corosync.conf", follower.follow),
@@ -88,7 +88,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         vote = CorosyncVote(lambda version: wait_until_applied(store, version))
         changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
         services.add(Changer, changer)
-        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.left)
+        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.ended)
         relinker = Relinker(store, peers, lambda version: wait_until_applied(store, version))
         services.add(Relinker, relinker)
         work.append(keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)))
@@ -114,28 +114,28 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
                 restart_daemon(0.0, cluster.changing)
         except (KvorumError, OSError) as error:
             _logger.error("%s", error)
-    unsaid = await _send_pending_withdrawals(cluster, _warn)
+    withdrawals_pending = await _send_pending_withdrawals(cluster, _warn)
     try:
-        return cluster.journal.load() is not None or unsaid
+        return cluster.journal.load() is not None or withdrawals_pending
     except KvorumError:
-        return unsaid  # an admin has to look at the unreadable journal
+        return withdrawals_pending  # an admin has to look at the unreadable journal
 
 
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Tell the admitting nodes to undo this node's failed joins. Returns whether any remain to be told.
+    """Tell the admitting nodes to undo this node's failed joins. Returns whether any is still pending.
 
     Sending stops as soon as this node begins a create, join, leave or rename, because the withdrawal of an
     old join must not cancel a new one.
     """
     cluster.begun.clear()
-    said = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))
-    begun = asyncio.ensure_future(cluster.begun.wait())
+    sending = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))
+    change_begun = asyncio.ensure_future(cluster.begun.wait())
     try:
-        await asyncio.wait([said, begun], return_when=asyncio.FIRST_COMPLETED)
-        return said.result() if said.done() else True
+        await asyncio.wait([sending, change_begun], return_when=asyncio.FIRST_COMPLETED)
+        return sending.result() if sending.done() else True
     finally:
-        said.cancel()
-        begun.cancel()
+        sending.cancel()
+        change_begun.cancel()
 
 
 async def _send_withdrawal(withdrawal: Withdrawal) -> None:
@@ -153,24 +153,26 @@ async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> N
     memberships = store.watch_membership()
     changed = asyncio.ensure_future(anext(memberships))
 
-    def place(membership: Membership) -> tuple[str, str]:
+    def cluster_and_address(membership: Membership) -> tuple[str, str]:
         return membership.cluster or "", membership.address_of(store.node)
 
-    before, until = place(store.membership), time.monotonic() + every_s
+    previous, deadline = cluster_and_address(store.membership), time.monotonic() + every_s
     due = False
     try:
         while True:
-            await asyncio.wait([changed], timeout=max(until - time.monotonic(), 0))
+            await asyncio.wait([changed], timeout=max(deadline - time.monotonic(), 0))
             moved = False
             if changed.done():
-                now = place(changed.result())
+                current = cluster_and_address(changed.result())
                 # Only a new address within the same cluster counts. A create or join makes its own
                 # certificate.
-                moved = all(before) and all(now) and before[0] == now[0] and before[1] != now[1]
-                before = now if all(now) else before
+                moved = (
+                    all(previous) and all(current) and previous[0] == current[0] and previous[1] != current[1]
+                )
+                previous = current if all(current) else previous
                 changed = asyncio.ensure_future(anext(memberships))
-            if moved or time.monotonic() >= until:
-                due, until = True, time.monotonic() + every_s
+            if moved or time.monotonic() >= deadline:
+                due, deadline = True, time.monotonic() + every_s
             try:
                 if due and store.membership.quorate:
                     await ensure_node_files(store, paths)

@@ -86,19 +86,19 @@ def status_text() -> str:
     """
     _require_cluster()
     view = _read_view_or_explain()
-    lost = "" if view.local.quorate else _missing_address()
-    word, ha, refused, warned = read_store_status(Paths.system().etc_pve)
+    address_problem = "" if view.local.quorate else _missing_address()
+    access, ha, refused, warnings = read_store_status(Paths.system().etc_pve)
     shape = replace(view.shape, ha=ha)
     if shape.device is not None and shape.device.host:
         from kvorum.cluster.qdevice.guests import node_of_guest_at
 
         node = node_of_guest_at(shape.device.host, Paths.system().etc_pve, STORE_S)
         shape = replace(shape, device=replace(shape.device, guest_on=node))
-    told = explain_view(replace(view, shape=shape), word)
-    said = [*refused_edits(refused), *warned]
-    if word.writable and (alone := _manual_edit_advice(int(view.config_version))):
-        said.append(alone)
-    blocks = [status_block(view, time.time()), quorum_block(told, said, first=lost)]
+    explanation = explain_view(replace(view, shape=shape), access)
+    extra = [*refused_edits(refused), *warnings]
+    if access.writable and (advice := _manual_edit_advice(int(view.config_version))):
+        extra.append(advice)
+    blocks = [status_block(view, time.time()), quorum_block(explanation, extra, local_fault=address_problem)]
     if lines := link_lines(view.others, view.links):
         blocks.append("\n".join(lines) + "\n")
     return "\n".join(blocks)
@@ -111,16 +111,17 @@ def nodes_text() -> str:
 
 
 def _read_view_or_explain() -> ClusterView:
-    """Returns the cluster's state, like ``read_cluster_view``, but with a more helpful error if Corosync is
-    stopped.
+    """Returns the cluster's state, like ``read_cluster_view``.
 
-    The error names any address from corosync.conf that this node no longer has.
+    If Corosync is stopped, the error names any address from corosync.conf that this node no longer has.
     """
     try:
         return read_cluster_view()
     except CorosyncGone as error:
-        if lost := _missing_address():
-            raise CorosyncGone(error.call, error.name, f"corosync does not run here. {lost}") from error
+        if address_problem := _missing_address():
+            raise CorosyncGone(
+                error.call, error.name, f"corosync does not run here. {address_problem}"
+            ) from error
         raise
 
 
@@ -138,21 +139,21 @@ def _missing_address() -> str:
 
 def read_cluster_view() -> ClusterView:
     """Returns the cluster's state from the local Corosync. Raises ``CorosyncGone`` if Corosync is stopped."""
-    seen: list[tuple[RingId, tuple[int, ...]]] = []
+    memberships: list[tuple[RingId, tuple[int, ...]]] = []
     with (
         Cmap() as cmap,
         Votequorum() as votes,
         Cfg() as cfg,
-        Quorum(quorum_change=lambda _q, ring, nodes: seen.append((ring, nodes))) as quorum,
+        Quorum(on_quorum_change=lambda _q, ring, nodes: memberships.append((ring, nodes))) as quorum,
     ):
         quorum.track()
         quorum.dispatch()
-        if not seen:
+        if not memberships:
             raise KvorumError("corosync did not report its members; try again")
-        ring, nodeids = seen[-1]
+        ring, nodeids = memberships[-1]
         local = votes.info()
         keys = cmap.items("nodelist.node.")
-        names, weights = _configured(keys)
+        names, weights = _names_and_votes(keys)
         options = cmap.items("quorum.")
         members = []
         for nodeid in nodeids:
@@ -196,25 +197,25 @@ def read_store_status(
 
     If the store hangs, the call returns after ``wait_s`` seconds.
     """
-    read: list[tuple[bytes, bool, NodeVersions]] = []
-    asking = threading.Thread(target=lambda: read.extend(_ask_store(etc_pve)), daemon=True)
-    asking.start()
-    asking.join(wait_s)
-    if not read:
+    result: list[tuple[bytes, bool, NodeVersions]] = []
+    thread = threading.Thread(target=lambda: result.extend(_ask_store(etc_pve)), daemon=True)
+    thread.start()
+    thread.join(wait_s)
+    if not result:
         return (
             StoreAccess(False, "the store does not answer; see 'systemctl status pve-cluster'"),
             False,
             {},
             [],
         )
-    members, ha, versions = read[0]
+    members, ha, versions = result[0]
     try:
         cluster = json.loads(members)["cluster"]
-        word = StoreAccess(bool(cluster["quorate"]), str(cluster.get("reason", "")))
-        warned = [str(one) for one in cluster.get("warnings", [])]
+        access = StoreAccess(bool(cluster["quorate"]), str(cluster.get("reason", "")))
+        warnings = [str(warning) for warning in cluster.get("warnings", [])]
         if difference := versions.version_mismatch_message():
-            warned.append(difference)
-        return word, ha, dict(cluster.get("refused", {})), warned
+            warnings.append(difference)
+        return access, ha, dict(cluster.get("refused", {})), warnings
     except (ValueError, KeyError, TypeError):
         return StoreAccess(False, "the store has not read the configuration of the cluster yet"), ha, {}, []
 
@@ -224,24 +225,24 @@ def _ask_store(etc_pve: Path) -> list[tuple[bytes, bool, NodeVersions]]:
         members = (etc_pve / ".members").read_bytes()
     except OSError:
         return []
-    versions = _noted_versions(etc_pve)
+    versions = _recorded_versions(etc_pve)
     try:
         return [(members, bool((etc_pve / "ha" / "resources.cfg").read_bytes().strip()), versions)]
     except OSError:
         return [(members, False, versions)]
 
 
-def _noted_versions(etc_pve: Path) -> NodeVersions:
+def _recorded_versions(etc_pve: Path) -> NodeVersions:
     """Returns the Kvorum version that each node last recorded in /etc/pve, including offline nodes."""
-    found = []
+    versions = []
     for node in sorted(path.name for path in etc_pve.glob("nodes/*")):
         try:
-            found.append(
+            versions.append(
                 NodeVersion(node, True, parse_version_file((etc_pve / version_file_path(node)).read_text()))
             )
         except (OSError, UnicodeDecodeError):
             continue  # the node has not recorded a version yet
-    return NodeVersions(tuple(found))
+    return NodeVersions(tuple(versions))
 
 
 def status_block(view: ClusterView, now: float) -> str:
@@ -282,22 +283,25 @@ def nodes_block(view: ClusterView) -> str:
     return "\n" + "\n".join(_membership(view, decimal=True)) + "\n"
 
 
-def quorum_block(explanation: Explanation, more: Sequence[str] = (), first: str = "") -> str:
+def quorum_block(explanation: Explanation, extra: Sequence[str] = (), local_fault: str = "") -> str:
     """Returns the explanation of the quorum, which ``pvecm status`` prints after ``status_block``.
 
-    ``more`` contains sentences to append. Pass a message in ``first`` if this node lacks quorum because of a
-    local fault, such as a lost address. The message replaces the usual advice to start other nodes, because
-    starting them would not help.
+    ``extra`` contains sentences to append. Pass a message in ``local_fault`` if this node lacks quorum
+    because of a local fault, such as a lost address. The message replaces the usual advice to start other
+    nodes, because starting them would not help.
     """
-    said = [*explanation.sentences, *more]
-    if first:
-        said = [first, no_quorum(explanation.present, explanation.needed), *said[1:]]
-    return "\n".join([*_title("Quorum explained"), *said]) + "\n"
+    sentences = [*explanation.sentences, *extra]
+    if local_fault:
+        sentences = [local_fault, no_quorum(explanation.present, explanation.needed), *sentences[1:]]
+    return "\n".join([*_title("Quorum explained"), *sentences]) + "\n"
 
 
 def refused_edits(refused: Mapping[str, str]) -> list[str]:
     """Returns a sentence for each refused edit of corosync.conf. ``refused`` maps nodes to reasons."""
-    return [f"{node}: {why}; the cluster keeps its present version." for node, why in sorted(refused.items())]
+    return [
+        f"{node}: {reason}; the cluster keeps its present version."
+        for node, reason in sorted(refused.items())
+    ]
 
 
 def _membership(view: ClusterView, *, decimal: bool) -> list[str]:
@@ -330,7 +334,7 @@ def _device_flags(flags: Flag) -> str:
     )
 
 
-def _configured(keys: dict[str, int | float | str | bytes]) -> tuple[dict[int, str], dict[int, int]]:
+def _names_and_votes(keys: dict[str, int | float | str | bytes]) -> tuple[dict[int, str], dict[int, int]]:
     names: dict[int, str] = {}
     weights: dict[int, int] = {}
     for key, value in keys.items():
@@ -352,20 +356,20 @@ def _device(
     if not registered and "quorum.device.model" not in options:
         return None
     model = str(options.get("quorum.device.model", "net"))
-    promised = int(options.get("quorum.device.votes", 1))
+    configured_votes = int(options.get("quorum.device.votes", 1))
     return Device(
-        _qdevice_votes(votes, promised) if registered else promised,
+        _qdevice_votes(votes, configured_votes) if registered else configured_votes,
         registered and Flag.QDEVICE_CAST_VOTE in local.flags,
         str(options.get(f"quorum.device.{model}.algorithm", "ffsplit")),
         str(options.get(f"quorum.device.{model}.host", "")),
     )
 
 
-def _qdevice_votes(votes: Votequorum, promised: int) -> int:
+def _qdevice_votes(votes: Votequorum, configured_votes: int) -> int:
     try:
         return votes.info(QDEVICE_NODEID).qdevice_votes
     except CorosyncNotFound:
-        return promised
+        return configured_votes
 
 
 def _rules(options: dict[str, int | float | str | bytes]) -> Rules:
@@ -383,7 +387,7 @@ def _expected(local: VoteInfo, voters: tuple[Voter, ...], device: Device | None)
 
 def _links(keys: dict[str, int | float | str | bytes]) -> tuple[int, ...]:
     """Returns the link numbers (0, 1, …) for which any node has an address."""
-    return tuple(sorted({int(found[1]) for key in keys if (found := _LINK.search(key))}))
+    return tuple(sorted({int(match[1]) for key in keys if (match := _LINK.search(key))}))
 
 
 def _title(text: str) -> list[str]:
@@ -401,5 +405,5 @@ def _require_cluster() -> None:
         )
     from kvorum.cluster.exclusion import removal
 
-    if why := removal(Paths.system()):
-        raise KvorumError(why)
+    if reason := removal(Paths.system()):
+        raise KvorumError(reason)

@@ -29,10 +29,10 @@ async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
 
     Raises the errors of ``Store.transact``.
     """
-    present = {entry.id: entry.options for entry in _entries(store)}
+    options_by_id = {entry.id: entry.options for entry in _entries(store)}
     operations: list[Operation] = []
     for id, options, setting, secret in json.loads(notes.get(_NOTE, "[]")):
-        if present.get(id) == options and not password_of(store, id, setting):
+        if options_by_id.get(id) == options and not password_of(store, id, setting):
             operations += put_password(id, secret, setting)
     if operations:
         await store.transact(operations, who="pvecm add")

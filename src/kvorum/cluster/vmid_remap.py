@@ -61,12 +61,12 @@ class Renumbering:
     def applied(self, configuration: str) -> str:
         """Returns a guest's configuration, including its snapshots, with the new volume ids."""
 
-        def one(match: re.Match[str]) -> str:
+        def replace_volume(match: re.Match[str]) -> str:
             id = match["id"]
             return match["before"].removesuffix(id) + self.volumes.get(id, id)
 
         return "".join(
-            line if line.startswith("#") else _VOLUME.sub(one, line)
+            line if line.startswith("#") else _VOLUME.sub(replace_volume, line)
             for line in plain_text.lines(configuration)
         )
 
@@ -76,67 +76,71 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 
     Raises ``Conflict`` if no id is left.
     """
-    used, found, candidate = {int(vmid) for vmid in taken}, {}, FIRST
+    used, new_ids, candidate = {int(vmid) for vmid in taken}, {}, FIRST
     for vmid in sorted(clashing, key=int):
         while candidate in used:
             candidate += 1
         if candidate > LAST:
             raise Conflict(f"no id is free for VM {vmid}")
-        found[vmid] = str(candidate)
+        new_ids[vmid] = str(candidate)
         used.add(candidate)
-    return found
+    return new_ids
 
 
-async def draft(storages: Storages, own: Mapping[str, str], taken: Collection[str]) -> Renumbering:
+async def draft(storages: Storages, configs: Mapping[str, str], taken: Collection[str]) -> Renumbering:
     """Returns new ids and volume names for the node's guests whose ids are in ``taken``. Changes nothing.
 
-    ``own`` maps the guests' ids to their configurations. An id is not chosen if a storage already has a
+    ``configs`` maps the guests' ids to their configurations. An id is not chosen if a storage already has a
     volume for it.
 
     Raises ``Conflict`` with all reasons why the guests can't be renumbered. For example, a guest is a
     template, or has a disk on a storage that does not answer or can't rename volumes.
     """
-    clashing = [vmid for vmid in own if vmid in taken]
+    clashing = [vmid for vmid in configs if vmid in taken]
     if not clashing:
         return Renumbering()
-    needed = {m["id"].partition(":")[0] for vmid in clashing for m in _VOLUME.finditer(own[vmid])}
-    kinds, found, refusals = {}, {}, []
+    needed = {m["id"].partition(":")[0] for vmid in clashing for m in _VOLUME.finditer(configs[vmid])}
+    backends, contents, refusals = {}, {}, []
     for entry in storages.config().entries:
         if "images" not in entry.content:
             continue
         try:
-            kinds[entry.id] = storages.get(entry.id)
-            found[entry.id] = await storages.content(entry.id, content=("images",))
+            backends[entry.id] = storages.get(entry.id)
+            contents[entry.id] = await storages.content(entry.id, content=("images",))
         except StorageError as error:
             if entry.id in needed:
                 refusals.append(str(error))
-    volumes = [volume for listed in found.values() for volume in listed]
+    volumes = [volume for content in contents.values() for volume in content]
     used = {str(volume.vmid) for volume in volumes if volume.vmid is not None}
-    vmids = free_ids(clashing, {*own, *taken, *used})
-    named = {m["id"] for text in own.values() for m in _VOLUME.finditer(text)}
-    names = {}
+    vmids = free_ids(clashing, {*configs, *taken, *used})
+    referenced = {m["id"] for text in configs.values() for m in _VOLUME.finditer(text)}
+    new_volids = {}
     for volume in volumes:
         if str(volume.vmid) not in vmids:
             continue
         id = VolumeId.parse(volume.volid)
-        if kinds[id.storage].entry.shared and volume.volid not in named:
+        if backends[id.storage].entry.shared and volume.volid not in referenced:
             continue
         try:
-            names[volume.volid] = str(kinds[id.storage].reassigned_name(id, int(vmids[str(volume.vmid)])))
+            new_volids[volume.volid] = str(
+                backends[id.storage].reassigned_name(id, int(vmids[str(volume.vmid)]))
+            )
         except StorageError as error:
             refusals.append(str(error))
     if refusals:
         raise Conflict("\n".join(refusals))
-    return Renumbering(vmids, names)
+    return Renumbering(vmids, new_volids)
 
 
-async def carry_out(what: Renumbering, store: Store, storages: Storages, who: str = "pvecm add") -> None:
+async def carry_out(
+    renumbering: Renumbering, store: Store, storages: Storages, who: str = "pvecm add"
+) -> None:
     """Rename the volumes, then move the configurations in one transaction. Can be repeated.
 
     Raises ``KvorumError`` if a step fails. Earlier steps are not undone; to undo them, call this function
-    with ``what.back``.
+    with ``renumbering.back``.
     """
-    for old, new in what.volumes.items():
+    for old, new in renumbering.volumes.items():
         id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))
         assert new_owner is not None
         await storages.of(id).hand_over(id, new_owner)
@@ -148,9 +152,9 @@ async def carry_out(what: Renumbering, store: Store, storages: Storages, who: st
         vmid = name.removesuffix(".conf")
         if file is None or not name.endswith(".conf"):
             continue
-        text, other = what.applied(file.text), what.vmids.get(vmid)
-        if other is not None:
-            operations += [Delete(file.path), Write.of(f"{folder}/{other}.conf", text)]
+        text, new_vmid = renumbering.applied(file.text), renumbering.vmids.get(vmid)
+        if new_vmid is not None:
+            operations += [Delete(file.path), Write.of(f"{folder}/{new_vmid}.conf", text)]
         elif text != file.text:
             operations.append(Write.of(file.path, text))
         else:

@@ -18,12 +18,12 @@ from kvorum.core import durable
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
-KEPT_S = 86_400.0
+RETRY_FOR_S = 86_400.0
 """How long the withdrawal of a failed join is retried, in seconds.
 
 The admitting node keeps the join's secret at least this long.
 """
-LATE_S = 150.0
+MAX_QUEUED_S = 150.0
 """How long a join request may stay queued at the admitting node behind other joins, in seconds."""
 
 
@@ -75,8 +75,8 @@ class Withdrawals:
             return []
 
     def add(self, withdrawal: Withdrawal) -> None:
-        """Add a withdrawal."""
-        self._write([*(one for one in self.read() if one.host != withdrawal.host), withdrawal])
+        """Add a withdrawal. It replaces any earlier withdrawal for the same host."""
+        self._write([*(other for other in self.read() if other.host != withdrawal.host), withdrawal])
 
     def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
         """Drop the pending withdrawals of failed joins to ``cluster``, because this node has now joined it.
@@ -86,37 +86,38 @@ class Withdrawals:
         those nodes.
         """
 
-        def obsolete(one: Withdrawal) -> bool:
-            if one.cluster:
-                return one.cluster == cluster
-            return one.host in hosts or one.fingerprint.upper() in fingerprints
+        def obsolete(withdrawal: Withdrawal) -> bool:
+            if withdrawal.cluster:
+                return withdrawal.cluster == cluster
+            return withdrawal.host in hosts or withdrawal.fingerprint.upper() in fingerprints
 
-        self._write([one for one in self.read() if not obsolete(one)])
+        self._write([withdrawal for withdrawal in self.read() if not obsolete(withdrawal)])
 
     async def send_pending(self, withdraw: Withdraw, log: Callable[[str], None]) -> bool:
         """Try once to send each pending withdrawal. Returns whether any are still pending."""
-        left = []
-        for one in self.read():
-            age_s = time.time() - one.since
+        pending = []
+        for withdrawal in self.read():
+            age_s = time.time() - withdrawal.since
             try:
-                await withdraw(one)
+                await withdraw(withdrawal)
             except AuthenticationError as error:
-                if age_s < LATE_S and not one.cluster:
-                    left.append(one)  # the join request may still be queued at the peer
+                if age_s < MAX_QUEUED_S and not withdrawal.cluster:
+                    pending.append(withdrawal)  # the join request may still be queued at the peer
                 else:
-                    log(f"{one.host} has no record of this node's failed join: {error}")
+                    log(f"{withdrawal.host} has no record of this node's failed join: {error}")
             except (KvorumError, OSError) as error:
-                if age_s < KEPT_S:
-                    left.append(one)
+                if age_s < RETRY_FOR_S:
+                    pending.append(withdrawal)
                 else:
                     log(
-                        f"{one.host} may still list this node '{one.node}' and could not be told to "
-                        f"remove it ({error}); run 'pvecm delnode {one.node}' on a node of that cluster"
+                        f"{withdrawal.host} may still list this node '{withdrawal.node}' and could not be "
+                        f"told to remove it ({error}); run 'pvecm delnode {withdrawal.node}' on a node of "
+                        "that cluster"
                     )
             else:
-                log(f"{one.host} no longer lists this node")
-        self._write(left)
-        return bool(left)
+                log(f"{withdrawal.host} no longer lists this node")
+        self._write(pending)
+        return bool(pending)
 
     def _write(self, rows: list[Withdrawal]) -> None:
         if rows:

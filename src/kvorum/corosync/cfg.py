@@ -49,8 +49,8 @@ class Cfg(Handle):
         """Returns a node's addresses, one per link. Raises ``CorosyncNotFound`` for an unknown node."""
         count, entries = ffi.new("int *"), ffi.new(f"corosync_cfg_node_address_t[{_MAX_ADDRESSES}]")
         self._call("corosync_cfg_get_node_addrs", nodeid, _MAX_ADDRESSES, count, entries)
-        found = (_address(bytes(ffi.buffer(entries[i].address))) for i in range(count[0]))
-        return tuple(address for address in found if address)
+        addresses = (_address(bytes(ffi.buffer(entries[i].address))) for i in range(count[0]))
+        return tuple(address for address in addresses if address)
 
 
 def _address(sockaddr: bytes) -> str:

@@ -148,24 +148,24 @@ class Cmap(Handle):
                 continue
         return result
 
-    def track(self, key: str, change: KeyChange, *, prefix: bool = False) -> None:
-        """Call ``change`` whenever ``key`` is added, changed or removed.
+    def track(self, key: str, on_change: KeyChange, *, prefix: bool = False) -> None:
+        """Call ``on_change`` whenever ``key`` is added, changed or removed.
 
         With ``prefix``, all keys that begin with ``key`` are tracked.
         """
 
-        def notified(_h: int, _track: int, _event: int, name: Any, new: Any, old: Any, _user: Any) -> None:
-            text, now, before = ffi.string(name).decode(), _notified(new), _notified(old)
-            self._queue(lambda: change(text, now, before))
+        def on_notify(_h: int, _track: int, _event: int, name: Any, new: Any, old: Any, _user: Any) -> None:
+            text, new_value, old_value = ffi.string(name).decode(), _event_value(new), _event_value(old)
+            self._queue(lambda: on_change(text, new_value, old_value))
 
-        callback = ffi.callback("cmap_notify_fn_t", notified)
+        callback = ffi.callback("cmap_notify_fn_t", on_notify)
         self._callback_refs.append(callback)
         kinds = _TRACK_ADD | _TRACK_DELETE | _TRACK_MODIFY | (_TRACK_PREFIX if prefix else 0)
         name = key.encode() if key else ffi.NULL
         self._call("cmap_track_add", name, kinds, callback, ffi.NULL, ffi.new("uint64_t *"))
 
 
-def _notified(value: Any) -> Value | None:
+def _event_value(value: Any) -> Value | None:
     if value.type not in Kind.__members__.values() or value.data == ffi.NULL or not value.len:
         return None
     return _value(Kind(value.type), bytes(ffi.buffer(value.data, value.len)))

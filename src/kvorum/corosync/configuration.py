@@ -86,8 +86,8 @@ class Configuration:
         This requires the option ``two_node`` (votequorum(5)), one vote for each node, and no quorum device.
         """
         quorum = self.document.merged_section("quorum")
-        asked = quorum is not None and (quorum.get("two_node") or "0") != "0"
-        return asked and self.device is None and [node.votes for node in self.nodes] == [1, 1]
+        enabled = quorum is not None and (quorum.get("two_node") or "0") != "0"
+        return enabled and self.device is None and [node.votes for node in self.nodes] == [1, 1]
 
     @property
     def links(self) -> tuple[int, ...]:
@@ -127,21 +127,21 @@ class Configuration:
 
     def without_node(self, name: str) -> Configuration:
         """Remove a node. Raises ``DocumentError`` if it does not exist."""
-        nodelist, section = _listed(self.document, name)
+        nodelist, section = _find_node_section(self.document, name)
         return self._edit(self.document.with_section(nodelist.without_section(section), instead_of=nodelist))
 
     def with_nodes(self, nodes: Iterable[ConfiguredNode]) -> Configuration:
         """Replace the list of nodes. The text of unchanged nodes is preserved."""
-        wanted, nodelist = list(nodes), self.document.section("nodelist")
-        same = {node.nodeid for node in self.nodes if node in wanted}
-        kept = nodelist if nodelist is not None else Section("nodelist")
-        for section in kept.sections("node"):
-            if integer(section, "nodeid") not in same:
-                kept = kept.without_section(section)
-        for node in wanted:
-            if node.nodeid not in same:
-                kept = kept.with_section(_node_section(node))
-        return self._edit(self.document.with_section(kept, instead_of=nodelist))
+        new_nodes, nodelist = list(nodes), self.document.section("nodelist")
+        unchanged_ids = {node.nodeid for node in self.nodes if node in new_nodes}
+        new_list = nodelist if nodelist is not None else Section("nodelist")
+        for section in new_list.sections("node"):
+            if integer(section, "nodeid") not in unchanged_ids:
+                new_list = new_list.without_section(section)
+        for node in new_nodes:
+            if node.nodeid not in unchanged_ids:
+                new_list = new_list.with_section(_node_section(node))
+        return self._edit(self.document.with_section(new_list, instead_of=nodelist))
 
     def with_votes(self, name: str, votes: int) -> Configuration:
         """Set the votes of a node. Raises ``DocumentError`` if it does not exist."""
@@ -258,7 +258,7 @@ def _set(key: str, value: str) -> Callable[[Section], Section]:
     return lambda section: section.set(key, value)
 
 
-def _listed(document: Section, name: str) -> tuple[Section, Section]:
+def _find_node_section(document: Section, name: str) -> tuple[Section, Section]:
     """Returns the ``nodelist`` section and, within it, the section of the node ``name``.
 
     Raises ``DocumentError`` if the node does not exist.
@@ -271,7 +271,7 @@ def _listed(document: Section, name: str) -> tuple[Section, Section]:
 
 
 def _with_node_changed(document: Section, name: str, change: Callable[[Section], Section]) -> Section:
-    nodelist, section = _listed(document, name)
+    nodelist, section = _find_node_section(document, name)
     changed = nodelist.with_section(change(section), instead_of=section)
     return document.with_section(changed, instead_of=nodelist)
 
@@ -280,21 +280,23 @@ def _nodes(document: Section) -> tuple[ConfiguredNode, ...]:
     nodelist = document.section("nodelist")
     if nodelist is None:
         return ()
-    seen: dict[str, str] = {}
+    used_by: dict[str, str] = {}
     nodes = []
     for section in nodelist.sections("node"):
         node = _node(section)
         if not node.addresses or node.nodeid == 0:
             raise error_at(section, f"node '{node.name}' needs a nodeid of at least 1 and a ring0_addr")
-        marks = [
+        identifiers = [
             f"name {node.name}",
             f"nodeid {node.nodeid}",
             *(f"address {a}" for a in node.addresses.values()),
         ]
-        for mark in marks:
-            if mark in seen:
-                raise error_at(section, f"{mark} is used by node '{seen[mark]}' and '{node.name}'")
-        seen.update(dict.fromkeys(marks, node.name))
+        for identifier in identifiers:
+            if identifier in used_by:
+                raise error_at(
+                    section, f"{identifier} is used by node '{used_by[identifier]}' and '{node.name}'"
+                )
+        used_by.update(dict.fromkeys(identifiers, node.name))
         nodes.append(node)
     return tuple(nodes)
 

@@ -92,25 +92,29 @@ class Cpg(Handle):
     def __init__(
         self,
         *,
-        deliver: Deliver,
-        group_change: GroupChange,
-        totem_change: TotemChange | None = None,
+        on_message: Deliver,
+        on_group_change: GroupChange,
+        on_totem_change: TotemChange | None = None,
     ) -> None:
         super().__init__()
-        self._deliver, self._group_change, self._totem_change = deliver, group_change, totem_change
+        self._on_message, self._on_group_change, self._on_totem_change = (
+            on_message,
+            on_group_change,
+            on_totem_change,
+        )
         self._send_lock: asyncio.Lock | None = None
         model = ffi.new("cpg_model_v1_data_t *")
         model.model = _MODEL_V1
         model.cpg_deliver_fn = self._callback("cpg_deliver_fn_t", self._delivered)
         model.cpg_confchg_fn = self._callback("cpg_confchg_fn_t", self._changed)
         model.flags = 0
-        if totem_change is not None:
+        if on_totem_change is not None:
             model.cpg_totem_confchg_fn = self._callback("cpg_totem_confchg_fn_t", self._totem_changed)
             model.flags = _DELIVER_INITIAL_TOTEM_CONF
         self._open("cpg_model_initialize", _MODEL_V1, model, ffi.NULL)
 
     async def join(self, group: str, *, timeout: float = 10.0) -> None:
-        """Join a group. The first call of the ``group_change`` callback confirms the membership.
+        """Join a group. The first call of the ``on_group_change`` callback confirms the membership.
 
         Raises ``CorosyncBusy`` if Corosync does not accept the request within ``timeout`` seconds.
         """
@@ -120,7 +124,7 @@ class Cpg(Handle):
     async def leave(self, group: str, *, timeout: float = 10.0) -> None:
         """Leave the group.
 
-        A last call of the ``group_change`` callback confirms that this process has left.
+        A last call of the ``on_group_change`` callback confirms that this process has left.
         """
         name = _name(group)
         await self._retry_while_busy(lambda: self._call("cpg_leave", name), timeout)
@@ -189,7 +193,7 @@ class Cpg(Handle):
 
     def _delivered(self, _h: int, _group: Any, nodeid: int, pid: int, message: Any, size: int) -> None:
         data = bytes(ffi.buffer(message, size)) if size else b""
-        self._queue(lambda: self._deliver(nodeid, pid, data))
+        self._queue(lambda: self._on_message(nodeid, pid, data))
 
     def _changed(
         self,
@@ -200,18 +204,18 @@ class Cpg(Handle):
         left: Any,
         n_left: int,
         joined: Any,
-        n_in: int,
+        n_joined: int,
     ) -> None:
-        now = tuple(sorted(Address(members[i].nodeid, members[i].pid) for i in range(n_members)))
-        out, new = _departures(left, n_left), _departures(joined, n_in)
-        self._queue(lambda: self._group_change(now, out, new))
+        addresses = tuple(sorted(Address(members[i].nodeid, members[i].pid) for i in range(n_members)))
+        departed, arrived = _departures(left, n_left), _departures(joined, n_joined)
+        self._queue(lambda: self._on_group_change(addresses, departed, arrived))
 
     def _totem_changed(self, _h: int, ring: Any, count: int, members: Any) -> None:
         ring_id = RingId(ring.nodeid, ring.seq)
         nodes = tuple(sorted(members[i] for i in range(count)))
-        if self._totem_change is not None:
-            change = self._totem_change
-            self._queue(lambda: change(ring_id, nodes))
+        if self._on_totem_change is not None:
+            callback = self._on_totem_change
+            self._queue(lambda: callback(ring_id, nodes))
 
 
 def _departures(entries: Any, count: int) -> tuple[Departure, ...]:

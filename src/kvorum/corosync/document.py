@@ -21,7 +21,7 @@ _LINE_BYTES = 510
 
 Corosync refuses a longer line with the error "Line too long".
 """
-_LOOSE_KEY = 3
+_MIN_TOP_LEVEL_KEY_LENGTH = 3
 """The minimum length of a top-level key in corosync.conf. Corosync refuses shorter ones."""
 _BLANKS = " \t\r\n\f\v"
 """The characters that Corosync treats as whitespace.
@@ -76,8 +76,8 @@ class Section:
 
     def entry(self, key: str) -> Entry | None:
         """Returns the entry of a key, or the last one if the key is repeated."""
-        found = [item for item in self.items if isinstance(item, Entry) and item.key == key]
-        return found[-1] if found else None
+        entries = [item for item in self.items if isinstance(item, Entry) and item.key == key]
+        return entries[-1] if entries else None
 
     def values(self) -> dict[str, str]:
         """Returns a dict of this section's keys and values, in the order of the file."""
@@ -89,8 +89,8 @@ class Section:
 
     def section(self, name: str) -> Section | None:
         """Returns the last direct subsection called ``name``, or ``None`` if there is none."""
-        found = self.sections(name)
-        return found[-1] if found else None
+        sections = self.sections(name)
+        return sections[-1] if sections else None
 
     def set(self, key: str, value: str) -> Section:
         """Returns a copy with this key set. A new key is added after the last entry."""
@@ -109,21 +109,21 @@ class Section:
         the last subsection of this name that contains the key. If none contains the key, the result is simply
         the last subsection of this name. Returns ``None`` if no subsection has this name.
         """
-        found = self.sections(name)
-        having = [section for section in found if section.entry(key) is not None] or list(found)
-        return having[-1] if having else None
+        sections = self.sections(name)
+        candidates = [section for section in sections if section.entry(key) is not None] or list(sections)
+        return candidates[-1] if candidates else None
 
     def merged_section(self, name: str) -> Section | None:
         """Returns all subsections with this name merged into one, which is how Corosync reads them."""
-        found = self.sections(name)
-        if len(found) < 2:
-            return found[0] if found else None
-        return replace(found[0], items=tuple(item for section in found for item in section.items))
+        sections = self.sections(name)
+        if len(sections) < 2:
+            return sections[0] if sections else None
+        return replace(sections[0], items=tuple(item for section in sections for item in section.items))
 
     def unset(self, key: str) -> Section:
         """Returns a copy without this key."""
-        kept = tuple(item for item in self.items if not (isinstance(item, Entry) and item.key == key))
-        return replace(self, items=kept)
+        items = tuple(item for item in self.items if not (isinstance(item, Entry) and item.key == key))
+        return replace(self, items=items)
 
     def with_section(self, new: Section, *, instead_of: Section | None = None) -> Section:
         """Returns a copy in which the subsection ``new`` replaces ``instead_of``.
@@ -207,7 +207,7 @@ def error_at(item: Entry | Section, text: str) -> DocumentError:
 def _parse_entry(line: str, raw: str, number: int, *, inside: bool) -> Entry:
     key, _, value = line.partition(":")
     key = key.strip(_BLANKS)
-    if not inside and len(key) < _LOOSE_KEY:
+    if not inside and len(key) < _MIN_TOP_LEVEL_KEY_LENGTH:
         raise _error(number, f"'{line}' is outside of any section")
     if not _KEY.fullmatch(key):
         raise _error(number, f"'{key}' is not a key; use letters, digits, '_', '-', '.'")
@@ -235,8 +235,8 @@ def _render_items(section: Section, depth: int, parts: list[str]) -> None:
                     item.raw if item.raw is not None else f"{_INDENT * depth}{item.key}: {item.value}\n"
                 )
             case Section():
-                fresh = f"{_INDENT * depth}{item.name} {{\n"
-                parts.append(item.opening if item.opening is not None else fresh)
+                default_opening = f"{_INDENT * depth}{item.name} {{\n"
+                parts.append(item.opening if item.opening is not None else default_opening)
                 _render_items(item, depth + 1, parts)
                 if not parts[-1].endswith("\n"):
                     parts.append("\n")
@@ -244,5 +244,5 @@ def _render_items(section: Section, depth: int, parts: list[str]) -> None:
 
 
 def _error(line: int, text: str) -> DocumentError:
-    said = visible(text)
-    return DocumentError(f"corosync.conf line {line}: {said}" if line else f"corosync.conf: {said}")
+    message = visible(text)
+    return DocumentError(f"corosync.conf line {line}: {message}" if line else f"corosync.conf: {message}")

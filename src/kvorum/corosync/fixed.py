@@ -47,30 +47,30 @@ LINK_AT_START_UDP: Mapping[str, str] = {
     "mcastaddr": "",
     "ttl": "1",
 }
-"""Further link settings that Corosync only reads when it starts. These settings apply to the transports
-``udp`` and ``udpu``, not to ``knet``.
-"""
+"""Further link settings that Corosync only reads when it starts, for the transports ``udp`` and ``udpu``."""
 FIRST_PORT = 5405
 
 
 def ignored_changes(old: Configuration, new: Configuration) -> list[str]:
     """Returns the changes that a running Corosync ignores, such as "totem.netmtu ('' to '1400')"."""
-    found = []
+    changes = []
     for key, default in AT_START.items():
         name, _, setting = key.partition(".")
-        was, now = (_value(one.document.merged_section(name), setting, default) for one in (old, new))
-        if was != now:
-            found.append(f"{key} ('{was}' to '{now}')")
+        old_value, new_value = (
+            _value(config.document.merged_section(name), setting, default) for config in (old, new)
+        )
+        if old_value != new_value:
+            changes.append(f"{key} ('{old_value}' to '{new_value}')")
     transport = _value(old.document.merged_section("totem"), "transport", "knet")
     keys = LINK_AT_START if transport == "knet" else {**LINK_AT_START, **LINK_AT_START_UDP}
     for link in sorted(set(old.links) & set(new.links)):
         before, after = old.link_options(link), new.link_options(link)
         for setting, default in keys.items():
-            usual = str(FIRST_PORT + link) if setting == "mcastport" else default
-            was, now = before.get(setting) or usual, after.get(setting) or usual
-            if was != now:
-                found.append(f"{setting} of link {link} ('{was}' to '{now}')")
-    return found
+            fallback = str(FIRST_PORT + link) if setting == "mcastport" else default
+            old_value, new_value = before.get(setting) or fallback, after.get(setting) or fallback
+            if old_value != new_value:
+                changes.append(f"{setting} of link {link} ('{old_value}' to '{new_value}')")
+    return changes
 
 
 def changed_addresses(old: Configuration, new: Configuration) -> Iterator[tuple[ConfiguredNode, int, str]]:
@@ -79,14 +79,14 @@ def changed_addresses(old: Configuration, new: Configuration) -> Iterator[tuple[
     A running Corosync refuses to change an address. Only IP addresses are compared. Host names are left for
     Corosync to check, because a new name may resolve to the same address.
     """
-    after = {node.nodeid: node for node in new.nodes}
+    new_nodes = {node.nodeid: node for node in new.nodes}
     for node in old.nodes:
-        if (now := after.get(node.nodeid)) is None:
+        if (new_node := new_nodes.get(node.nodeid)) is None:
             continue
         for link, address in node.addresses.items():
-            was, other = _ip(address), _ip(now.addresses.get(link, ""))
-            if was is not None and other is not None and was != other:
-                yield node, link, now.addresses[link]
+            old_ip, new_ip = _ip(address), _ip(new_node.addresses.get(link, ""))
+            if old_ip is not None and new_ip is not None and old_ip != new_ip:
+                yield node, link, new_node.addresses[link]
 
 
 def _value(section: Section | None, key: str, default: str) -> str:

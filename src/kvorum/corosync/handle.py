@@ -52,8 +52,8 @@ class Handle:
         self._callback_refs: list[object] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self._on_gone: Callable[[CorosyncGone], None] | None = None
-        self._gone: CorosyncGone | None = None
-        self._progress: set[asyncio.Event] = set()
+        self._gone_error: CorosyncGone | None = None
+        self._wakeups: set[asyncio.Event] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -79,7 +79,7 @@ class Handle:
         import asyncio  # imported here, since commands that only make one query don't need it
 
         assert self._loop is None, "attached twice"
-        self._require()
+        self._require_open()
         self._loop = asyncio.get_running_loop()
         self._on_gone = on_gone
         self._loop.add_reader(self._fileno, self._readable)
@@ -102,7 +102,7 @@ class Handle:
             if code in (CS_ERR_TRY_AGAIN, CS_ERR_INTERRUPT):
                 break
             if code != CS_OK:
-                raise self._lost(error_of(f"{self._prefix}_dispatch", code))
+                raise self._mark_gone(error_of(f"{self._prefix}_dispatch", code))
             count += 1
         self._drain()
         return count
@@ -133,11 +133,11 @@ class Handle:
 
         If the call finds that Corosync has exited, the handle is closed and ``on_gone`` is scheduled.
         """
-        self._require()
+        self._require_open()
         try:
             call(self._service, function, self._handle, *arguments)
         except CorosyncGone as error:
-            raise self._lost(error) from None
+            raise self._mark_gone(error) from None
 
     async def _retry_while_busy(self, attempt: Callable[[], T], timeout: float) -> T:
         """Retry ``attempt`` while Corosync is busy, and return its result.
@@ -148,51 +148,51 @@ class Handle:
         import asyncio
 
         loop = asyncio.get_running_loop()
-        until, pause = loop.time() + timeout, 0.002
-        woken = asyncio.Event()
-        self._progress.add(woken)
+        deadline, pause = loop.time() + timeout, 0.002
+        wakeup = asyncio.Event()
+        self._wakeups.add(wakeup)
         try:
             while True:
-                woken.clear()
+                wakeup.clear()
                 try:
                     return attempt()
                 except CorosyncBusy:
-                    left = until - loop.time()
-                    if left <= 0:
+                    remaining_s = deadline - loop.time()
+                    if remaining_s <= 0:
                         raise
                 try:
-                    async with asyncio.timeout(min(pause, left)):
-                        await woken.wait()
+                    async with asyncio.timeout(min(pause, remaining_s)):
+                        await wakeup.wait()
                 except TimeoutError:
                     pause = min(pause * 2, 0.1)
         finally:
-            self._progress.discard(woken)
+            self._wakeups.discard(wakeup)
 
     def _queue(self, event: Callable[[], None]) -> None:
         self._events.append(event)
 
-    def _require(self) -> None:
+    def _require_open(self) -> None:
         if self._handle is None:
-            raise self._gone or CorosyncGone(
+            raise self._gone_error or CorosyncGone(
                 self._prefix, "CS_ERR_BAD_HANDLE", f"this connection to corosync ({self._service}) is closed"
             )
 
     # Helpers
 
-    def _lost(self, error: CorosyncError) -> CorosyncGone:
+    def _mark_gone(self, error: CorosyncError) -> CorosyncGone:
         gone = error if isinstance(error, CorosyncGone) else CorosyncGone(error.call, error.name, str(error))
-        if self._gone is None:
-            self._gone = gone
+        if self._gone_error is None:
+            self._gone_error = gone
             loop, on_gone = self._loop, self._on_gone
             self._release()
             if loop is not None and on_gone is not None:
                 loop.call_soon(self._notify_gone)
-        return self._gone
+        return self._gone_error
 
     def _notify_gone(self) -> None:
         on_gone, self._on_gone = self._on_gone, None
-        if on_gone is not None and self._gone is not None:
-            on_gone(self._gone)
+        if on_gone is not None and self._gone_error is not None:
+            on_gone(self._gone_error)
 
     def _release(self) -> None:
         handle, self._handle = self._handle, None
@@ -213,7 +213,7 @@ class Handle:
             if self.dispatch() == DISPATCH_BATCH:
                 loop.call_soon(self._readable)
         except CorosyncGone:
-            if self._gone is None:
+            if self._gone_error is None:
                 raise  # the error came from a callback that used another handle
         finally:
             if self._events:
@@ -225,7 +225,7 @@ class Handle:
             self._events.popleft()()
 
     def _wake(self) -> None:
-        for event in self._progress:
+        for event in self._wakeups:
             event.set()
 
 
@@ -241,13 +241,13 @@ async def open_with_retry(
     import asyncio
 
     loop = asyncio.get_running_loop()
-    until, pause = loop.time() + timeout, 0.02
+    deadline, pause = loop.time() + timeout, 0.02
     while True:
         try:
             return open_handle()
         except (CorosyncGone, CorosyncBusy):
-            left = until - loop.time()
-            if left <= 0:
+            remaining_s = deadline - loop.time()
+            if remaining_s <= 0:
                 raise
-        await (wait or asyncio.sleep)(min(pause, left))
+        await (wait or asyncio.sleep)(min(pause, remaining_s))
         pause = min(pause * 2, 0.5)

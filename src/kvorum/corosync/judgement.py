@@ -38,27 +38,27 @@ class Judgement:
 def judge(
     old: Configuration | None,
     new_text: str,
-    present: Set[int] = frozenset(),
+    online_ids: Set[int] = frozenset(),
     *,
-    behind: Collection[str] = (),
-    kept: bool = False,
+    lagging: Collection[str] = (),
+    forbid_removal: bool = False,
     force: bool = False,
-    spread: bool = False,
+    already_distributed: bool = False,
 ) -> Judgement:
     """Check whether ``new_text`` may replace the configuration ``old``, and return the errors.
 
     The new text must be valid, have a higher ``config_version``, and keep the cluster's name. It must list
     every online node with an unchanged node id, and the online nodes must still have a majority.
 
-    - ``present`` contains the ids of the online nodes. If it is empty, the checks of online nodes and of
+    - ``online_ids`` contains the ids of the online nodes. If it is empty, the checks of online nodes and of
       majorities are skipped.
-    - ``behind`` names the online nodes that still run an older ``config_version`` than that of ``old``.
+    - ``lagging`` names the online nodes that still run an older ``config_version`` than that of ``old``.
       The new text is refused if there are any.
-    - ``kept`` forbids the removal of offline nodes, too.
+    - ``forbid_removal`` forbids the removal of offline nodes, too.
     - ``force`` accepts the new text even if the online nodes lose their majority or some nodes are
-      ``behind``.
-    - ``spread`` means that the other nodes already use the new text, so this node has to follow. The text
-      may then also change settings that Corosync only reads when it starts.
+      ``lagging``.
+    - ``already_distributed`` means that the other nodes already use the new text, so this node has to
+      follow. The text may then also change settings that Corosync only reads when it starts.
     """
     try:
         new = Configuration.read(new_text)
@@ -77,57 +77,59 @@ def judge(
             f"corosync.conf: the name of the cluster can't change ('{old.cluster_name}' to "
             f"'{new.cluster_name}')"
         )
-    errors += _nodes(old, new, present, kept=kept)
-    errors += _links(old, new)
-    if not spread and (settings := ignored_changes(old, new)):
+    errors += _node_errors(old, new, online_ids, forbid_removal=forbid_removal)
+    errors += _link_errors(old, new)
+    if not already_distributed and (settings := ignored_changes(old, new)):
         errors.append(
             f"corosync.conf: corosync only reads {', '.join(settings)} when it starts; {RESTART_ADVICE}"
         )
     if not force:
-        errors += _online_errors(old, new, present, behind)
-    if present and (sides := _two_majorities(old, new)):
+        errors += _online_errors(old, new, online_ids, lagging)
+    if online_ids and (groups := _two_majorities(old, new)):
         errors.append(
             "corosync.conf: the change is too large for one step: if the nodes lost their connection "
-            f"during it, {sides[0]} would have quorum by the old votes and {sides[1]} by the new ones. "
+            f"during it, {groups[0]} would have quorum by the old votes and {groups[1]} by the new ones. "
             "Change one node by one vote at a time, as 'pvecm votes' does"
         )
     return Judgement(tuple(errors))
 
 
-def _nodes(old: Configuration, new: Configuration, present: Set[int], *, kept: bool) -> list[str]:
+def _node_errors(
+    old: Configuration, new: Configuration, online_ids: Set[int], *, forbid_removal: bool
+) -> list[str]:
     errors = []
     for node in old.nodes:
-        now = new.node(node.name)
-        other = next((one.name for one in new.nodes if one.nodeid == node.nodeid), "")
-        if now is None and other and node.nodeid in present:
+        new_node = new.node(node.name)
+        new_name = next((candidate.name for candidate in new.nodes if candidate.nodeid == node.nodeid), "")
+        if new_node is None and new_name and node.nodeid in online_ids:
             errors.append(
                 f"corosync.conf: node '{node.name}' is running, but missing in the new file, where "
-                f"'{other}' has its nodeid; to rename a node, use 'pvecm rename {node.name} {other}'"
+                f"'{new_name}' has its nodeid; to rename a node, use 'pvecm rename {node.name} {new_name}'"
             )
-        elif now is None and node.nodeid in present:
+        elif new_node is None and node.nodeid in online_ids:
             errors.append(
                 f"corosync.conf: node '{node.name}' is running, but missing in the new file; shut it "
                 "down first"
             )
-        elif now is None and kept:
+        elif new_node is None and forbid_removal:
             errors.append(
                 f"corosync.conf: node '{node.name}' is missing in the new file; to remove a node, use "
                 f"'pvecm delnode {node.name}'"
             )
-        if now is not None and now.nodeid != node.nodeid:
+        if new_node is not None and new_node.nodeid != node.nodeid:
             errors.append(f"corosync.conf: node '{node.name}' can't change its nodeid {node.nodeid}")
     return errors
 
 
-def _links(old: Configuration, new: Configuration) -> list[str]:
+def _link_errors(old: Configuration, new: Configuration) -> list[str]:
     """Returns error messages for link settings that Corosync would refuse.
 
     These are a node that lacks an address on a link, and an address that differs between ``old`` and ``new``.
     """
     errors = []
-    if lacking := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:
+    if without_link0 := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:
         errors.append(
-            f"corosync.conf: node {', '.join(lacking)} has no ring0_addr, which corosync needs to "
+            f"corosync.conf: node {', '.join(without_link0)} has no ring0_addr, which corosync needs to "
             "identify nodes and count their votes"
         )
     for link in new.links:
@@ -149,18 +151,18 @@ def _links(old: Configuration, new: Configuration) -> list[str]:
 
 
 def _online_errors(
-    old: Configuration, new: Configuration, present: Set[int], behind: Collection[str]
+    old: Configuration, new: Configuration, online_ids: Set[int], lagging: Collection[str]
 ) -> list[str]:
     errors = []
-    votes = sum(node.votes for node in new.nodes if node.nodeid in present)
-    if present and votes + (new.device.votes if new.device else 0) < new.quorum:
+    votes = sum(node.votes for node in new.nodes if node.nodeid in online_ids)
+    if online_ids and votes + (new.device.votes if new.device else 0) < new.quorum:
         errors.append(
             f"corosync.conf: the nodes that are online would have {votes} of the {new.quorum} votes "
             "needed, so nothing could be changed any more; start the other nodes first"
         )
-    if behind:
+    if lagging:
         errors.append(
-            f"corosync.conf: {', '.join(sorted(behind))} did not confirm that it runs version "
+            f"corosync.conf: {', '.join(sorted(lagging))} did not confirm that it runs version "
             f"{old.config_version} of corosync.conf; check pvedaemon there, or try again in a moment"
         )
     return errors
@@ -176,34 +178,38 @@ def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] |
     removed or given different votes can be ignored, because the store counts its vote only after a settling
     time (see ``store.protocol.views``).
     """
-    was = old.device.votes if old.device else 0
-    device = was if new.device and was == new.device.votes else 0
+    old_device_votes = old.device.votes if old.device else 0
+    device_votes = old_device_votes if new.device and old_device_votes == new.device.votes else 0
     names = sorted({node.name for node in (*old.nodes, *new.nodes)})
-    old_total = sum(node.votes for node in old.nodes) + device
-    new_total = sum(node.votes for node in new.nodes) + device
-    for with_old in {0, device}:
+    old_total = sum(node.votes for node in old.nodes) + device_votes
+    new_total = sum(node.votes for node in new.nodes) + device_votes
+    for first_device_votes in {0, device_votes}:
         # Split the nodes into two sides, as in the knapsack problem. ``best`` maps each possible sum of old
         # votes on the first side to the highest sum of new votes on the second side, and to the nodes of
         # the first side.
-        best: dict[int, tuple[int, tuple[str, ...]]] = {with_old: (device - with_old, ())}
+        best: dict[int, tuple[int, tuple[str, ...]]] = {
+            first_device_votes: (device_votes - first_device_votes, ())
+        }
         for name in names:
             before, after = old.node(name), new.node(name)
-            mine, theirs = before.votes if before else 0, after.votes if after else 0
-            grown: dict[int, tuple[int, tuple[str, ...]]] = {}
-            for gathered, (left, side) in best.items():
+            old_votes, new_votes = before.votes if before else 0, after.votes if after else 0
+            extended: dict[int, tuple[int, tuple[str, ...]]] = {}
+            for old_sum, (new_sum, side) in best.items():
                 for key, value in (
-                    (gathered + mine, (left, (*side, name))),
-                    (gathered, (left + theirs, side)),
+                    (old_sum + old_votes, (new_sum, (*side, name))),
+                    (old_sum, (new_sum + new_votes, side)),
                 ):
-                    if key not in grown or grown[key][0] < value[0]:
-                        grown[key] = value
-            best = grown
-        for gathered, (left, side) in best.items():
-            if 2 * gathered > old_total and 2 * left > new_total:
+                    if key not in extended or extended[key][0] < value[0]:
+                        extended[key] = value
+            best = extended
+        for old_sum, (new_sum, side) in best.items():
+            if 2 * old_sum > old_total and 2 * new_sum > new_total:
                 others = [name for name in names if name not in side]
-                return _named(side, with_old), _named(others, device - with_old)
+                return _format_voters(side, first_device_votes), _format_voters(
+                    others, device_votes - first_device_votes
+                )
     return None
 
 
-def _named(nodes: Collection[str], device: int) -> str:
+def _format_voters(nodes: Collection[str], device: int) -> str:
     return " and ".join([*nodes, *(["the QDevice"] if device else [])])

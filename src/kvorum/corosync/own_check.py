@@ -13,7 +13,7 @@ import tempfile
 PROGRAM = "corosync"
 LIMIT_S = 3.0
 _PARSE_ERROR = re.compile(r"pars(?:er|e) error(?: in config)?: (.+)")
-_PLACE = re.compile(r"^/\S+?:(\d+): ")
+_FILE_AND_LINE = re.compile(r"^/\S+?:(\d+): ")
 _IGNORED_PHRASES = ("local host", "local node")
 """An error of ``corosync -t`` is ignored if it contains one of these phrases.
 
@@ -49,8 +49,8 @@ async def check_with_corosync(text: str, program: str = PROGRAM) -> str:
             process.kill()
             await process.wait()
             return ""
-    found = _PARSE_ERROR.search(output.decode(errors="replace"))
-    if process.returncode == 0 or found is None or any(word in found[1] for word in _IGNORED_PHRASES):
+    match = _PARSE_ERROR.search(output.decode(errors="replace"))
+    if process.returncode == 0 or match is None or any(phrase in match[1] for phrase in _IGNORED_PHRASES):
         return ""
-    said = _PLACE.sub(r"line \1: ", found[1])
-    return f"corosync.conf: corosync can't read it: {said}"
+    message = _FILE_AND_LINE.sub(r"line \1: ", match[1])
+    return f"corosync.conf: corosync can't read it: {message}"

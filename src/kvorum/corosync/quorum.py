@@ -33,10 +33,10 @@ class Quorum(Handle):
     _prefix = "quorum"
 
     def __init__(
-        self, *, quorum_change: QuorumChange | None = None, nodes_change: NodesChange | None = None
+        self, *, on_quorum_change: QuorumChange | None = None, on_nodes_change: NodesChange | None = None
     ) -> None:
         super().__init__()
-        self._quorum_change, self._nodes_change = quorum_change, nodes_change
+        self._on_quorum_change, self._on_nodes_change = on_quorum_change, on_nodes_change
         model = ffi.new("quorum_model_v1_data_t *")
         model.model = _MODEL_V1
         notify = ffi.callback("quorum_notify_fn_t", self._notified)
@@ -64,19 +64,19 @@ class Quorum(Handle):
         self._call("quorum_trackstop")
 
     def _notified(self, _h: int, quorate: int, ring: Any, count: int, members: Any) -> None:
-        change = self._quorum_change
-        if change is not None:
-            now, ring_id, nodes = bool(quorate), RingId(ring.nodeid, ring.seq), _ids(members, count)
-            self._queue(lambda: change(now, ring_id, nodes))
+        callback = self._on_quorum_change
+        if callback is not None:
+            is_quorate, ring_id, nodes = bool(quorate), RingId(ring.nodeid, ring.seq), _ids(members, count)
+            self._queue(lambda: callback(is_quorate, ring_id, nodes))
 
     def _nodes(
-        self, _h: int, ring: Any, n: int, members: Any, n_in: int, joined: Any, n_left: int, left: Any
+        self, _h: int, ring: Any, n: int, members: Any, n_joined: int, joined: Any, n_left: int, left: Any
     ) -> None:
-        change = self._nodes_change
-        if change is not None:
-            ring_id, now = RingId(ring.nodeid, ring.seq), _ids(members, n)
-            new, out = _ids(joined, n_in), _ids(left, n_left)
-            self._queue(lambda: change(ring_id, now, new, out))
+        callback = self._on_nodes_change
+        if callback is not None:
+            ring_id, member_ids = RingId(ring.nodeid, ring.seq), _ids(members, n)
+            joined_ids, left_ids = _ids(joined, n_joined), _ids(left, n_left)
+            self._queue(lambda: callback(ring_id, member_ids, joined_ids, left_ids))
 
 
 def _ids(entries: Any, count: int) -> tuple[int, ...]:

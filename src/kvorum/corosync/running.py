@@ -35,8 +35,8 @@ class Running:
         """Create an instance from the ``nodelist.*`` keys of Corosync's cmap (cmap_keys(7))."""
         rows: dict[str, dict[str, object]] = {}
         for key, value in keys.items():
-            if found := _NODE.fullmatch(key):
-                rows.setdefault(found[1], {})[found[2]] = value
+            if match := _NODE.fullmatch(key):
+                rows.setdefault(match[1], {})[match[2]] = value
         nodes = []
         for row in rows.values():
             links = {int(f[1]): str(v) for k, v in row.items() if (f := _ADDRESS.fullmatch(k)) and v}
@@ -54,15 +54,15 @@ class Running:
         rows = [(n.name, n.nodeid, n.votes, sorted(n.addresses.items())) for n in self.nodes]
         return f"{self.version} {hashlib.sha256(repr(rows).encode()).hexdigest()[:16]}"
 
-    def find_matching(self, known: Iterable[Configuration | None]) -> Configuration | None:
-        """Returns the configuration that Corosync is running, chosen from the candidates in ``known``.
+    def find_matching(self, configs: Iterable[Configuration | None]) -> Configuration | None:
+        """Returns the configuration that Corosync is running, chosen from the candidates in ``configs``.
 
         The result is the first candidate with the same version and nodes as the running Corosync. If no
         candidate matches, the result is a copy of the first candidate, updated to Corosync's version and
         nodes. Returns ``None`` if there are no candidates.
         """
-        candidates = [one for one in known if one is not None]
-        for one in candidates:
-            if Running.of(one) == self:
-                return one
+        candidates = [config for config in configs if config is not None]
+        for config in candidates:
+            if Running.of(config) == self:
+                return config
         return candidates[0].with_nodes(self.nodes).with_version(self.version) if candidates else None

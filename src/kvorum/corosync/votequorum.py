@@ -85,14 +85,14 @@ class Votequorum(Handle):
     def __init__(
         self,
         *,
-        quorum_change: QuorumVotesChange | None = None,
-        nodelist_change: NodelistChange | None = None,
-        expected_change: ExpectedChange | None = None,
+        on_quorum_change: QuorumVotesChange | None = None,
+        on_nodelist_change: NodelistChange | None = None,
+        on_expected_change: ExpectedChange | None = None,
     ) -> None:
         super().__init__()
-        self._quorum_change = quorum_change
-        self._nodelist_change = nodelist_change
-        self._expected_change = expected_change
+        self._on_quorum_change = on_quorum_change
+        self._on_nodelist_change = on_nodelist_change
+        self._on_expected_change = on_expected_change
         callbacks = ffi.new("votequorum_callbacks_t *")
         quorum = ffi.callback("votequorum_quorum_fn_t", self._quorum)
         nodelist = ffi.callback("votequorum_nodelist_fn_t", self._nodelist)
@@ -139,24 +139,24 @@ class Votequorum(Handle):
         self._call("votequorum_trackstop")
 
     def _quorum(self, _h: int, _context: int, quorate: int, count: int, nodes: Any) -> None:
-        change = self._quorum_change
-        if change is not None:
+        callback = self._on_quorum_change
+        if callback is not None:
             states = {
                 nodes[i].nodeid: NodeState(nodes[i].state)
                 if nodes[i].state in (1, 2, 3)
                 else NodeState.UNKNOWN
                 for i in range(count)
             }
-            now = bool(quorate)
-            self._queue(lambda: change(now, states))
+            is_quorate = bool(quorate)
+            self._queue(lambda: callback(is_quorate, states))
 
     def _nodelist(self, _h: int, _context: int, ring: Any, count: int, nodes: Any) -> None:
-        change = self._nodelist_change
-        if change is not None:
-            ring_id, now = RingId(ring.nodeid, ring.seq), tuple(nodes[i] for i in range(count))
-            self._queue(lambda: change(ring_id, now))
+        callback = self._on_nodelist_change
+        if callback is not None:
+            ring_id, member_ids = RingId(ring.nodeid, ring.seq), tuple(nodes[i] for i in range(count))
+            self._queue(lambda: callback(ring_id, member_ids))
 
     def _expected(self, _h: int, _context: int, votes: int) -> None:
-        change = self._expected_change
-        if change is not None:
-            self._queue(lambda: change(votes))
+        callback = self._on_expected_change
+        if callback is not None:
+            self._queue(lambda: callback(votes))

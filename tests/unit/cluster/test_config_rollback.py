@@ -39,7 +39,7 @@ ALONE, BOTH = frozenset({1}), frozenset({1, 2})
         (CorosyncState(6, True, BOTH), SETTLE_S, Verdict.KEEP),
         (CorosyncState(6, True, BOTH), SETTLE_S - 1, Verdict.WAIT),
         (CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S - 1, Verdict.WAIT),
-        (CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S, Verdict.TAKE_BACK),
+        (CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S, Verdict.ROLL_BACK),
         (CorosyncState(6, False, frozenset({2})), ROLLBACK_AFTER_S * 9, Verdict.WAIT),
         (CorosyncState(5, True, BOTH), ROLLBACK_AFTER_S, Verdict.WAIT),
         (CorosyncState(None), ROLLBACK_AFTER_S * 9, Verdict.WAIT),
@@ -63,4 +63,4 @@ def test_a_rollback_has_a_newer_version_than_the_one_it_replaces() -> None:
 def test_a_joining_node_gets_more_time() -> None:
     joining = Trial(6, cluster(1).text, patience_s=90)
     assert decide(joining, CorosyncState(6, False, ALONE), ROLLBACK_AFTER_S) is Verdict.WAIT
-    assert decide(joining, CorosyncState(6, False, ALONE), 90) is Verdict.TAKE_BACK
+    assert decide(joining, CorosyncState(6, False, ALONE), 90) is Verdict.ROLL_BACK

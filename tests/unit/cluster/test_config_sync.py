@@ -171,8 +171,8 @@ async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
     await follower.check_trial()
     assert stored(store).text == OLD.with_version(7).text
     assert "version 6 of corosync.conf was reverted" in store.published(REFUSED)["n1"].decode()
-    await follower._own.note_refusals()
-    await follower._own.note_refusals()
+    await follower._auto_versions.note_refusals()
+    await follower._auto_versions.note_refusals()
     assert len(notes) == 1
     assert not (cluster.paths.state / "corosync-trial.json").exists()
 
@@ -628,10 +628,10 @@ async def test_a_refusal_is_over_with_the_next_version(
     follower = CorosyncConfiguration.of(cluster, None)
     await store.publish(REFUSED, b"config_version is 5", 3600)
     for _ in range(2):
-        await follower._own.note_refusals()
+        await follower._auto_versions.note_refusals()
         assert store.published(REFUSED)["n1"]
     await store.write("corosync.conf", NEW.text)
-    await follower._own.note_refusals()
+    await follower._auto_versions.note_refusals()
     assert not store.published(REFUSED)["n1"]
 
 
@@ -665,7 +665,9 @@ async def test_following_goes_on_after_a_step_has_failed(
     async def last_step() -> None:
         raise NotImplementedError
 
-    monkeypatch.setattr(follower.manual_edits if failing == "adopt_running" else follower._own, failing, fail)
+    monkeypatch.setattr(
+        follower.manual_edits if failing == "adopt_running" else follower._auto_versions, failing, fail
+    )
     monkeypatch.setattr(follower.catching_up, "catch_up", last_step)
     with pytest.raises(NotImplementedError):
         await follower.follow()

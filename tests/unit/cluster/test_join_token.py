@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.cluster.join_token import KEPT_S, MAX_TOKENS, PREFIX, JoinToken, Tokens, parse_token, states
+from kvorum.cluster.join_token import (
+    KEEP_EXPIRED_S,
+    MAX_TOKENS,
+    PREFIX,
+    JoinToken,
+    Tokens,
+    parse_token,
+    states,
+)
 from kvorum.core.errors import AuthenticationError, ParameterError
 
 FINGERPRINT = ":".join(["AB"] * 32)
@@ -65,6 +73,6 @@ def test_the_file_stays_small() -> None:
     for n in range(MAX_TOKENS + 3):
         tokens, _, _ = tokens.with_new_token("root@pam", 10, NOW + n)
     assert len(tokens.rows) == MAX_TOKENS
-    tokens, _, _ = tokens.with_new_token("root@pam", 10, NOW + 2 * KEPT_S)
+    tokens, _, _ = tokens.with_new_token("root@pam", 10, NOW + 2 * KEEP_EXPIRED_S)
     assert len(tokens.rows) == 1
     assert Tokens.read("garbage") == Tokens() == Tokens.read('[{"id": 1}]')

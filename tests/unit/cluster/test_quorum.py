@@ -84,7 +84,7 @@ def spelled(sets: Sets) -> set[frozenset[str]]:
 
 def sides(shape: Shape) -> tuple[frozenset[str], frozenset[str]]:
     """Returns the online voters and the offline voters. The QDevice counts as a voter."""
-    here = set(shape.here) | ({DEVICE} if shape.device_here else set())
+    here = set(shape.present_nodes) | ({DEVICE} if shape.device_present else set())
     every = {node.name for node in shape.nodes} | ({DEVICE} if shape.device else set())
     return frozenset(here), frozenset(every - here)
 
@@ -225,7 +225,7 @@ def test_a_qdevice_is_called_heavy_if_all_nodes_together_have_no_quorum(
 ) -> None:
     shape = Shape(nodes(*[1] * count), Device(device_votes, True, "lms"), expected=count if lowered else None)
     said = {caution.kind: caution.sentence for caution in explain(shape).cautions}
-    heavy = not has_quorum(shape, shape.here, device=False)
+    heavy = not has_quorum(shape, shape.present_nodes, device=False)
     assert ("device-heavy" in said) is heavy
     if heavy:
         assert "no quorum, even if all of them are online" in said["device-heavy"]

@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestServer
 
 from kvorum.cluster.certificates import Pair, fingerprint, make_authority, make_node
 from kvorum.cluster.peer import RemotePeer
-from kvorum.cluster.remote import GONE_S, RemoteNode, _keepalive_socket, peer_fingerprint
+from kvorum.cluster.remote import PEER_TIMEOUT_S, RemoteNode, _keepalive_socket, peer_fingerprint
 from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 
@@ -112,5 +112,5 @@ async def test_a_peer_that_goes_silent_is_noticed_by_the_connection_itself() -> 
     made = _keepalive_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("10.0.0.1", 8006)))
     with made:
         assert made.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
-        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == GONE_S * 1000
-        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < GONE_S
+        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == PEER_TIMEOUT_S * 1000
+        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < PEER_TIMEOUT_S

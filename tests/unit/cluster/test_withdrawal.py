@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.withdrawal import KEPT_S, LATE_S, Withdrawal, Withdrawals
+from kvorum.cluster.withdrawal import MAX_QUEUED_S, RETRY_FOR_S, Withdrawal, Withdrawals
 from kvorum.core.errors import AuthenticationError, Unreachable
 from kvorum.corosync import ConfiguredNode, new_cluster
 
@@ -49,8 +49,8 @@ async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None
     [
         (0, True, AuthenticationError("no"), False, "has no record"),
         (0, False, AuthenticationError("no"), True, ""),  # the join request may still be queued
-        (LATE_S + 1, False, AuthenticationError("no"), False, "has no record"),
-        (KEPT_S + 1, True, Unreachable("dead"), False, "run 'pvecm delnode n2'"),
+        (MAX_QUEUED_S + 1, False, AuthenticationError("no"), False, "has no record"),
+        (RETRY_FOR_S + 1, True, Unreachable("dead"), False, "run 'pvecm delnode n2'"),
     ],
 )
 async def test_a_withdrawal_is_given_up_only_when_it_is_obsolete(

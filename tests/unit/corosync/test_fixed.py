@@ -40,7 +40,7 @@ def test_a_setting_that_needs_a_restart_is_refused_with_the_remedy(setting: str)
     assert errors
     if setting != "totem.version":  # that file can't even be read
         assert setting in errors[0] and "systemctl restart corosync" in errors[0]
-        assert not judge(OLD, with_setting(name, key, "7"), spread=True).errors
+        assert not judge(OLD, with_setting(name, key, "7"), already_distributed=True).errors
 
 
 @pytest.mark.parametrize("key", sorted(LINK_AT_START))

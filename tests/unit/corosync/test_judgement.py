@@ -86,16 +86,16 @@ def test_an_edit_by_hand_loses_no_node_by_accident() -> None:
     old = cluster(1, 1, 1)
     new = old.without_node("n3").bumped()
     assert judge(old, new.text, {1, 2}).errors == ()
-    (error,) = judge(old, new.text, {1, 2}, kept=True).errors
+    (error,) = judge(old, new.text, {1, 2}, forbid_removal=True).errors
     assert "node 'n3' is missing in the new file; to remove a node, use 'pvecm delnode n3'" in error
 
 
 def test_a_lagging_node_is_waited_for_unless_forced() -> None:
     old = cluster(1, 1)
     new = old.with_votes("n1", 2).bumped()
-    (error,) = judge(old, new.text, {1, 2}, behind=["n2"]).errors
+    (error,) = judge(old, new.text, {1, 2}, lagging=["n2"]).errors
     assert "n2 did not confirm that it runs version 1" in error
-    assert judge(old, new.text, {1, 2}, behind=["n2"], force=True).errors == ()
+    assert judge(old, new.text, {1, 2}, lagging=["n2"], force=True).errors == ()
 
 
 def test_force_gives_up_quorum_and_nothing_else() -> None:

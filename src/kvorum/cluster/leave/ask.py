@@ -19,36 +19,38 @@ from kvorum.cluster.node_files import CA
 from kvorum.store import Member, Store
 
 PORT = 8006
-_LIMIT = aiohttp.ClientTimeout(total=5, connect=3)
+_TIMEOUT = aiohttp.ClientTimeout(total=5, connect=3)
 
 
 async def ask_if_removed(store: Store, port: int = PORT) -> Removed | None:
     """Ask all other nodes whether this node was removed. Returns the first confirmation, or ``None``."""
-    authority, known = store.read(CA), own_fingerprint(store, store.node)
+    authority, fingerprint = store.read(CA), own_fingerprint(store, store.node)
     others = [member for member in store.membership.members if member.name != store.node]
-    if authority is None or not known or not others:
+    if authority is None or not fingerprint or not others:
         return None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=authority.text)
-    async with aiohttp.ClientSession(timeout=_LIMIT) as session:
-        answers = await asyncio.gather(*(_ask(session, context, one, known, port) for one in others))
+    async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
+        answers = await asyncio.gather(*(_ask(session, context, peer, fingerprint, port) for peer in others))
     return next((answer for answer in answers if answer is not None), None)
 
 
 async def _ask(
-    session: aiohttp.ClientSession, context: ssl.SSLContext, member: Member, known: str, port: int
+    session: aiohttp.ClientSession, context: ssl.SSLContext, member: Member, fingerprint: str, port: int
 ) -> Removed | None:
     host = f"[{member.address}]" if ":" in member.address else member.address
     try:
         async with session.get(
             f"https://{host}:{port}/api2/json/kvorum/cluster/removed",
-            params={"fingerprint": known},
+            params={"fingerprint": fingerprint},
             ssl=context,
             server_hostname=f"{member.name}.nodes.kvorum",
         ) as response:
             body = await response.json(content_type=None)
         row = body.get("data") if response.status == 200 and isinstance(body, dict) else None
-        return Removed(row["node"], known, int(row["time"]), row["by"]) if isinstance(row, dict) else None
+        return (
+            Removed(row["node"], fingerprint, int(row["time"]), row["by"]) if isinstance(row, dict) else None
+        )
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError):
         return None  # an unreachable node or a malformed answer proves nothing
 

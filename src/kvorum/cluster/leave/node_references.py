@@ -50,45 +50,45 @@ def _rules(text: str, names: Names) -> tuple[str, Notes]:
     )
 
 
-def _sections(text: str, node: str, alone: Callable[[str], str]) -> tuple[str, Notes]:
+def _sections(text: str, node: str, removal_note: Callable[[str], str]) -> tuple[str, Notes]:
     """Remove a node from each section's ``nodes``. A section that names no other node is removed."""
-    kept, notes = [], Notes()
+    output, notes = [], Notes()
     for id, lines in _split(text):
-        at = next((n for n, line in enumerate(lines) if line.split()[:1] == ["nodes"]), None)
-        if id and at is not None:
-            _, value = key_and_value(lines[at])
+        index = next((n for n, line in enumerate(lines) if line.split()[:1] == ["nodes"]), None)
+        if id and index is not None:
+            _, value = key_and_value(lines[index])
             entries = [entry for entry in re.split(r"[,;\s]+", value) if entry]
-            left = [entry for entry in entries if entry.partition(":")[0] != node]
-            if entries and not left:
-                notes.append(alone(id))
+            remaining = [entry for entry in entries if entry.partition(":")[0] != node]
+            if entries and not remaining:
+                notes.append(removal_note(id))
                 continue
-            if left != entries:
-                before, _, after = lines[at].rpartition(value)
-                lines[at] = before + ",".join(left) + after
-        kept += lines
-    return _joined(kept, text), notes
+            if remaining != entries:
+                before, _, after = lines[index].rpartition(value)
+                lines[index] = before + ",".join(remaining) + after
+        output += lines
+    return _joined(output, text), notes
 
 
 def _replication(text: str, names: Names) -> tuple[str, Notes]:
     """Remove the replication jobs to and from the node."""
-    kept, notes = [], Notes()
+    output, notes = [], Notes()
     for id, lines in _split(text):
         if id and any(line.split()[:2] in (["target", names.node], ["source", names.node]) for line in lines):
             notes.append(f"replication job '{id}' was to or from node '{names.node}' and was removed")
             continue
-        kept += lines
-    return _joined(kept, text), notes
+        output += lines
+    return _joined(output, text), notes
 
 
 def _fencing(text: str, names: Names) -> tuple[str, Notes]:
     """Remove the fence devices that switch the node off."""
-    kept, notes = [], Notes()
+    output, notes = [], Notes()
     for id, lines in _split(text):
         if id and any(line.split()[:2] == ["node", names.node] for line in lines):
             notes.append(f"fence device '{id}' was for node '{names.node}' and was removed")
             continue
-        kept += lines
-    return _joined(kept, text), notes
+        output += lines
+    return _joined(output, text), notes
 
 
 def _jobs(text: str, names: Names) -> tuple[str, Notes]:
@@ -96,40 +96,40 @@ def _jobs(text: str, names: Names) -> tuple[str, Notes]:
 
     If such a job stayed enabled without the option, it would run on every node.
     """
-    kept, notes = [], Notes()
+    output, notes = [], Notes()
     for id, lines in _split(text):
         if id and any(line.split()[:2] == ["node", names.node] for line in lines):
             notes.append(f"job '{id}' ran only on node '{names.node}' and was disabled")
             lines = [line for line in lines if line.split()[:1] not in (["node"], ["enabled"])]
             lines.insert(1, "\tenabled 0\n")
-        kept += lines
-    return _joined(kept, text), notes
+        output += lines
+    return _joined(output, text), notes
 
 
 def _users(text: str, names: Names) -> tuple[str, Notes]:
     """Remove the node's ACL entries, so that a later node of the same name does not inherit them."""
-    gone, kept = 0, []
+    removed_count, output = 0, []
     for line in plain_text.lines(text):
         parts = line.split(":")
         path = parts[2].strip() if parts[0] == "acl" and len(parts) > 2 else ""
         if f"{path}/".startswith(f"/nodes/{names.node}/"):
-            gone += 1
+            removed_count += 1
         else:
-            kept.append(line)
-    notes = [f"{gone} permissions on /nodes/{names.node} were removed"] if gone else []
-    return "".join(kept), notes
+            output.append(line)
+    notes = [f"{removed_count} permissions on /nodes/{names.node} were removed"] if removed_count else []
+    return "".join(output), notes
 
 
 def _known_hosts(text: str, names: Names) -> tuple[str, Notes]:
-    wanted = {names.node, *names.addresses}
+    identifiers = {names.node, *names.addresses}
 
-    def names_it(line: str) -> bool:
+    def names_node(line: str) -> bool:
         hosts = line.split()[:1]
         return bool(hosts) and any(
-            host.removeprefix("[").partition("]")[0] in wanted for host in hosts[0].split(",")
+            host.removeprefix("[").partition("]")[0] in identifiers for host in hosts[0].split(",")
         )
 
-    return "".join(line for line in plain_text.lines(text) if not names_it(line)), []
+    return "".join(line for line in plain_text.lines(text) if not names_node(line)), []
 
 
 def _authorized_keys(text: str, names: Names) -> tuple[str, Notes]:
@@ -142,17 +142,17 @@ def _manager_status(text: str, names: Names) -> tuple[str, Notes]:
         status = json.loads(text)
     except ValueError:
         return text, []
-    found = False
+    changed = False
     if isinstance(status, dict):
         for value in status.values():
             if isinstance(value, dict) and value.pop(names.node, None) is not None:
-                found = True
-    return (json.dumps(status) if found else text), []
+                changed = True
+    return (json.dumps(status) if changed else text), []
 
 
-def _joined(kept: list[str], text: str) -> str:
+def _joined(output: list[str], text: str) -> str:
     """Join the lines. The result ends with a newline only if ``text`` did."""
-    new = "".join(kept)
+    new = "".join(output)
     return new if text.endswith("\n") else new.removesuffix("\n")
 
 

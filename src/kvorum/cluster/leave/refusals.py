@@ -29,14 +29,14 @@ class Leaver:
 
 
 def removal_refusals(
-    configuration: Configuration, leaver: Leaver, self_name: str, *, force: bool = False
+    configuration: Configuration, leaver: Leaver, local_node: str, *, force: bool = False
 ) -> list[str]:
-    """Returns the reasons why the node ``self_name`` can't remove ``leaver`` from the cluster.
+    """Returns the reasons why the node ``local_node`` can't remove ``leaver`` from the cluster.
 
     With ``force``, a node can be removed even if it still has guests.
     """
     node = leaver.node
-    if node == self_name:
+    if node == local_node:
         return [f"Cannot delete myself from cluster! Run 'pvecm leave' on '{node}' instead"]
     if configuration.node(node) is None:
         return [unknown_node(node, [n.name for n in configuration.nodes])]
@@ -45,7 +45,7 @@ def removal_refusals(
         refusals.append(f"node '{node}' is running; run 'pvecm leave' on it, or shut it down first")
     if leaver.guests and leaver.joined and not force:
         refusals.append(
-            f"node '{node}' has guests: {_listed(leaver.guests)}; move each to another node (mv "
+            f"node '{node}' has guests: {_format_guests(leaver.guests)}; move each to another node (mv "
             f"/etc/pve/nodes/{node}/qemu-server/{leaver.guests[0]}.conf /etc/pve/qemu-server/, if it "
             "does not run and its disks are accessible), or remove them with 'pvecm delnode --force'"
         )
@@ -53,9 +53,9 @@ def removal_refusals(
 
 
 def leave_refusals(
-    configuration: Configuration | None, leaver: Leaver, present: Sequence[str], *, removed: bool = False
+    configuration: Configuration | None, leaver: Leaver, online: Sequence[str], *, removed: bool = False
 ) -> list[str]:
-    """Returns why a node can't leave by itself. ``present`` names the online nodes, including this one.
+    """Returns why a node can't leave by itself. ``online`` names the online nodes, including this one.
 
     ``removed`` means that the cluster has already removed the node. Such a node may always leave, even with
     guests, because its copies of the guests' configurations are outdated.
@@ -68,16 +68,16 @@ def leave_refusals(
     refusals = []
     if leaver.guests:
         refusals.append(
-            f"this node has guests: {_listed(leaver.guests)}; migrate or remove them first "
+            f"this node has guests: {_format_guests(leaver.guests)}; migrate or remove them first "
             "(qm migrate VMID NODE)"
         )
-    left = [n for n in configuration.nodes if n.name != node]
-    if left:
+    remaining = [n for n in configuration.nodes if n.name != node]
+    if remaining:
         after = configuration.without_node(node)
-        votes = sum(n.votes for n in left if n.name in present)
+        votes = sum(n.votes for n in remaining if n.name in online)
         votes += after.device.votes if after.device else 0
         if votes < after.quorum:
-            absent = ", ".join(n.name for n in left if n.name not in present)
+            absent = ", ".join(n.name for n in remaining if n.name not in online)
             refusals.append(
                 f"without this node, the cluster would have only {votes} of the {after.quorum} votes "
                 f"needed and could not change anything; start {absent} first"
@@ -85,5 +85,5 @@ def leave_refusals(
     return refusals
 
 
-def _listed(guests: Sequence[str]) -> str:
+def _format_guests(guests: Sequence[str]) -> str:
     return ", ".join(f"VM {vmid}" for vmid in guests)

@@ -44,38 +44,38 @@ def draft(store: Store, node: str, who: str, now: float) -> Removal | None:
     if file is None:
         return None
     old = Configuration.read(file.text)
-    listed = old.node(node)
-    if listed is None:
+    entry = old.node(node)
+    if entry is None:
         return None
     new = old.without_node(node).bumped() if len(old.nodes) > 1 else None
     operations: list[Operation] = [Write(CONFIGURATION, new.text.encode()) if new else Delete(CONFIGURATION)]
     expect = [Expect.of(file)]
     notes: list[str] = []
-    names = Names(node, frozenset(listed.addresses.values()))
+    names = Names(node, frozenset(entry.addresses.values()))
     for path in FILES if new else ():
-        found = store.read(path)
-        if found is None:
+        other_file = store.read(path)
+        if other_file is None:
             continue
-        text, said = cleaned(path, found.text, names)
+        text, messages = cleaned(path, other_file.text, names)
         if path == user_cfg.FILE and own_fingerprint(store, node):
-            text = _without_rights(text, guests_of(store, node))
-        if text != found.text:
+            text = _without_permissions(text, guests_of(store, node))
+        if text != other_file.text:
             operations.append(Write.of(path, text))
-            expect.append(Expect.of(found))
-            notes += said
+            expect.append(Expect.of(other_file))
+            notes += messages
             if path == STORAGES:
-                operations += _secrets_dropped(store, found.text, text, notes)
+                operations += _drop_secrets(store, other_file.text, text, notes)
     if new is not None:
         operations += _record_removal(store, node, who, now, expect)
-        operations += _tokens_forgotten(store, node, expect)
+        operations += _drop_tokens(store, node, expect)
         operations += _cancel_readdress(store, node, expect)
-        operations += _records_dropped(store, node, expect)
+        operations += _drop_records(store, node, expect)
         operations += _delete_tree(store, f"nodes/{node}")
         lock = f"priv/lock/ha_agent_{node}_lock"
         if lock.rpartition("/")[2] in store.names("priv/lock"):
             operations.append(Delete(lock))
-    if new is not None and (sentence := mismatch_warning(new)):
-        notes.append(sentence)
+    if new is not None and (warning := mismatch_warning(new)):
+        notes.append(warning)
     return Removal(new, tuple(operations), tuple(expect), tuple(notes))
 
 
@@ -87,11 +87,11 @@ async def remove(store: Store, node: str, who: str, guests: tuple[str, ...] = ()
     of ``Store.transact``.
     """
     for attempt in range(_ATTEMPTS):
-        if more := [vmid for vmid in guests_of(store, node) if vmid not in guests]:
-            last = store.read(CONFIGURATION)
-            if last is None or len(Configuration.read(last.text).nodes) > 1:
+        if new_guests := [vmid for vmid in guests_of(store, node) if vmid not in guests]:
+            config_file = store.read(CONFIGURATION)
+            if config_file is None or len(Configuration.read(config_file.text).nodes) > 1:
                 raise Conflict(
-                    f"VM {', '.join(more)} moved to node '{node}' in the meantime, so "
+                    f"VM {', '.join(new_guests)} moved to node '{node}' in the meantime, so "
                     "nothing was changed; try again"
                 )
         removal = draft(store, node, who, time.time())
@@ -109,13 +109,13 @@ async def remove(store: Store, node: str, who: str, guests: tuple[str, ...] = ()
 
 def guests_of(store: Store, node: str) -> tuple[str, ...]:
     """Returns the vmids whose configurations are in a node's folder."""
-    found = [
+    vmids = [
         name.removesuffix(".conf")
         for kind in ("qemu-server", "lxc")
         for name in store.names(f"nodes/{node}/{kind}")
         if name.endswith(".conf")
     ]
-    return tuple(sorted(found, key=lambda vmid: (len(vmid), vmid)))
+    return tuple(sorted(vmids, key=lambda vmid: (len(vmid), vmid)))
 
 
 def own_fingerprint(store: Store, node: str) -> str:
@@ -127,7 +127,7 @@ def own_fingerprint(store: Store, node: str) -> str:
         return ""
 
 
-def _without_rights(text: str, guests: tuple[str, ...]) -> str:
+def _without_permissions(text: str, guests: tuple[str, ...]) -> str:
     """Returns user.cfg without the guests' permissions and pool memberships.
 
     Later guests with the same ids would otherwise inherit them.
@@ -138,16 +138,16 @@ def _without_rights(text: str, guests: tuple[str, ...]) -> str:
     return text if after is before else after.render()
 
 
-def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) -> list[Operation]:
+def _drop_secrets(store: Store, before: str, after: str, notes: list[str]) -> list[Operation]:
     """Returns the operations that delete the secrets of removed storages.
 
     ``before`` and ``after`` are the old and the new text of storage.cfg. The password of a restic repository
     is kept, because it may be the only key to the backups of the node's guests.
     """
-    kept = {entry.id for entry in StorageConfig.parse(after).entries}
+    remaining = {entry.id for entry in StorageConfig.parse(after).entries}
     operations: list[Operation] = []
     for entry in StorageConfig.parse(before).entries:
-        if entry.id in kept:
+        if entry.id in remaining:
             continue
         secrets = list(SECRETS)
         if entry.kind.encrypted and password_of(store, entry.id):
@@ -160,7 +160,7 @@ def _secrets_dropped(store: Store, before: str, after: str, notes: list[str]) ->
     return operations
 
 
-def _records_dropped(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
+def _drop_records(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the node's fencing record and its guests' failover records."""
     paths = (f"ha/fence/{node}", *(f"{failover.FOLDER}/{vmid}" for vmid in guests_of(store, node)))
     files = [file for path in paths if (file := store.read(path)) is not None]
@@ -169,16 +169,16 @@ def _records_dropped(store: Store, node: str, expect: list[Expect]) -> list[Oper
 
 
 def _record_removal(store: Store, node: str, who: str, now: float, expect: list[Expect]) -> list[Operation]:
-    known = own_fingerprint(store, node)
-    if not known:
+    node_fingerprint = own_fingerprint(store, node)
+    if not node_fingerprint:
         return []  # the node's join never finished, so it can't come back with an old state
     file = store.read(removed.FILE)
     expect.append(Expect.as_read(removed.FILE, file))
-    text = removed.added(file.text if file else "[]", Removed(node, known, int(now), who))
+    text = removed.added(file.text if file else "[]", Removed(node, node_fingerprint, int(now), who))
     return [Write(removed.FILE, text.encode())]
 
 
-def _tokens_forgotten(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
+def _drop_tokens(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the node's join tokens.
 
     Another node may later join under the same name, and the holder of an old token could then withdraw that
@@ -202,10 +202,12 @@ def _cancel_readdress(store: Store, node: str, expect: list[Expect]) -> list[Ope
     """
     file = store.read(pending_change.FILE)
     try:
-        aside = pending_change.PendingLinkChange.read(file.text).change.aside if file is not None else ""
+        removed_node = (
+            pending_change.PendingLinkChange.read(file.text).change.removed_node if file is not None else ""
+        )
     except ValueError:
         return []
-    if file is None or aside != node:
+    if file is None or removed_node != node:
         return []
     expect.append(Expect.of(file))
     return [Delete(pending_change.FILE)]
@@ -215,8 +217,8 @@ def _delete_tree(store: Store, path: str) -> list[Operation]:
     """Returns the operations that delete a directory and everything in it, the deepest first."""
     operations: list[Operation] = []
     for name in store.names(path):
-        below = f"{path}/{name}"
-        operations += [Delete(below)] if store.read(below) is not None else _delete_tree(store, below)
+        child = f"{path}/{name}"
+        operations += [Delete(child)] if store.read(child) is not None else _delete_tree(store, child)
     if path.rpartition("/")[2] in store.names(path.rpartition("/")[0]):
         operations.append(Delete(path))
     return operations

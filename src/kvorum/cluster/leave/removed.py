@@ -1,7 +1,8 @@
 """Lists the removed nodes (``removed-nodes.json``), so that the cluster recognizes one that comes back.
 
-A node is identified by its certificate's fingerprint, because a later node may have the same name. Does no
-I/O.
+A node is identified by its certificate's fingerprint, because a later node may have the same name.
+
+Does no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Detects that the cluster removed this node while it was offline, and then stops its Corosync.
 
 While this node has no quorum, it asks the other nodes whether it was removed. It asks after each change of
-the membership, and every ``AGAIN_S`` seconds.
+the membership, and every ``RETRY_S`` seconds.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ import logging
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.leave.ask import ask_if_removed, removal_message
 
-AGAIN_S = 15.0
+RETRY_S = 15.0
 _logger = logging.getLogger(__name__)
 
 
-async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
+async def watch_for_removal(cluster: Cluster, interval_s: float = RETRY_S) -> None:
     """Watch for this node's removal from the cluster. If it happens, record it and stop Corosync."""
     store, host = cluster.store, cluster.host
     memberships = store.watch_membership()
     changed = asyncio.ensure_future(anext(memberships))
     try:
         while True:
-            waits = not store.membership.quorate
-            await asyncio.wait([changed], timeout=again_s if waits else None)
+            lacks_quorum = not store.membership.quorate
+            await asyncio.wait([changed], timeout=interval_s if lacks_quorum else None)
             if changed.done():
                 changed.result()
                 changed = asyncio.ensure_future(anext(memberships))
@@ -35,9 +35,9 @@ async def watch_for_removal(cluster: Cluster, again_s: float = AGAIN_S) -> None:
                 continue  # a create, join or leave is in progress
             removed = await ask_if_removed(store)
             if removed is not None:
-                told = removal_message(removed, membership.cluster)
-                _logger.warning("%s", told)
-                host.mark_removed(told)
+                message = removal_message(removed, membership.cluster)
+                _logger.warning("%s", message)
+                host.mark_removed(message)
                 await host.stop_corosync()
     finally:
         changed.cancel()

@@ -31,7 +31,7 @@ class Leaving:
     notes: dict[str, str]
     log: Log
 
-    async def take_out(self) -> None:
+    async def remove_from_cluster(self) -> None:
         if self.notes.get("removed"):
             return
         store = self.cluster.store
@@ -39,7 +39,7 @@ class Leaving:
             removal = await remove(store, store.node, self.notes["who"])
         except (OutcomeUnknown, NoQuorum) as error:
             self.log(f"{error}; checking whether the change took effect")
-            await _outcome(self.cluster)
+            await _wait_until_removed(self.cluster)
             return
         for note in removal.notes if removal else ():
             self.log(note)
@@ -55,21 +55,21 @@ class Leaving:
         host.removed.unlink(missing_ok=True)
 
     async def node_files(self) -> None:
-        await _wait_local(self.cluster)
+        await _wait_standalone(self.cluster)
         await ensure_node_files(self.cluster.store, self.cluster.paths)
 
 
 LEAVE: Plan[Leaving] = Plan(
     "leave",
     (
-        Step("take this node out of the cluster", Leaving.take_out),
-        Step("stop corosync", lambda it: it.cluster.host.stop_corosync()),
-        Step("stop pve-cluster service", lambda it: it.cluster.host.stop_store()),
+        Step("take this node out of the cluster", Leaving.remove_from_cluster),
+        Step("stop corosync", lambda steps: steps.cluster.host.stop_corosync()),
+        Step("stop pve-cluster service", lambda steps: steps.cluster.host.stop_store()),
         Step("backup old database", Leaving.set_aside),
         Step("remove corosync files", Leaving.remove_files),
-        Step("start pve-cluster service", lambda it: it.cluster.host.restart_store()),
+        Step("start pve-cluster service", lambda steps: steps.cluster.host.restart_store()),
         Step("generate node files", Leaving.node_files),
-        Step("restart pveproxy", lambda it: it.cluster.host.restart_proxy()),
+        Step("restart pveproxy", lambda steps: steps.cluster.host.restart_proxy()),
     ),
     commit="stop corosync",
 )
@@ -90,14 +90,14 @@ async def leave(cluster: Cluster, who: str, log: Log, *, removed: bool, last: bo
 
 async def recover_leave(cluster: Cluster, log: Log) -> None:
     """Finish or undo a leave that was interrupted when the daemon stopped."""
-    found = cluster.journal.load()
-    if found is None or found[0] != LEAVE.kind:
+    unfinished = cluster.journal.load()
+    if unfinished is None or unfinished[0] != LEAVE.kind:
         return
-    _, state, notes = found
+    _, state, notes = unfinished
     first = LEAVE.steps[0]
     if not committed(LEAVE, state) and first in state.begun and not state.failure:
         try:
-            await _outcome(cluster)
+            await _wait_until_removed(cluster)
             state = replace(state, finished=(first,))
         except KvorumError as error:
             log(str(error))
@@ -111,7 +111,7 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
     await carry_out(LEAVE, Leaving(cluster, notes, log), cluster.journal, notes, log, state)
 
 
-async def _outcome(cluster: Cluster) -> None:
+async def _wait_until_removed(cluster: Cluster) -> None:
     """Wait for confirmation that this node was removed from corosync.conf.
 
     Raises ``Conflict`` if the node turns out to be still a member. Raises ``DeadlineExceeded`` if there is no
@@ -120,8 +120,8 @@ async def _outcome(cluster: Cluster) -> None:
     """
     store = cluster.store
     loop = asyncio.get_running_loop()
-    until = loop.time() + OUTCOME_WAIT_S
-    while loop.time() < until:
+    deadline = loop.time() + OUTCOME_WAIT_S
+    while loop.time() < deadline:
         if await ask_if_removed(store) is not None:
             return
         if store.membership.quorate:
@@ -139,7 +139,7 @@ async def _outcome(cluster: Cluster) -> None:
     )
 
 
-async def _wait_local(cluster: Cluster) -> None:
+async def _wait_standalone(cluster: Cluster) -> None:
     store = cluster.store
     try:
         async with asyncio.timeout(_LOCAL_WAIT_S):

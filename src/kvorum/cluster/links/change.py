@@ -1,5 +1,4 @@
-"""Plans a change of one link as a sequence of corosync.conf versions that a running Corosync accepts. Does no
-I/O.
+"""Plans a change of one link as a sequence of corosync.conf versions that a running Corosync accepts.
 
 Corosync can add and remove a link while it runs, but can't change the link's addresses ("To reconfigure an
 interface it must be deleted and recreated"). So, to change an address, Kvorum removes the link and adds it
@@ -12,6 +11,8 @@ a node's address on link 0, Kvorum briefly removes the node from the configurati
 A change therefore consists of one or two new versions of corosync.conf, and all nodes apply each one before
 the next. Invariant: no version changes an address in place. A change can be continued or undone from any
 intermediate version, because each step is computed from the current configuration and the wanted addresses.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -48,29 +49,29 @@ class Change:
         return {node for node, address in self.after.items() if self.before.get(node) != address}
 
     @property
-    def aside(self) -> str:
+    def removed_node(self) -> str:
         """The node that this change temporarily removes from corosync.conf, or "" if there is none.
 
-        Only the subclass ``Readdress`` removes a node.
+        Only the subclass ``Readdress`` removes a node, because an address on link 0 can't change in place.
         """
         return ""
 
-    def reached(self, now: Configuration) -> bool:
-        """Returns whether the link in ``now`` already has the wanted addresses and options."""
-        same = addresses_of(now, self.link) == dict(self.after)
-        return same and now.link_options(self.link) == dict(self.after_options)
+    def reached(self, config: Configuration) -> bool:
+        """Returns whether the link in ``config`` already has the wanted addresses and options."""
+        addresses_match = addresses_of(config, self.link) == dict(self.after)
+        return addresses_match and config.link_options(self.link) == dict(self.after_options)
 
-    def next_version(self, now: Configuration) -> Configuration | None:
+    def next_version(self, config: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
         Raises ``ValueError`` if nodes have joined or left since the change was planned, so that the link
         can't be added with the planned addresses.
         """
-        if self.reached(now):
+        if self.reached(config):
             return None
-        if addresses_of(now, self.link):
-            return now.without_link(self.link).bumped()
-        names = {node.name for node in now.nodes}
+        if addresses_of(config, self.link):
+            return config.without_link(self.link).bumped()
+        names = {node.name for node in config.nodes}
         if names != set(self.after):
             raise ValueError(
                 f"link {self.link} can't be restored: the cluster now has the nodes "
@@ -78,7 +79,7 @@ class Change:
                 f"add the link again with an address for each node (pvecm link add {self.link} "
                 "NODE=ADDRESS,…)"
             )
-        return now.with_link(self.link, self.after, self.after_options).bumped()
+        return config.with_link(self.link, self.after, self.after_options).bumped()
 
     def describe_version(self, new: Configuration) -> str:
         """Returns a log line that describes a new version."""
@@ -100,76 +101,77 @@ def addresses_of(configuration: Configuration, link: int) -> dict[str, str]:
     return {n.name: n.addresses[link] for n in configuration.nodes if link in n.addresses}
 
 
-def recovery_change(now: Configuration, change: Change) -> Change:
+def recovery_change(config: Configuration, change: Change) -> Change:
     """Returns the link change to carry out after ``change`` was interrupted.
 
-    If corosync.conf (``now``) already has the wanted addresses and options, the result is ``change`` itself,
-    which only has to be finished. If not, the result is ``change.back``, which restores the link's old state.
+    If corosync.conf (``config``) already has the wanted addresses and options, the result is ``change``
+    itself, which only has to be finished. If not, the result is ``change.back``, which restores the link's
+    old state.
     """
-    return change if change.reached(now) else change.back
+    return change if change.reached(config) else change.back
 
 
-def added(now: Configuration, link: int, addresses: Mapping[str, str], priority: int | None) -> Change:
+def added(config: Configuration, link: int, addresses: Mapping[str, str], priority: int | None) -> Change:
     """Returns the change that adds a link."""
     options = {} if priority is None else {"knet_link_priority": str(priority)}
     return Change(link, {}, dict(addresses), {}, options)
 
 
-def moved(now: Configuration, link: int, node: str, address: str, priority: int | None) -> Change:
+def moved(config: Configuration, link: int, node: str, address: str, priority: int | None) -> Change:
     """Returns the change that gives a node a new address on a link.
 
     If ``priority`` is given, the change also sets the link's priority.
     """
-    before, options = addresses_of(now, link), now.link_options(link)
+    before, options = addresses_of(config, link), config.link_options(link)
     after = options if priority is None else {**options, "knet_link_priority": str(priority)}
     return Change(link, before, {**before, node: address}, options, after)
 
 
-def removed(now: Configuration, link: int) -> Change:
+def removed(config: Configuration, link: int) -> Change:
     """Returns the change that removes a link."""
-    return Change(link, addresses_of(now, link), {}, now.link_options(link), {})
+    return Change(link, addresses_of(config, link), {}, config.link_options(link), {})
 
 
-def refusals(now: Configuration, change: Change, online: Set[str], *, force: bool = False) -> list[str]:
+def refusals(config: Configuration, change: Change, online: Set[str], *, force: bool = False) -> list[str]:
     """Returns why a change is refused, one sentence for each reason. ``force`` allows offline nodes."""
-    link, found = change.link, []
+    link, reasons = change.link, []
     if link not in range(MAX_LINKS):
         return [f"there is no link {link}; links have the numbers 0 to {MAX_LINKS - 1}"]
-    names = {node.name for node in now.nodes}
-    if not change.before and link in now.links:
+    names = {node.name for node in config.nodes}
+    if not change.before and link in config.links:
         return [
             f"link {link} already exists; use 'pvecm link set NODE --link{link} ADDRESS' to change an address"
         ]
-    if change.before != addresses_of(now, link) or (not change.before and not change.after):
-        known = ", ".join(map(str, now.links))
-        return [f"the cluster has no link {link}, only {known}; use 'pvecm link add {link} …' to add it"]
-    if change.before and link == 0 and not change.aside:
-        found.append(
+    if change.before != addresses_of(config, link) or (not change.before and not change.after):
+        links = ", ".join(map(str, config.links))
+        return [f"the cluster has no link {link}, only {links}; use 'pvecm link add {link} …' to add it"]
+    if change.before and link == 0 and not change.removed_node:
+        reasons.append(
             "link 0 can't be removed while corosync runs, because corosync identifies nodes by their "
             "address there; use 'pvecm link set NODE --link0 ADDRESS' to change the address of a node"
         )
     if change.after:
-        if strangers := sorted(set(change.after) - names):
-            found.append(unknown_node(strangers[0], sorted(names)))
-        if lacking := sorted(names - set(change.after)):
-            found.append(f"each node needs an address on link {link}; missing: {', '.join(lacking)}")
+        if unknown := sorted(set(change.after) - names):
+            reasons.append(unknown_node(unknown[0], sorted(names)))
+        if missing := sorted(names - set(change.after)):
+            reasons.append(f"each node needs an address on link {link}; missing: {', '.join(missing)}")
     used = {
         address: (node.name, number)
-        for node in now.nodes
+        for node in config.nodes
         for number, address in node.addresses.items()
         if number != link
     }
-    seen: dict[str, str] = {}
+    node_by_address: dict[str, str] = {}
     for node, address in sorted(change.after.items()):
         if address in used:
-            whose, number = used[address]
-            found.append(f"address '{address}' is already used by node '{whose}' on link {number}")
-        elif address in seen:
-            found.append(f"address '{address}' is set for both '{seen[address]}' and '{node}'")
-        seen[address] = node
-    if (away := sorted(names - online)) and not force:
-        found.append(
-            f"node {', '.join(away)} is offline, so its address on link {link} can't be checked; start it "
+            owner, number = used[address]
+            reasons.append(f"address '{address}' is already used by node '{owner}' on link {number}")
+        elif address in node_by_address:
+            reasons.append(f"address '{address}' is set for both '{node_by_address[address]}' and '{node}'")
+        node_by_address[address] = node
+    if (offline := sorted(names - online)) and not force:
+        reasons.append(
+            f"node {', '.join(offline)} is offline, so its address on link {link} can't be checked; start it "
             "first, or use --force to update it when it is back"
         )
-    return found
+    return reasons

@@ -54,44 +54,47 @@ class Relinker:
         self,
         store: Store,
         peers: Peers,
-        followed: WaitUntilApplied,
+        wait_until_applied: WaitUntilApplied,
         connect_s: float = CONNECT_S,
         expect: Callable[[int], None] = expect_votes,
-        reach: Callable[[Store, str, Mapping[str, str]], Awaitable[list[str]]] = probe_addresses,
+        probe: Callable[[Store, str, Mapping[str, str]], Awaitable[list[str]]] = probe_addresses,
     ) -> None:
-        self._reach = reach
-        self._store, self._peers, self._followed, self._expect = store, peers, followed, expect
+        self._probe = probe
+        self._store, self._peers, self._wait_until_applied, self._expect_votes = (
+            store,
+            peers,
+            wait_until_applied,
+            expect,
+        )
         self._connect_s = connect_s
         self._lock = asyncio.Lock()
         self._wake_recovery = asyncio.Event()
-        """Wakes ``run_recovery``. Set when a link change on this node has ended, or the membership has
-        changed.
-        """
+        """Wakes ``run_recovery`` after a link change on this node, or after a change of the membership."""
 
     # Checks before a change
 
     async def check(self, change: Change, *, force: bool = False) -> None:
         """Check the change on all online nodes. Raises ``Conflict`` with every reason against it."""
-        _, now = self._configured()
+        _, config = self._read_config()
         online, ids = self._online(), set(self._ids_online().values())
-        there: set[str] = set()
+        already_moved: set[str] = set()
         if isinstance(change, Readdress):
-            there = await self._probe_new_address(change)
-            if there:
+            already_moved = await self._probe_new_address(change)
+            if already_moved:
                 ids.add(change.listed.nodeid)
-            found = refusals(now, change, online | {change.aside}, force=force)
-            found += readdress.refusals(now, change, self._store.node, ids)
+            reasons = refusals(config, change, online | {change.removed_node}, force=force)
+            reasons += readdress.refusals(config, change, self._store.node, ids)
         else:
-            found = refusals(now, change, online, force=force)
-        if found:
-            raise Conflict("\n".join(found))
+            reasons = refusals(config, change, online, force=force)
+        if reasons:
+            raise Conflict("\n".join(reasons))
         self._check_no_pending_change()
         if change.after:
-            found = await self._unreached(change, online, there)
+            reasons = await self._connection_errors(change, online, already_moved)
         else:
-            found = await self._last_link_refusals(now, change.link, online)
-        if found:
-            raise Conflict("\n".join(found))
+            reasons = await self._last_link_refusals(config, change.link, online)
+        if reasons:
+            raise Conflict("\n".join(reasons))
 
     async def _probe_new_address(self, change: Readdress) -> set[str]:
         """Check whether the node whose address changes already answers at its new address.
@@ -99,18 +102,22 @@ class Relinker:
         Returns a set with that node's name if it answers, else an empty set. A node that answers at its new
         address fetches the new corosync.conf from the other nodes by itself.
         """
-        own = change.after.get(self._store.node)
-        if own is None or change.aside == self._store.node:
+        source = change.after.get(self._store.node)
+        if source is None or change.removed_node == self._store.node:
             return set()
-        unreached = await self._reach(self._store, own, {change.aside: change.after[change.aside]})
-        return set() if unreached else {change.aside}
+        errors = await self._probe(
+            self._store, source, {change.removed_node: change.after[change.removed_node]}
+        )
+        return set() if errors else {change.removed_node}
 
-    async def _unreached(self, change: Change, online: set[str], there: set[str]) -> list[str]:
+    async def _connection_errors(
+        self, change: Change, online: set[str], already_moved: set[str]
+    ) -> list[str]:
         """Test all connections from and to the new addresses, and return the errors.
 
         Each online node is asked over the API to test its own connections. These requests go to the nodes'
-        old addresses, which may be gone. So a failed request is ignored for the nodes in ``there``, which
-        already answer at their new address.
+        old addresses, which may be gone. So a failed request is ignored for the nodes in ``already_moved``,
+        which already answer at their new address.
         """
 
         async def ask(node: str) -> list[str]:
@@ -118,31 +125,31 @@ class Relinker:
             others = {
                 name: address
                 for name, address in change.after.items()
-                if name != node and name in online | there and (moved or name in change.moved)
+                if name != node and name in online | already_moved and (moved or name in change.moved)
             }
-            words = ",".join(f"{name}={address}" for name, address in others.items())
+            pairs = ",".join(f"{name}={address}" for name, address in others.items())
             try:
                 answer = await self._peers.call(
-                    node, "POST", CHECK.format(node=node), {"address": change.after[node], "others": words}
+                    node, "POST", CHECK.format(node=node), {"address": change.after[node], "others": pairs}
                 )
             except KvorumError as error:
-                return [] if node in there else [f"can't ask node '{node}': {error}"]
+                return [] if node in already_moved else [f"can't ask node '{node}': {error}"]
             return [str(line) for line in answer] if isinstance(answer, list) else []
 
-        found = await asyncio.gather(*(ask(node) for node in sorted(online & set(change.after))))
-        return [line for lines in found for line in lines]
+        results = await asyncio.gather(*(ask(node) for node in sorted(online & set(change.after))))
+        return [line for lines in results for line in lines]
 
-    async def _last_link_refusals(self, now: Configuration, link: int, online: set[str]) -> list[str]:
+    async def _last_link_refusals(self, config: Configuration, link: int, online: set[str]) -> list[str]:
         """Returns a refusal for each pair of nodes whose only working link is ``link``."""
-        found = []
+        reasons = []
         for node, connected in (await self._connections(online)).items():
             for other in sorted(online - {node}):
-                left = {number for number in connected.get(other, set()) if number != link}
-                if not left and node < other:
-                    found.append(
+                other_links = {number for number in connected.get(other, set()) if number != link}
+                if not other_links and node < other:
+                    reasons.append(
                         f"{node} and {other} have no other working link; repair one first (pvecm link status)"
                     )
-        return found
+        return reasons
 
     # Carrying out a change
 
@@ -157,14 +164,14 @@ class Relinker:
     async def _carry_out(self, change: Change, who: str, log: Log) -> None:
         self._check_no_pending_change()
         try:
-            await self._apply_versions(change, who, log, begins=True)
+            await self._apply_versions(change, who, log, is_first=True)
             await self._wait_connected(change)
         except (KvorumError, ValueError, asyncio.CancelledError) as error:
             await asyncio.shield(self._undo(change, who, log, error))
             if isinstance(error, asyncio.CancelledError):
                 raise
             raise KvorumError(f"{error}; all changes were reverted") from None
-        await self._end(who)
+        await self._delete_record(who)
 
     async def _undo(self, change: Change, who: str, log: Log, error: BaseException) -> None:
         """Undo a failed link change.
@@ -173,12 +180,12 @@ class Relinker:
         """
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
-        under = self.read_pending()
-        if under is None or under.node != self._store.node or under.change != change:
+        pending = self.read_pending()
+        if pending is None or pending.node != self._store.node or pending.change != change:
             return  # the first version was not written
         log(f"{str(error) or 'stopped by the user'}; reverting the change")
-        await self._apply_versions(change.back, who, log, back=True)
-        await self._end(who)
+        await self._apply_versions(change.back, who, log, recovering=True)
+        await self._delete_record(who)
 
     async def run_recovery(self, log: Log) -> None:
         """Finish or undo interrupted link changes in the background, until cancelled.
@@ -201,19 +208,19 @@ class Relinker:
         if self._store.membership.cluster is None or self._lock.locked():
             return
         async with self._lock:
-            under = self.read_pending()
-            if under is not None and self._is_responsible(under):
-                await self._recover(under, log)
+            pending = self.read_pending()
+            if pending is not None and self._is_responsible(pending):
+                await self._recover(pending, log)
 
-    def _is_responsible(self, under: PendingLinkChange) -> bool:
+    def _is_responsible(self, pending: PendingLinkChange) -> bool:
         """Returns whether this node has to finish the change.
 
         The node that began a change finishes it. If that node is offline, the online node whose name sorts
         first takes over.
         """
         online = self._online()
-        return under.node == self._store.node or (
-            under.node not in online and self._store.node == min(online, default="")
+        return pending.node == self._store.node or (
+            pending.node not in online and self._store.node == min(online, default="")
         )
 
     def read_pending(self) -> PendingLinkChange | None:
@@ -227,79 +234,86 @@ class Relinker:
     async def take_over(self, log: Log) -> None:
         """Finish or undo a pending change if the node that began it is offline or has left the cluster."""
         async with self._lock:
-            under = self.read_pending()
-            if under is not None and under.node not in self._online():
-                await self._recover(under, log)
+            pending = self.read_pending()
+            if pending is not None and pending.node not in self._online():
+                await self._recover(pending, log)
 
-    async def _recover(self, under: PendingLinkChange, log: Log) -> None:
-        _, now = self._configured()
-        names = {node.name for node in now.nodes}
-        change = under.change
-        for gone in sorted((set(change.before) | set(change.after)) - names - {change.aside}):
-            change = change.without(gone)
-        way = recovery_change(now, change)
-        what = "it was completed" if way is change else "reverting it"
-        log(f"found an unfinished change of link {change.link}; {what}")
+    async def _recover(self, pending: PendingLinkChange, log: Log) -> None:
+        _, config = self._read_config()
+        names = {node.name for node in config.nodes}
+        change = pending.change
+        for departed in sorted((set(change.before) | set(change.after)) - names - {change.removed_node}):
+            change = change.without(departed)
+        remaining = recovery_change(config, change)
+        action = "it was completed" if remaining is change else "reverting it"
+        log(f"found an unfinished change of link {change.link}; {action}")
         try:
-            await self._apply_versions(way, "pvecm link", log, back=True)
+            await self._apply_versions(remaining, "pvecm link", log, recovering=True)
         except ValueError as error:
             log(str(error))
-        await self._end("pvecm link")
+        await self._delete_record("pvecm link")
 
     def _check_no_pending_change(self) -> None:
-        under = self.read_pending()
-        if under is not None and under.node in self._online():
+        pending = self.read_pending()
+        if pending is not None and pending.node in self._online():
             raise Conflict(
-                f"node '{under.node}' is changing link {under.change.link}; try again when this has ended"
+                f"node '{pending.node}' is changing link {pending.change.link}; try again when this has ended"
             )
 
     async def _apply_versions(
-        self, change: Change, who: str, log: Log, *, begins: bool = False, back: bool = False
+        self, change: Change, who: str, log: Log, *, is_first: bool = False, recovering: bool = False
     ) -> None:
         """Write each new version of corosync.conf that the change needs, and wait for the nodes to apply it.
 
         Raises ``KvorumError`` if an online node does not apply a version in time. During an undo or a
-        recovery (``back``), such a delay is only logged.
+        recovery (``recovering``), such a delay is only logged.
         """
         for _ in range(_ATTEMPTS):
-            file, now = self._configured()
-            new = change.next_version(now)
+            file, config = self._read_config()
+            new = change.next_version(config)
             if new is None:
                 return
             log(f"{change.describe_version(new)} (version {new.config_version})")
-            if back:
-                await self._regain_quorum(change, now)
-            await self._write(file, now, new, change, who, begins=begins)
-            begins = False
-            if late := await self._followed(new.config_version):
-                said = (
-                    f"corosync on {', '.join(late)} does not run version {new.config_version} of "
+            if recovering:
+                await self._regain_quorum(change, config)
+            await self._write(file, config, new, change, who, is_first=is_first)
+            is_first = False
+            if lagging := await self._wait_until_applied(new.config_version):
+                message = (
+                    f"corosync on {', '.join(lagging)} does not run version {new.config_version} of "
                     "corosync.conf; check pvedaemon there"
                 )
-                if not back:
-                    raise KvorumError(said)
-                log(said)
+                if not recovering:
+                    raise KvorumError(message)
+                log(message)
         raise Conflict("corosync.conf was changed during each attempt; try again")
 
     async def _write(
-        self, file: File, now: Configuration, new: Configuration, change: Change, who: str, *, begins: bool
+        self,
+        file: File,
+        config: Configuration,
+        new: Configuration,
+        change: Change,
+        who: str,
+        *,
+        is_first: bool,
     ) -> None:
-        present = readdress.counted_present(change, new, self._ids_online())
-        if errors := judge(now, new.text, present, kept=not change.aside).errors:
+        online_ids = readdress.counted_present(change, new, self._ids_online())
+        if errors := judge(config, new.text, online_ids, forbid_removal=not change.removed_node).errors:
             raise Conflict("; ".join(errors))
         operations: list[Operation] = [Write(CONFIGURATION, new.text.encode())]
         expect = [Expect.of(file)]
-        if begins:
+        if is_first:
             operations.append(Write(FILE, PendingLinkChange(change, self._store.node).text().encode()))
             expect.append(Expect(FILE, None))
         try:
             await self._store.transact(operations, expect, who=who)
         except OutcomeUnknown:
-            there = self._store.read(CONFIGURATION)
-            if there is None or there.text != new.text:
+            stored = self._store.read(CONFIGURATION)
+            if stored is None or stored.text != new.text:
                 raise
 
-    async def _end(self, who: str) -> None:
+    async def _delete_record(self, who: str) -> None:
         if self._store.read(FILE) is not None:
             with contextlib.suppress(Conflict):  # the record is already deleted
                 await self._store.transact([Delete(FILE)], who=who)
@@ -309,32 +323,32 @@ class Relinker:
         if not change.after:
             return
         loop = asyncio.get_running_loop()
-        patience_s = self._connect_s * (READDRESS_TIMEOUT_FACTOR if change.aside else 1)
-        until = loop.time() + patience_s
+        timeout_s = self._connect_s * (READDRESS_TIMEOUT_FACTOR if change.removed_node else 1)
+        deadline = loop.time() + timeout_s
         while True:
-            _, now = self._configured()
-            if not change.reached(now):
+            _, config = self._read_config()
+            if not change.reached(config):
                 raise KvorumError(
                     f"somebody else changed link {change.link} in corosync.conf in the meantime"
                 )
             online = self._online()
-            away = bool(change.aside) and change.aside not in online
-            lacking = [
+            node_missing = bool(change.removed_node) and change.removed_node not in online
+            unconnected = [
                 f"{node} and {other}"
                 for node, connected in (await self._connections(online)).items()
                 for other in sorted(online - {node})
                 if node < other and change.link not in connected.get(other, set())
             ]
-            if not lacking and not away and self._store.membership.quorate:
+            if not unconnected and not node_missing and self._store.membership.quorate:
                 return
-            if loop.time() > until:
-                what = (
-                    f"node '{change.aside}' did not return to the cluster"
-                    if away
-                    else f"link {change.link} does not connect {'; '.join(lacking) or 'a quorum'}"
+            if loop.time() > deadline:
+                problem = (
+                    f"node '{change.removed_node}' did not return to the cluster"
+                    if node_missing
+                    else f"link {change.link} does not connect {'; '.join(unconnected) or 'a quorum'}"
                 )
                 raise KvorumError(
-                    f"{what} within {patience_s:g} s "
+                    f"{problem} within {timeout_s:g} s "
                     f"(UDP port {5405 + change.link} between its addresses must be open)"
                 )
             await asyncio.sleep(_POLL_S)  # Corosync sends no event when a link connects
@@ -352,17 +366,19 @@ class Relinker:
 
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
-    async def _regain_quorum(self, change: Change, now: Configuration) -> None:
+    async def _regain_quorum(self, change: Change, config: Configuration) -> None:
         """Regain quorum in a two-node cluster if the other node has not returned after its address change.
 
         This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
         The missing node can't have quorum at the same time, because ``judge`` has checked that its votes
         alone are no majority in any version of corosync.conf.
         """
-        if self._store.membership.quorate or not change.aside or change.aside in self._online():
+        if self._store.membership.quorate or not change.removed_node or change.removed_node in self._online():
             return
-        listed = now.node(change.aside)
-        await asyncio.to_thread(self._expect, now.total_votes - (listed.votes if listed is not None else 0))
+        entry = config.node(change.removed_node)
+        await asyncio.to_thread(
+            self._expect_votes, config.total_votes - (entry.votes if entry is not None else 0)
+        )
         await wait_quorate(self._store)
 
     def _online(self) -> set[str]:
@@ -371,7 +387,7 @@ class Relinker:
     def _ids_online(self) -> dict[str, int]:
         return {member.name: member.nodeid for member in self._store.membership.members if member.online}
 
-    def _configured(self) -> tuple[File, Configuration]:
+    def _read_config(self) -> tuple[File, Configuration]:
         file = self._store.read(CONFIGURATION)
         if file is None:
             raise Conflict("this node is not in a cluster: there is no link to change")

@@ -1,8 +1,9 @@
-"""Defines the record of a link change in progress, from which an interrupted change is recovered. Does no
-I/O.
+"""Defines the record of a link change in progress, from which an interrupted change is recovered.
 
 The record is kept in the store rather than in a local journal, so that another node can finish the change if
 this one is off. Don't change its fields, because later versions of Kvorum must be able to read it.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ class PendingLinkChange:
         """Parse the store's text. Raises ``ValueError`` if it is invalid."""
         try:
             raw = json.loads(text)
-            found = msgspec.convert(raw, _Record)
-            kind = Change if found.listed is None else Readdress
-            return cls(msgspec.convert(raw, kind, str_keys=True), found.node)
+            record = msgspec.convert(raw, _Record)
+            kind = Change if record.listed is None else Readdress
+            return cls(msgspec.convert(raw, kind, str_keys=True), record.node)
         except ValueError as error:
             raise ValueError(f"can't read '{FILE}' ({error}); check the file, then remove it") from None
 

@@ -17,30 +17,34 @@ PORT = 8006
 REACH_S = 4.0
 
 
-async def probe_addresses(store: Store, own: str, others: Mapping[str, str], port: int = PORT) -> list[str]:
-    """Connect from this node's address ``own`` to other nodes, and return a message for each failure.
+async def probe_addresses(
+    store: Store, source: str, others: Mapping[str, str], port: int = PORT
+) -> list[str]:
+    """Connect from this node's address ``source`` to other nodes, and return a message for each failure.
 
     ``others`` maps node names to the addresses to test.
     """
-    here = local_addresses()
-    if own not in here:
+    local = local_addresses()
+    if source not in local:
         return [
-            f"address '{own}' is not configured on node '{store.node}' (it has "
-            f"{', '.join(here) or 'none'}); configure it on an interface first"
+            f"address '{source}' is not configured on node '{store.node}' (it has "
+            f"{', '.join(local) or 'none'}); configure it on an interface first"
         ]
     context = trusting_nodes(store)
     if context is None:
         return [f"node '{store.node}' has no certificates to verify the other nodes"]
     pairs = sorted(others.items())
-    found = await asyncio.gather(*(_reach(context, own, node, at, port) for node, at in pairs))
+    errors = await asyncio.gather(
+        *(_connect_error(context, source, node, address, port) for node, address in pairs)
+    )
     return [
-        f"node '{store.node}' can't reach node '{node}' at '{at}' from '{own}': {why}"
-        for (node, at), why in zip(pairs, found, strict=True)
-        if why
+        f"node '{store.node}' can't reach node '{node}' at '{address}' from '{source}': {error}"
+        for (node, address), error in zip(pairs, errors, strict=True)
+        if error
     ]
 
 
-async def _reach(context: ssl.SSLContext, own: str, node: str, address: str, port: int) -> str:
+async def _connect_error(context: ssl.SSLContext, source: str, node: str, address: str, port: int) -> str:
     try:
         async with asyncio.timeout(REACH_S):
             _, writer = await asyncio.open_connection(
@@ -48,7 +52,7 @@ async def _reach(context: ssl.SSLContext, own: str, node: str, address: str, por
                 port,
                 ssl=context,
                 server_hostname=f"{node}.nodes.kvorum",
-                local_addr=(own, 0),
+                local_addr=(source, 0),
             )
     except TimeoutError:
         return f"no answer within {REACH_S:g} s"

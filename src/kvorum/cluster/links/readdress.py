@@ -1,5 +1,4 @@
-"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node. Does no
-I/O.
+"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node.
 
 To change the address of node A, Kvorum writes two versions of corosync.conf:
 
@@ -14,6 +13,8 @@ Two invariants hold:
 - All nodes that are connected to A agree with A about its address on link 0.
 - While A is separated from the other nodes, at most one side has quorum. The reason is that each version
   changes only A's votes (checked by ``judge``), and A alone has no majority under the old version.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -25,20 +26,20 @@ from kvorum.cluster.links.change import Change, addresses_of
 from kvorum.corosync import Configuration, ConfiguredNode, judge
 
 LINK = 0
-_NOBODY = ConfiguredNode("", 0, 0, {})
+_NO_NODE = ConfiguredNode("", 0, 0, {})
 
 
 @dataclass(frozen=True, slots=True)
 class Readdress(Change):
     """The change of one node's address on link 0."""
 
-    listed: ConfiguredNode = field(default=_NOBODY)
+    listed: ConfiguredNode = field(default=_NO_NODE)
     """The node's entry in corosync.conf before the change."""
 
     @classmethod
-    def of(cls, now: Configuration, node: ConfiguredNode, address: str) -> Readdress:
+    def of(cls, config: Configuration, node: ConfiguredNode, address: str) -> Readdress:
         """Returns the change that gives ``node`` the address."""
-        before, options = addresses_of(now, LINK), now.link_options(LINK)
+        before, options = addresses_of(config, LINK), config.link_options(LINK)
         return cls(LINK, before, {**before, node.name: address}, options, options, node)
 
     @property
@@ -47,85 +48,85 @@ class Readdress(Change):
         return replace(self, before=self.after, after=self.before)
 
     @property
-    def aside(self) -> str:
+    def removed_node(self) -> str:
         """The node that leaves the configuration during the change."""
         return self.listed.name
 
-    def reached(self, now: Configuration) -> bool:
+    def reached(self, config: Configuration) -> bool:
         """Returns whether the node is listed with the new address."""
-        node = now.node(self.aside)
-        return node is not None and node.addresses.get(LINK) == self.after.get(self.aside)
+        node = config.node(self.removed_node)
+        return node is not None and node.addresses.get(LINK) == self.after.get(self.removed_node)
 
-    def next_version(self, now: Configuration) -> Configuration | None:
+    def next_version(self, config: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
         The change has two steps: one version removes the node, and the next adds it again with the new
         address. Raises ``DocumentError`` if another node uses that address.
         """
-        if self.reached(now):
+        if self.reached(config):
             return None
-        if now.node(self.aside) is not None:
-            return now.without_node(self.aside).bumped()
-        addresses = {**self.listed.addresses, LINK: self.after[self.aside]}
-        return now.with_node(replace(self.listed, addresses=addresses)).bumped()
+        if config.node(self.removed_node) is not None:
+            return config.without_node(self.removed_node).bumped()
+        addresses = {**self.listed.addresses, LINK: self.after[self.removed_node]}
+        return config.with_node(replace(self.listed, addresses=addresses)).bumped()
 
     def describe_version(self, new: Configuration) -> str:
         """Returns a log line that describes a new version."""
-        if new.node(self.aside) is None:
-            return f"{self.aside} stops corosync while its address changes"
-        return f"{self.aside} now has {self.after[self.aside]} and starts corosync again"
+        if new.node(self.removed_node) is None:
+            return f"{self.removed_node} stops corosync while its address changes"
+        return f"{self.removed_node} now has {self.after[self.removed_node]} and starts corosync again"
 
     def fields(self) -> dict[str, object]:
         """Returns the fields that are written to the store."""
         return asdict(self)
 
 
-def refusals(now: Configuration, change: Readdress, here: str, present: Set[int]) -> list[str]:
+def refusals(config: Configuration, change: Readdress, local_node: str, online_ids: Set[int]) -> list[str]:
     """Returns why a node can't be taken out of corosync.conf temporarily to change its address.
 
-    These checks are in addition to those of ``change.refusals``. ``here`` is the name of the node that runs
-    the checks, and ``present`` contains the ids of the online nodes.
+    These checks are in addition to those of ``change.refusals``. ``local_node`` is the name of the node that
+    runs the checks, and ``online_ids`` contains the ids of the online nodes.
     """
-    node, rest = change.listed, present - {change.listed.nodeid}
-    others = [one.name for one in now.nodes if one.name != node.name and one.nodeid in present]
+    node, other_ids = change.listed, online_ids - {change.listed.nodeid}
+    others = [other.name for other in config.nodes if other.name != node.name and other.nodeid in online_ids]
     if not others:
         return [
             f"node '{node.name}' is the only node online; its address on link 0 can only change while "
             "another node keeps the cluster running. Start another node, or leave the cluster (pvecm "
             "leave)"
         ]
-    if node.name == here:
+    if node.name == local_node:
         return [
             f"node '{node.name}' can't change its own address on link 0, because it has to stop corosync "
             f"for this; run 'pvecm link set {node.name} --link0 {change.after[node.name]}' on {others[0]}"
         ]
-    if node.nodeid not in present:
+    if node.nodeid not in online_ids:
         old, new = node.addresses[LINK], change.after[node.name]
         return [
             f"node '{node.name}' answers neither at {old} nor at {new}; start it. If it runs and already "
             f"has another address, add {old} to it as well (ip addr add), then run this command again"
         ]
-    without = now.without_node(node.name).bumped()
+    reduced = config.without_node(node.name).bumped()
     return [
         f"node '{node.name}' can't stop corosync for the change: {error}"
-        for error in judge(now, without.text, rest).errors
+        for error in judge(config, reduced.text, other_ids).errors
     ]
 
 
-def is_temporarily_removed(change: Change, node: str, now: Configuration) -> bool:
+def is_temporarily_removed(change: Change, node: str, config: Configuration) -> bool:
     """Returns whether ``change`` has temporarily removed ``node`` from corosync.conf.
 
     The node must keep its Corosync stopped until it is listed again.
     """
-    return bool(change.aside) and change.aside == node and now.node(node) is None
+    return bool(change.removed_node) and change.removed_node == node and config.node(node) is None
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
     """Returns the ids of the nodes that count as online when ``judge`` checks the corosync.conf ``new``.
 
     The node whose address changes is expected to return, so it counts as online whenever ``new`` lists it.
-    Otherwise it does not count.
+    If ``new`` does not list that node, the node does not count.
     """
-    ids = {nodeid for name, nodeid in online.items() if name != change.aside}
-    listed = new.node(change.aside) if change.aside else None
-    return frozenset(ids | ({listed.nodeid} if listed is not None else set()))
+    ids = {nodeid for name, nodeid in online.items() if name != change.removed_node}
+    entry = new.node(change.removed_node) if change.removed_node else None
+    return frozenset(ids | ({entry.nodeid} if entry is not None else set()))

@@ -1,7 +1,7 @@
 """Admits a node that asks to join, and lists it in corosync.conf.
 
-Nodes are admitted one at a time: a second node waits up to ``TURN_WAIT_S`` for the first to finish its join.
-The module ``admission`` decides whether a node may join.
+Nodes are admitted one at a time: a second node waits up to ``JOIN_QUEUE_TIMEOUT_S`` for the first to finish
+its join. The module ``admission`` decides whether a node may join.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterErro
 from kvorum.interface import Context, RootOnly, method
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 
-TURN_WAIT_S = 75.0
+JOIN_QUEUE_TIMEOUT_S = 75.0
 """The maximum time in seconds that a join request waits for earlier joins to end.
 
 This must exceed 60 s, because an earlier join may spend that long waiting for quorum.
@@ -35,11 +35,12 @@ _ATTEMPTS = 20
 _POLL_S = 0.1
 
 
-def request_of(p: AddNode, came_from: str) -> Admission:
-    """Returns the API parameters as an ``Admission``. ``came_from`` is the default for the node's address."""
-    address = p.new_node_ip or came_from
-    links, last = p.links(), (p.apiversion, p.brought, p.withdrawal)
-    return Admission(p.node, links, p.nodeid, p.votes, p.force, address, *last)
+def request_of(p: AddNode, source_address: str) -> Admission:
+    """Returns the API parameters as an ``Admission``. The node's address defaults to ``source_address``."""
+    address = p.new_node_ip or source_address
+    return Admission(
+        p.node, p.links(), p.nodeid, p.votes, p.force, address, p.apiversion, p.brought, p.withdrawal
+    )
 
 
 @method("POST", "/cluster/config/nodes/{node}", permission=RootOnly(), protected=True)
@@ -59,14 +60,14 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
     ``Store.transact``.
     """
     store, cluster = ctx.store, ctx.service(Cluster)
-    asked, withdrawal = False, secret
-    until = asyncio.get_running_loop().time() + TURN_WAIT_S
+    outcome_unknown, withdrawal = False, secret
+    deadline = asyncio.get_running_loop().time() + JOIN_QUEUE_TIMEOUT_S
     for _ in range(_ATTEMPTS):
-        if not asked and _is_left_over(store, request):
+        if not outcome_unknown and _is_left_over(store, request):
             # An earlier join of this node was interrupted, so remove the node's old entry first.
             await remove_failed_join(store, request.node, who)
-        await _wait_for_other_joins(store, request.node, until)
-        if not store.membership.quorate and not asked:
+        await _wait_for_other_joins(store, request.node, deadline)
+        if not store.membership.quorate and not outcome_unknown:
             raise NoQuorum(f"no quorum, so no node can be added: {_no_quorum_reason(store, request.node)}")
         file, old = configured(store)
         if old.totem.get("keyfile") == str(cluster.host.next_authkey):
@@ -80,13 +81,13 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
             operations: list[Operation] = [Write(CONFIGURATION, new.text.encode())]
             if request.node not in store.names("nodes"):
                 operations.append(MakeDirectory(f"nodes/{request.node}/qemu-server"))
-            more, expect = _with_import(store, request)
-            operations += more
-            kept_file = store.read(FILE)
-            kept = kept_file.text if kept_file else "[]"
-            tokens, withdrawal = _bind_token(kept, request, who, secret)
+            imports, expect = _import_operations(store, request)
+            operations += imports
+            token_file = store.read(FILE)
+            token_text = token_file.text if token_file else "[]"
+            tokens, withdrawal = _bind_token(token_text, request, who, secret)
             operations.append(Write(FILE, tokens.text().encode()))
-            expect += [Expect.of(file), Expect.as_read(FILE, kept_file)]
+            expect += [Expect.of(file), Expect.as_read(FILE, token_file)]
             try:
                 await store.transact(operations, expect, who=who)
             except Conflict:
@@ -94,11 +95,13 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
             except OutcomeUnknown:
                 # Adding the node may have ended quorum before the store confirmed the write. If the write
                 # succeeded, the node is already listed, so the next attempt needs ``force``.
-                request, asked = replace(request, force=True), True
+                request, outcome_unknown = replace(request, force=True), True
                 continue
-        late = await wait_until_applied(store, new.config_version)
-        warnings = [f"corosync on {', '.join(late)} does not run the new configuration yet"] if late else []
-        warnings += [sentence] if (sentence := mismatch_warning(new)) else []
+        lagging = await wait_until_applied(store, new.config_version)
+        warnings = (
+            [f"corosync on {', '.join(lagging)} does not run the new configuration yet"] if lagging else []
+        )
+        warnings += [warning] if (warning := mismatch_warning(new)) else []
         key = await asyncio.to_thread(cluster.host.authkey.read_bytes)
         answer = Added(
             corosync_authkey=base64.b64encode(key).decode(), corosync_conf=new.text, warnings=warnings
@@ -107,25 +110,25 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
     raise Conflict("corosync.conf was changed during each attempt; try again")
 
 
-def _with_import(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
+def _import_operations(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
     """Returns the store operations that import the node's guests and storages, and their preconditions.
 
     Raises ``Conflict`` if a guest or storage clashes with one that the cluster already has.
     """
     try:
-        brought = read_import(request.brought)
+        imported = read_import(request.brought)
     except ValueError as error:
         raise ParameterError({"brought": str(error)}) from None
-    if not brought.guests and not brought.storages:
+    if not imported.guests and not imported.storages:
         return [], []
     file = store.read("storage.cfg")
-    refusals = clashes(brought, guest_paths(store), request.node)
-    text, more = with_storages(file.text if file else "", brought, request.node)
-    if refusals := refusals + more:
+    refusals = clashes(imported, guest_paths(store), request.node)
+    text, storage_refusals = with_storages(file.text if file else "", imported, request.node)
+    if refusals := refusals + storage_refusals:
         raise Conflict("\n".join(refusals))
     operations: list[Operation] = [
         Write.of(f"nodes/{request.node}/qemu-server/{vmid}.conf", configuration)
-        for vmid, configuration in brought.guests.items()
+        for vmid, configuration in imported.guests.items()
     ]
     if file is None or text != file.text:
         operations.append(Write.of("storage.cfg", text))
@@ -151,43 +154,43 @@ def _bind_token(text: str, request: Admission, who: str, secret: str | None) -> 
     tokens, now, node = Tokens.read(text), time.time(), request.node
     if secret is not None:
         return tokens.bind_to_node(tokens.check(secret, now, node), node, now), secret
-    tokens, kept, made = tokens.with_new_token(who, WITHDRAW_MINUTES, now, request.withdrawal)
-    return tokens.without_node(node).bind_to_node(kept, node, now), made
+    tokens, record, new_secret = tokens.with_new_token(who, WITHDRAW_MINUTES, now, request.withdrawal)
+    return tokens.without_node(node).bind_to_node(record, node, now), new_secret
 
 
 def _is_left_over(store: Store, request: Admission) -> bool:
     """Returns whether corosync.conf still lists the joining node from an earlier join that never finished."""
     if request.force:
         return False
-    listed = configured(store)[1].node(request.node)
-    given = addresses(request.links) or ({0: request.address} if request.address else {})
-    here = store.membership.is_online(request.node)
+    entry = configured(store)[1].node(request.node)
+    requested = addresses(request.links) or ({0: request.address} if request.address else {})
+    online = store.membership.is_online(request.node)
     return (
-        listed is not None
-        and not here
-        and dict(listed.addresses) == given
+        entry is not None
+        and not online
+        and dict(entry.addresses) == requested
         and not own_fingerprint(store, request.node)
     )
 
 
-def _joining(store: Store, but: str) -> list[str]:
-    """Returns the nodes that are still joining, except the node ``but``.
+def _joining_nodes(store: Store, excluded: str) -> list[str]:
+    """Returns the nodes that are still joining, except the node ``excluded``.
 
     A node is still joining if corosync.conf lists it and it has no certificate yet.
     """
     nodes = configured(store)[1].nodes
-    return [n.name for n in nodes if n.name != but and not own_fingerprint(store, n.name)]
+    return [n.name for n in nodes if n.name != excluded and not own_fingerprint(store, n.name)]
 
 
-async def _wait_for_other_joins(store: Store, node: str, until: float) -> None:
-    """Wait until no other node is joining, or until the event loop's clock reaches ``until``."""
+async def _wait_for_other_joins(store: Store, node: str, deadline: float) -> None:
+    """Wait until no other node is joining, or until the event loop's clock reaches ``deadline``."""
     loop = asyncio.get_running_loop()
-    while _joining(store, node) and loop.time() < until:  # noqa: ASYNC110
+    while _joining_nodes(store, node) and loop.time() < deadline:  # noqa: ASYNC110
         await asyncio.sleep(_POLL_S)  # no single event covers both the node list and the certificate
 
 
 def _no_quorum_reason(store: Store, node: str) -> str:
-    joining = ", ".join(f"'{name}'" for name in _joining(store, node))
+    joining = ", ".join(f"'{name}'" for name in _joining_nodes(store, node))
     if not joining:
         return store.membership.reason
     return f"node {joining} was added but has not joined; repeat the join there, or run 'pvecm delnode' here"

@@ -56,26 +56,26 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
     The answer also says since when this node has been waiting for them. The call fails if this node is not
     waiting for any node.
     """
-    return _waiting(ctx.store.membership)
+    return _read_only_reason(ctx.store.membership)
 
 
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
     """Continue without the missing nodes. Changes that are stored only on those nodes are lost."""
-    waiting, who, store = _waiting(ctx.store.membership), ctx.identity.name, ctx.store
+    reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:
         raise ParameterError(
-            {"yes": (f"this node is {waiting}; to give these changes up, run the command again with --yes")}
+            {"yes": (f"this node is {reason}; to give these changes up, run the command again with --yes")}
         )
 
     async def run(log: TaskLog) -> None:
-        log.line(f"this node is {waiting}")
+        log.line(f"this node is {reason}")
         log.line(
             f"{who} gave up the changes that only the missing nodes have; the cluster continues with the "
             "configuration of this node"
         )
-        _log.warning("%s adopts this node's configuration (pvecm adopt); the node was %s", who, waiting)
+        _log.warning("%s adopts this node's configuration (pvecm adopt); the node was %s", who, reason)
         await store.adopt()
         try:
             async with asyncio.timeout(_WAIT_S):
@@ -86,16 +86,16 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
             raise DeadlineExceeded(
                 f"the node is still read-only after {_WAIT_S:g} s: {store.membership.reason}"
             ) from None
-        here = ", ".join(store.membership.online)
+        online = ", ".join(store.membership.online)
         log.line(
-            f"the cluster continues with the configuration of {here or store.node}; "
+            f"the cluster continues with the configuration of {online or store.node}; "
             "changes are possible again"
         )
 
     return Work("clusteradopt", "", run)
 
 
-def _waiting(membership: Membership) -> str:
+def _read_only_reason(membership: Membership) -> str:
     """Returns why the node is read-only, without the advice that normally follows the reason.
 
     Raises ``Conflict`` if the node is writable, or if ``pvecm adopt`` would not make it writable.

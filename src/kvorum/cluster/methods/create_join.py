@@ -61,10 +61,10 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     if not links:
         links = {0: Link(await cluster.host.own_address())}
     first = ConfiguredNode(ctx.store.node, p.nodeid, p.votes, addresses(links))
-    made = new_cluster(p.clustername, first, priorities(links), token_coefficient=p.token_coefficient)
+    config = new_cluster(p.clustername, first, priorities(links), token_coefficient=p.token_coefficient)
 
     async def run(log: TaskLog) -> None:
-        await create(cluster, made.text, log.line)
+        await create(cluster, config.text, log.line)
 
     return Work("clustercreate", p.clustername, run)
 
@@ -98,18 +98,20 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         await check_cluster(remote, ctx.store.node, addresses(links) or {0: address}, secret, force=p.force)
         taken = await cluster_guests(remote, ctx.store.node, secret) if guests else {}
 
-    own = ctx.store.read("storage.cfg")
-    storages = own.text if own is not None else ""
-    dropped = lost_settings_warnings(ctx.store)
+    storage_file = ctx.store.read("storage.cfg")
+    storages = storage_file.text if storage_file is not None else ""
+    lost_settings = lost_settings_warnings(ctx.store)
     form = _request(links, address, p)
-    other_ids = Renumbering()
+    renumbering = Renumbering()
     if p.renumber:
-        other_ids = await draft(Storages(ctx.store, cluster.paths), guests, taken)
-    elif said := clashes(GuestImport(guests), taken, ctx.store.node):
-        raise Conflict(format_refusals(said))
+        renumbering = await draft(Storages(ctx.store, cluster.paths), guests, taken)
+    elif conflicts := clashes(GuestImport(guests), taken, ctx.store.node):
+        raise Conflict(format_refusals(conflicts))
     if p.keep_guests or p.renumber:
-        brought = {other_ids.vmids.get(vmid, vmid): other_ids.applied(text) for vmid, text in guests.items()}
-        form["brought"] = GuestImport(brought, storages).text()
+        renumbered = {
+            renumbering.vmids.get(vmid, vmid): renumbering.applied(text) for vmid, text in guests.items()
+        }
+        form["brought"] = GuestImport(renumbered, storages).text()
     if secret is None:
         form["withdrawal"] = new_secret()
 
@@ -122,18 +124,18 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             log.line("Login succeeded." if secret is None else "The join token is valid.")
             peer = RemotePeer(remote, ctx.store.node, form, secret)
             withdrawal = secret or form["withdrawal"]
-            found = {"host": p.hostname, "fingerprint": fingerprint, "secret": withdrawal}
-            for vmid, new in other_ids.vmids.items():
+            peer_notes = {"host": p.hostname, "fingerprint": fingerprint, "secret": withdrawal}
+            for vmid, new in renumbering.vmids.items():
                 log.line(f"VM {vmid} becomes VM {new}, because the cluster already has a VM {vmid}")
-            await join(cluster, peer, log.line, found, other_ids)
+            await join(cluster, peer, log.line, peer_notes, renumbering)
         await _follow_device(ctx, log)
-        shared = ctx.store.read("storage.cfg")
-        for said in lost_storage_warnings(
-            shared.text if shared is not None else "", storages, ctx.store.node
+        cluster_storage_file = ctx.store.read("storage.cfg")
+        for message in lost_storage_warnings(
+            cluster_storage_file.text if cluster_storage_file is not None else "", storages, ctx.store.node
         ):
-            log.line(said)
-        for said in dropped:
-            log.line(said)
+            log.line(message)
+        for message in lost_settings:
+            log.line(message)
         log.line(f"successfully added node '{ctx.store.node}' to cluster.")
 
     return Work("clusterjoin", "", run)
@@ -155,31 +157,31 @@ async def _credentials(p: Join) -> tuple[str, str | None]:
         raise ParameterError(
             {"password": "enter the root password of the other node, or a token (run 'pvecm token' there)"}
         )
-    ticket = parse_token(p.token) if p.token is not None else None
-    fingerprint = p.fingerprint or (ticket.fingerprint if ticket else None)
+    token = parse_token(p.token) if p.token is not None else None
+    fingerprint = p.fingerprint or (token.fingerprint if token else None)
     if fingerprint is None:
-        shown = await peer_fingerprint(p.hostname)
+        actual = await peer_fingerprint(p.hostname)
         raise ParameterError(
             {
-                "fingerprint": f"the certificate of {p.hostname} has the SHA-256 fingerprint {shown}; "
-                f"compare it with what {p.hostname} shows, then repeat with --fingerprint {shown}"
+                "fingerprint": f"the certificate of {p.hostname} has the SHA-256 fingerprint {actual}; "
+                f"compare it with what {p.hostname} shows, then repeat with --fingerprint {actual}"
             }
         )
-    return fingerprint, ticket.secret if ticket else None
+    return fingerprint, token.secret if token else None
 
 
 async def _follow_device(ctx: Context, log: TaskLog) -> None:
     """Set up the cluster's QDevice on this new node. After a failure, ``DeviceFollower`` retries later."""
     try:
-        followed = await ctx.service(DeviceFollower).apply_now()
+        state = await ctx.service(DeviceFollower).apply_now()
     except (KvorumError, OSError) as error:
         log.warn(f"the QDevice is not ready on this node yet: {error}")
         return
-    if followed["active"]:
+    if state["active"]:
         log.line("corosync-qdevice is set up on this node")
-        sentence = mismatch_warning(configured(ctx.store)[1])
-        if sentence:
-            log.warn(sentence)
+        warning = mismatch_warning(configured(ctx.store)[1])
+        if warning:
+            log.warn(warning)
 
 
 def _own_guests(store: Store) -> dict[str, str]:

@@ -132,7 +132,7 @@ async def show(ctx: Context, p: OneRevision) -> Shown:
     if revision.before is None:
         raise Conflict(
             f"revision {p.revision} of '{path}' has no content, because the file did not exist until "
-            f"{_until(revision)}"
+            f"{_format_time(revision)}"
         )
     return Shown(
         path=path,
@@ -147,23 +147,23 @@ async def show(ctx: Context, p: OneRevision) -> Shown:
 async def diff(ctx: Context, p: OneRevision) -> Compared:
     """Get what has changed in a file in /etc/pve since a revision."""
     path = store_path(p.path, ctx.store.node)
-    revision, now = await ctx.store.revision(path, p.revision), ctx.store.read(path)
+    revision, current = await ctx.store.revision(path, p.revision), ctx.store.read(path)
     old = _text(revision.before or b"", f"revision {p.revision} of '{path}'")
-    new = _text(now.data if now else b"", f"'{path}'")
+    new = _text(current.data if current else b"", f"'{path}'")
     lines = difflib.unified_diff(
         old.splitlines(),
         new.splitlines(),
         f"{path} (revision {p.revision})" if revision.before is not None else "/dev/null",
-        f"{path} (now)" if now else "/dev/null",
-        f"until {_until(revision)}",
-        f"digest {now.digest}" if now else "",
+        f"{path} (now)" if current else "/dev/null",
+        f"until {_format_time(revision)}",
+        f"digest {current.digest}" if current else "",
         lineterm="",
     )
     return Compared(
         path=path,
         revision=revision.number,
         until=int(revision.time),
-        digest=now.digest if now else "",
+        digest=current.digest if current else "",
         diff="".join(f"{line}\n" for line in lines),
     )
 
@@ -178,23 +178,25 @@ async def restore(ctx: Context, p: Restored) -> str:
             f"'{path}' can't be restored, because its config_version must increase; show the revision "
             f"with 'pvecm config show {path} --revision {p.revision}', and edit the present file"
         )
-    now = ctx.store.read(path)
-    expect = Expect(path, None) if now is None else Expect.of(now)
+    current = ctx.store.read(path)
+    expect = Expect(path, None) if current is None else Expect.of(current)
     if p.digest is not None:
-        expect = expect_digest(now, path, p.digest)
+        expect = expect_digest(current, path, p.digest)
     revision = await ctx.store.revision(path, p.revision)
-    if same(revision, now):
-        return f"'{path}' is the same as it was until {_until(revision)}; nothing was changed"
+    if same(revision, current):
+        return f"'{path}' is the same as it was until {_format_time(revision)}; nothing was changed"
     operation: Operation = Delete(path) if revision.before is None else Write(path, revision.before)
     await ctx.store.transact(
         [operation], [expect], who=f"{who} (pvecm config restore, revision {p.revision})"
     )
     _log.info("%s restored revision %d of '%s'", who, p.revision, path)
-    if told := ctx.services.find(ClusterLog):
-        told.note(who, f"restored revision {p.revision} of '{path}' (pvecm config restore)")
+    if cluster_log := ctx.services.find(ClusterLog):
+        cluster_log.note(who, f"restored revision {p.revision} of '{path}' (pvecm config restore)")
     if revision.before is None:
-        return f"'{path}' was removed, because it did not exist until {_until(revision)}"
-    return f"'{path}' ({len(revision.before)} bytes) was restored to what it was until {_until(revision)}"
+        return f"'{path}' was removed, because it did not exist until {_format_time(revision)}"
+    return (
+        f"'{path}' ({len(revision.before)} bytes) was restored to what it was until {_format_time(revision)}"
+    )
 
 
 def store_path(text: str, node: str) -> str:
@@ -214,23 +216,23 @@ def store_path(text: str, node: str) -> str:
     return path
 
 
-def same(revision: Revision, now: File | None) -> bool:
+def same(revision: Revision, current: File | None) -> bool:
     """Returns whether the file now has the content of the revision."""
-    return revision.before == (now.data if now is not None else None)
+    return revision.before == (current.data if current is not None else None)
 
 
 def _is_root(ctx: Context) -> bool:
     return ctx.identity.user == "root@pam" and ctx.identity.token is None and ctx.identity.node is None
 
 
-def _until(revision: Revision) -> str:
+def _format_time(revision: Revision) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(revision.time))
 
 
-def _text(data: bytes, what: str) -> str:
+def _text(data: bytes, label: str) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
         raise Conflict(
-            f"{what} is not a text ({len(data)} bytes) and can't be shown, but it can be restored"
+            f"{label} is not a text ({len(data)} bytes) and can't be shown, but it can be restored"
         ) from None

@@ -100,7 +100,7 @@ async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
                 quorate=membership.quorate,
             )
         )
-    versions = {one.node: one.advertised.version for one in node_versions(ctx.store).nodes}
+    versions = {entry.node: entry.advertised.version for entry in node_versions(ctx.store).nodes}
     for member in membership.members:
         row = StatusRow(
             type="node",
@@ -128,8 +128,8 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
         guest = await guest_at(ctx.store, shape.device.host)
         shape = replace(shape, device=replace(shape.device, guest_on=guest.node if guest else ""))
     explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=access)
-    row, refused = quorum_row(explanation), _refused(ctx.store)
-    row["sentences"] += [*refused_edits(refused), *_warned(ctx.store)]
+    row, refused = quorum_row(explanation), _refusal_reasons(ctx.store)
+    row["sentences"] += [*refused_edits(refused), *_warnings(ctx.store)]
     if difference := node_versions(ctx.store).version_mismatch_message():
         row["sentences"].append(difference)
     row["refused"] = refused
@@ -179,16 +179,16 @@ def _caution(caution: Caution) -> CautionRow:
 
 
 def _sets(sets: Sets) -> list[list[ChoiceRow]]:
-    return [[ChoiceRow(count=choice.count, of=list(choice.names)) for choice in one] for one in sets]
+    return [[ChoiceRow(count=choice.count, of=list(choice.names)) for choice in choices] for choices in sets]
 
 
-def _refused(store: Store) -> dict[str, str]:
-    return {node: why.decode() for node, why in store.published(REFUSED).items() if why}
+def _refusal_reasons(store: Store) -> dict[str, str]:
+    return {node: reason.decode() for node, reason in store.published(REFUSED).items() if reason}
 
 
-def _warned(store: Store) -> list[str]:
+def _warnings(store: Store) -> list[str]:
     """Returns the warnings about links and clocks."""
-    return [one.sentence for one in report.warnings(report.decode(store.published(report.KEY)))]
+    return [warning.sentence for warning in report.warnings(report.decode(store.published(report.KEY)))]
 
 
 def _has_ha(store: Store) -> bool:

@@ -112,28 +112,30 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     cluster, store = ctx.service(Cluster), ctx.store
     check_no_cluster_change(cluster)
     configuration = configuration_of(store)
-    told = cluster.host.removed.exists()
-    if not told and configuration is not None and not store.membership.quorate:
-        told = await ask_if_removed(store) is not None
-    present = store.membership.online
-    last = not told and configuration is not None and [n.name for n in configuration.nodes] == [store.node]
+    is_removed = cluster.host.removed.exists()
+    if not is_removed and configuration is not None and not store.membership.quorate:
+        is_removed = await ask_if_removed(store) is not None
+    online = store.membership.online
+    is_last = (
+        not is_removed and configuration is not None and [n.name for n in configuration.nodes] == [store.node]
+    )
     leaver = _leaver(store, store.node)
-    if last:
+    if is_last:
         leaver = Leaver(store.node, True, ())  # its guests stay on it
-    if refusals := leave_refusals(configuration, leaver, present, removed=told):
+    if refusals := leave_refusals(configuration, leaver, online, removed=is_removed):
         raise Conflict("\n".join(refusals))
-    if not told and not store.membership.quorate:
+    if not is_removed and not store.membership.quorate:
         raise NoQuorum(
             f"no quorum, so this node can't leave properly: {store.membership.reason}; remove it on a "
             "node that has quorum (pvecm delnode), then run 'pvecm leave' here again"
         )
-    if told and (running := cluster.host.running_guests()):
+    if is_removed and (running := cluster.host.running_guests()):
         raise Conflict(f"VM {', '.join(running)} is running on this node; shut it down first")
     who = ctx.identity.name
 
     async def run(log: TaskLog) -> None:
         ctx.service(Authentication).keep_root_tickets()
-        await leave(cluster, who, log.line, removed=told, last=last)
+        await leave(cluster, who, log.line, removed=is_removed, last=is_last)
         log.line(f"node '{store.node}' is no longer in a cluster; its web page has a new certificate")
 
     return Work("clusterleave", "", run)
@@ -143,8 +145,8 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
 async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
     """Get whether the node with this certificate fingerprint was removed from the cluster."""
     file = ctx.store.read(removed.FILE)
-    found = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
-    return RemovedRow(node=found.node, time=found.time, by=found.by) if found else None
+    record = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
+    return RemovedRow(node=record.node, time=record.time, by=record.by) if record else None
 
 
 async def _purge(ctx: Context, guests: Iterable[str]) -> None:
@@ -170,8 +172,8 @@ def _leaver(store: Store, node: str) -> Leaver:
     )
 
 
-def _log_to_cluster(ctx: Context, *sentences: str) -> None:
+def _log_to_cluster(ctx: Context, *messages: str) -> None:
     """Write the sentences to the cluster's log, where admins look for changed settings."""
     if log := ctx.services.find(ClusterLog):
-        for sentence in sentences:
-            log.note(ctx.identity.name, sentence, Severity.WARNING)
+        for message in messages:
+            log.note(ctx.identity.name, message, Severity.WARNING)

@@ -34,14 +34,14 @@ from kvorum.interface import (
 
 _FORCE = "Continue even if nodes are offline. Their connections to the other nodes are not checked."
 _LINK = "The number of the link, 0 to 7."
-_LISTED_MAX = 4096
+_MAX_LIST_LENGTH = 4096
 
 
 class Addition(Parameters):
     link: int = Field(ge=0, le=max(LINK_NUMBERS), description=_LINK)
     addresses: str = Field(
         min_length=1,
-        max_length=_LISTED_MAX,
+        max_length=_MAX_LIST_LENGTH,
         description=(
             "The nodes' addresses as NODE=ADDRESS,…, or a network in which each node has exactly one "
             "address, such as 10.1.0.0/24."
@@ -76,7 +76,7 @@ class Check(OnNode):
     address: str = Field(max_length=64, description="The address of this node on the link.")
     others: str = Field(
         "",
-        max_length=_LISTED_MAX,
+        max_length=_MAX_LIST_LENGTH,
         description="The addresses of the other nodes on the link, NODE=ADDRESS,….",
     )
 
@@ -92,10 +92,10 @@ class Check(OnNode):
 async def add_link(ctx: Context, p: Addition) -> Work:
     """Add a link to the cluster. Each node needs an address on it that the others can reach."""
     relinker = _relinker(ctx)
-    _, now = configured(ctx.store)
-    addresses = await _addresses(ctx, now, p.addresses)
-    change = added(now, p.link, addresses, p.priority)
-    await relinker.take_over(_unlogged)
+    _, config = configured(ctx.store)
+    addresses = await _addresses(ctx, config, p.addresses)
+    change = added(config, p.link, addresses, p.priority)
+    await relinker.take_over(_discard_log)
     await relinker.check(change, force=p.force)
     who = ctx.identity.name
 
@@ -122,16 +122,16 @@ async def set_link(ctx: Context, p: Move) -> Work:
     """
     relinker = _relinker(ctx)
     links = p.links()
-    _, now = configured(ctx.store)
-    listed = listed_node(now, p.node)
+    _, config = configured(ctx.store)
+    entry = listed_node(config, p.node)
     if not links:
         raise ParameterError(
-            {f"link{min(now.links)}": "set the new address of at least one link (--link1 …)"}
+            {f"link{min(config.links)}": "set the new address of at least one link (--link1 …)"}
         )
-    await relinker.take_over(_unlogged)
+    await relinker.take_over(_discard_log)
     for number, link in links.items():
-        if not _is_already_set(now, p.node, number, link):
-            await relinker.check(_move(now, listed, number, link), force=p.force)
+        if not _is_already_set(config, p.node, number, link):
+            await relinker.check(_move(config, entry, number, link), force=p.force)
     who = ctx.identity.name
 
     async def run(log: TaskLog) -> None:
@@ -161,17 +161,17 @@ async def set_link(ctx: Context, p: Move) -> Work:
 async def remove_link(ctx: Context, p: LinkRemoval) -> Work:
     """Remove a link from the cluster. Another link must connect all nodes."""
     relinker = _relinker(ctx)
-    _, now = configured(ctx.store)
-    change = removed(now, p.link)
-    await relinker.take_over(_unlogged)
+    _, config = configured(ctx.store)
+    change = removed(config, p.link)
+    await relinker.take_over(_discard_log)
     await relinker.check(change, force=p.force)
     who = ctx.identity.name
 
     async def run(log: TaskLog) -> None:
         await relinker.carry_out(change, who, log.line)
         log.line(f"link {p.link} was removed")
-        _, left = configured(ctx.store)
-        if len(left.links) == 1:
+        _, new_config = configured(ctx.store)
+        if len(new_config.links) == 1:
             log.line(
                 "note: only one link is left; a single cable, switch or driver can now split the cluster"
             )
@@ -182,20 +182,20 @@ async def remove_link(ctx: Context, p: LinkRemoval) -> Work:
 @method("POST", CHECK, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def check_link(ctx: Context, p: Check) -> list[str]:
     """Test whether this node reaches the other nodes at the given addresses. Returns a list of errors."""
-    return await probe_addresses(ctx.store, p.address, _pairs(p.others))
+    return await probe_addresses(ctx.store, p.address, _parse_pairs(p.others))
 
 
 @method("GET", CONNECTED, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def connected_links(ctx: Context, p: OnNode) -> dict[str, list[int]]:
     """Get the links that are currently connected, as a list of link numbers for each other node."""
-    _, now = configured(ctx.store)
-    others = {node.nodeid: node for node in now.nodes if node.name != ctx.store.node}
-    found = await asyncio.to_thread(
+    _, config = configured(ctx.store)
+    others = {node.nodeid: node for node in config.nodes if node.name != ctx.store.node}
+    stats = await asyncio.to_thread(
         read_link_stats, [(n.nodeid, k) for n in others.values() for k in n.addresses]
     )
     rows: dict[str, list[int]] = {node.name: [] for node in others.values()}
-    for (nodeid, link), one in found.items():
-        if one.connected:
+    for (nodeid, link), link_stats in stats.items():
+        if link_stats.connected:
             rows[others[nodeid].name].append(link)
     return rows
 
@@ -213,37 +213,37 @@ def _relinker(ctx: Context) -> Relinker:
     return ctx.service(Relinker)
 
 
-def _move(now: Configuration, listed: ConfiguredNode, number: int, link: Link) -> Change:
-    """Returns the change that gives the node ``listed`` a new address on link ``number``.
+def _move(config: Configuration, entry: ConfiguredNode, number: int, link: Link) -> Change:
+    """Returns the change that gives the node ``entry`` a new address on link ``number``.
 
     Raises ``ParameterError`` if ``link`` would change the priority of link 0, which is fixed while the
     cluster runs.
     """
     if number != LINK:
-        return moved(now, number, listed.name, link.address, link.priority)
-    priority = now.link_options(LINK).get("knet_link_priority")
+        return moved(config, number, entry.name, link.address, link.priority)
+    priority = config.link_options(LINK).get("knet_link_priority")
     if link.priority is not None and str(link.priority) != priority:
         raise ParameterError(
             {"link0": f"the priority of link {LINK} can't change while the cluster runs; leave it out"}
         )
-    return Readdress.of(now, listed, link.address)
+    return Readdress.of(config, entry, link.address)
 
 
-def _is_already_set(now: Configuration, node: str, number: int, link: Link) -> bool:
-    listed = now.node(node)
-    has = listed is not None and listed.addresses.get(number) == link.address
-    priority = now.link_options(number).get("knet_link_priority")
-    return has and (link.priority is None or str(link.priority) == priority)
+def _is_already_set(config: Configuration, node: str, number: int, link: Link) -> bool:
+    entry = config.node(node)
+    has_address = entry is not None and entry.addresses.get(number) == link.address
+    priority = config.link_options(number).get("knet_link_priority")
+    return has_address and (link.priority is None or str(link.priority) == priority)
 
 
-async def _addresses(ctx: Context, now: Configuration, text: str) -> dict[str, str]:
+async def _addresses(ctx: Context, config: Configuration, text: str) -> dict[str, str]:
     """Returns each node's address on the new link, by node name. Raises ``ParameterError``.
 
     ``text`` is either a list ``NODE=ADDRESS,…`` or a network in which each node has exactly one address.
     """
     if "=" in text:
         try:
-            return _pairs(text)
+            return _parse_pairs(text)
         except ValueError as error:
             raise ParameterError({"addresses": str(error)}) from None
     try:
@@ -252,38 +252,38 @@ async def _addresses(ctx: Context, now: Configuration, text: str) -> dict[str, s
         raise ParameterError(
             {"addresses": f"'{text}' is neither NODE=ADDRESS,… nor a network such as 10.1.0.0/24"}
         ) from None
-    peers, found, lacking = ctx.service(Peers), {}, []
-    for node in now.nodes:
+    peers, addresses, errors = ctx.service(Peers), {}, []
+    for node in config.nodes:
         try:
             answer = await peers.call(node.name, "GET", ADDRESSES.format(node=node.name))
         except KvorumError as error:
-            lacking.append(f"can't ask node '{node.name}' for its address: {error}")
+            errors.append(f"can't ask node '{node.name}' for its address: {error}")
             continue
         rows = answer if isinstance(answer, list) else []
-        inside = [str(a) for a in rows if ipaddress.ip_address(str(a)) in network]
-        if len(inside) == 1:
-            found[node.name] = inside[0]
+        matching = [str(a) for a in rows if ipaddress.ip_address(str(a)) in network]
+        if len(matching) == 1:
+            addresses[node.name] = matching[0]
         else:
-            has = f"has {', '.join(inside)}" if inside else "has none"
-            lacking.append(f"node '{node.name}' {has} in {network}; write NODE=ADDRESS,…")
-    if lacking:
-        raise ParameterError({"addresses": "; ".join(lacking)})
-    return found
+            detail = f"has {', '.join(matching)}" if matching else "has none"
+            errors.append(f"node '{node.name}' {detail} in {network}; write NODE=ADDRESS,…")
+    if errors:
+        raise ParameterError({"addresses": "; ".join(errors)})
+    return addresses
 
 
-def _pairs(text: str) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for word in text.split(","):
-        node, _, address = word.strip().partition("=")
-        if not word.strip():
+def _parse_pairs(text: str) -> dict[str, str]:
+    addresses: dict[str, str] = {}
+    for pair in text.split(","):
+        node, _, address = pair.strip().partition("=")
+        if not pair.strip():
             continue
         if not node or not address:
-            raise ValueError(f"'{word}' is not NODE=ADDRESS")
-        if node in found:
+            raise ValueError(f"'{pair}' is not NODE=ADDRESS")
+        if node in addresses:
             raise ValueError(f"node '{node}' is set twice")
-        found[node] = Link.parse(address).address
-    return found
+        addresses[node] = Link.parse(address).address
+    return addresses
 
 
-def _unlogged(line: str) -> None:
+def _discard_log(line: str) -> None:
     """Discard a log line. This stands in for the task's log before the task has started."""

@@ -74,7 +74,7 @@ async def link_status(ctx: Context, p: NoParameters) -> LinksRow:
     reports = report.decode(ctx.store.published(report.KEY))
     configuration = configuration_of(ctx.store)
     addresses = {node.name: node.addresses for node in configuration.nodes} if configuration else {}
-    here = ctx.store.membership.online
+    online = ctx.store.membership.online
     return LinksRow(
         links=[
             LinkStatusRow(
@@ -88,17 +88,17 @@ async def link_status(ctx: Context, p: NoParameters) -> LinksRow:
                 loss_percent=row.loss_percent,
                 downs=row.downs,
             )
-            for node, told in reports.items()
-            for row in told.links
+            for node, node_report in reports.items()
+            for row in node_report.links
         ],
         clocks=[
             ClockStatusRow(node=node, to=r.to, ahead_ms=r.ahead_ms, unsure_ms=r.unsure_ms, asked=r.asked)
-            for node, told in reports.items()
-            for r in told.clocks
+            for node, node_report in reports.items()
+            for r in node_report.clocks
         ],
         warnings=[
             WarningRow(kind=w.kind, nodes=list(w.nodes), link=w.link, sentence=w.sentence)
             for w in report.warnings(reports)
         ],
-        silent=[name for name in here if len(here) > 1 and name not in reports],
+        silent=[name for name in online if len(online) > 1 and name not in reports],
     )

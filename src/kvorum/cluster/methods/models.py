@@ -43,19 +43,19 @@ class Links(Parameters):
 
         Raises ``ParameterError`` with a message for each invalid link.
         """
-        found: dict[int, Link] = {}
+        links: dict[int, Link] = {}
         errors: dict[str, str] = {}
         for number in LINK_NUMBERS:
             text = getattr(self, f"link{number}")
             if text is None:
                 continue
             try:
-                found[number] = Link.parse(text)
+                links[number] = Link.parse(text)
             except ValueError as error:
                 errors[f"link{number}"] = str(error)
         if errors:
             raise ParameterError(errors)
-        return found
+        return links
 
 
 class Create(Links):

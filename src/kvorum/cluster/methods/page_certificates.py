@@ -13,7 +13,7 @@ from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.page_certificate import FORMER, NODE, OWN, active_certificate_name, delete_former
 from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, Where, method
 
-_WORDS = {OWN: "custom", FORMER: "former", NODE: "cluster"}
+_API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 
 
 class PageCertificate(TypedDict):
@@ -68,7 +68,7 @@ async def update_certificates(ctx: Context, p: Renewal) -> Renewed:
     return Renewed(
         renewed=renewed,
         fingerprint=fingerprint(after.data),
-        page=_WORDS[active_certificate_name(ctx.store, p.node)],
+        page=_API_NAMES[active_certificate_name(ctx.store, p.node)],
     )
 
 
@@ -81,9 +81,11 @@ async def page_certificate(ctx: Context, p: OneNode) -> PageCertificate:
     The result also contains the fingerprint of the certificate that the cluster's CA has issued to the node.
     """
     name = active_certificate_name(ctx.store, p.node)
-    files = [ctx.store.read(f"nodes/{p.node}/{one}.pem") for one in (name, NODE)]
-    prints = [fingerprint(file.data) if file is not None else "" for file in files]
-    return PageCertificate(shows=_WORDS[name], fingerprint=prints[0], cluster_fingerprint=prints[1])
+    files = [ctx.store.read(f"nodes/{p.node}/{stem}.pem") for stem in (name, NODE)]
+    fingerprints = [fingerprint(file.data) if file is not None else "" for file in files]
+    return PageCertificate(
+        shows=_API_NAMES[name], fingerprint=fingerprints[0], cluster_fingerprint=fingerprints[1]
+    )
 
 
 @method(

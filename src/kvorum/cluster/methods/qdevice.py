@@ -191,9 +191,9 @@ async def device_status(ctx: Context, p: NoParameters) -> dict[str, object]:
 @method("GET", "/kvorum/cluster/qdevice/hostkey", permission=RootOnly(), protected=True)
 async def shown_host_key(ctx: Context, p: SshHost) -> str:
     """Get the fingerprint of a machine's SSH host key. Compare it before the setup."""
-    shown = await host_key(p.address, p.ssh_port)
-    _check_known(ctx.store, _server(p), shown)
-    return shown
+    fingerprint = await host_key(p.address, p.ssh_port)
+    _is_saved_host_key(ctx.store, _server(p), fingerprint)
+    return fingerprint
 
 
 @method(
@@ -237,8 +237,8 @@ async def set_up(ctx: Context, p: Setup) -> Work:
             request_file.unlink(missing_ok=True)
 
         return Work("qdevicesetup", p.address, finish)
-    pinned = await _pinned(ctx.store, p)
-    login = partial(SecureShell, p.address, pinned, password=p.password, key=p.key, port=p.ssh_port)
+    expected_key = await _expected_host_key(ctx.store, p)
+    login = partial(SecureShell, p.address, expected_key, password=p.password, key=p.key, port=p.ssh_port)
     async with login() as shell:
         await _check_host(QnetdHost(shell), configuration.cluster_name, p)
     warnings += await _guest_warning(
@@ -248,7 +248,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
     async def run(log: TaskLog) -> None:
         async with login() as shell:
             host = _SshQnetdHost(QnetdHost(shell), p.install)
-            await _run_setup(changer, host, device, f"{_server(p)} {pinned}", p.install, warnings, log)
+            await _run_setup(changer, host, device, f"{_server(p)} {expected_key}", p.install, warnings, log)
 
     return Work("qdevicesetup", p.address, run)
 
@@ -272,10 +272,10 @@ async def remove_device(ctx: Context, p: Removal) -> Work:
 
     async def run(log: TaskLog) -> None:
         await remove(changer, log.line, force=p.force)
-        _, left = configured(ctx.store)
-        if len(left.nodes) == 2:
+        _, new_config = configured(ctx.store)
+        if len(new_config.nodes) == 2:
             log.warn("two nodes without a third vote remain: if one of them fails, nothing can be changed")
-        log.line(f"removed the QDevice: {left.total_votes} votes, quorum {left.quorum}")
+        log.line(f"removed the QDevice: {new_config.total_votes} votes, quorum {new_config.quorum}")
 
     return Work("qdeviceremove", "", run)
 
@@ -345,19 +345,19 @@ async def _run_setup(
 ) -> None:
     for warning in warnings:
         log.warn(warning)
-    made = host.request if isinstance(host, HostByHand) else None
-    await setup(changer, host, device, known_host, install, log.line, made)
-    _, now = configured(changer.store)
-    log.line(f"the QDevice at {device.address} votes: {now.total_votes} votes, quorum {now.quorum}")
+    request = host.request if isinstance(host, HostByHand) else None
+    await setup(changer, host, device, known_host, install, log.line, request)
+    _, config = configured(changer.store)
+    log.line(f"the QDevice at {device.address} votes: {config.total_votes} votes, quorum {config.quorum}")
 
 
 async def _check_nodes(changer: Changer, p: Setup) -> None:
-    asked: dict[str, object] = {"address": p.address, "heuristics": p.heuristics}
-    answers = await changer.call_on_all_nodes("check", asked, 30.0)
-    lacking = [n for n, a in answers.items() if isinstance(a, dict) and not a.get("installed")]
-    if lacking and not p.install:
+    parameters: dict[str, object] = {"address": p.address, "heuristics": p.heuristics}
+    answers = await changer.call_on_all_nodes("check", parameters, 30.0)
+    missing = [n for n, a in answers.items() if isinstance(a, dict) and not a.get("installed")]
+    if missing and not p.install:
         raise Conflict(
-            f"corosync-qdevice is missing on {', '.join(lacking)}; run 'apt install corosync-qdevice' "
+            f"corosync-qdevice is missing on {', '.join(missing)}; run 'apt install corosync-qdevice' "
             "there, or repeat with --install"
         )
     failing = [f"{n}: {a['command']}" for n, a in answers.items() if isinstance(a, dict) and a.get("command")]
@@ -374,16 +374,16 @@ async def _check_host(host: QnetdHost, cluster: str, p: Setup) -> None:
             "repeat with --install"
         )
     await host.check_startable()
-    served = await host.count_connected_nodes(cluster)
-    if served and not p.force:
+    node_count = await host.count_connected_nodes(cluster)
+    if node_count and not p.force:
         raise Conflict(
-            f"QNetd at {p.address} already serves {served} nodes of a cluster named '{cluster}', and it "
+            f"QNetd at {p.address} already serves {node_count} nodes of a cluster named '{cluster}', and it "
             "distinguishes clusters by name; use another machine, or --force if these are the nodes of "
             "this cluster"
         )
 
 
-async def _pinned(store: Store, p: Setup) -> str:
+async def _expected_host_key(store: Store, p: Setup) -> str:
     """Returns the fingerprint that the QNetd host's SSH key must have.
 
     This is the parameter ``hostkey``, or else the fingerprint that the last setup saved. If there is neither,
@@ -393,14 +393,14 @@ async def _pinned(store: Store, p: Setup) -> str:
         raise ParameterError({"password": "enter the root password of that machine, or use a key with --key"})
     if p.hostkey is not None:
         return p.hostkey
-    shown = await host_key(p.address, p.ssh_port)
-    if _check_known(store, _server(p), shown):
-        return shown
+    fingerprint = await host_key(p.address, p.ssh_port)
+    if _is_saved_host_key(store, _server(p), fingerprint):
+        return fingerprint
     raise ParameterError(
         {
-            "hostkey": f"the SSH host key of {p.address} has the fingerprint {shown}; compare it with what "
-            f"'ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub' shows there, then repeat with "
-            f"--hostkey {shown}"
+            "hostkey": f"the SSH host key of {p.address} has the fingerprint {fingerprint}; compare it "
+            "with what 'ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub' shows there, then repeat with "
+            f"--hostkey {fingerprint}"
         }
     )
 
@@ -410,17 +410,17 @@ def _server(p: SshHost) -> str:
     return p.address if p.ssh_port == PORT else f"[{p.address}]:{p.ssh_port}"
 
 
-def _check_known(store: Store, address: str, shown: str) -> bool:
-    """Returns whether ``shown`` is the host key that the last setup saved for this address.
+def _is_saved_host_key(store: Store, address: str, fingerprint: str) -> bool:
+    """Returns whether ``fingerprint`` is the host key that the last setup saved for this address.
 
     Raises ``Conflict`` if the last setup saved a different key for the address.
     """
     file = store.read(HOST_KEY_FILE)
-    known, _, expected = file.text.strip().partition(" ") if file else ("", "", "")
-    if known != address:
+    saved_address, _, expected = file.text.strip().partition(" ") if file else ("", "", "")
+    if saved_address != address:
         return False
-    if expected != shown:
-        raise Conflict(changed_key(address, expected, shown))
+    if expected != fingerprint:
+        raise Conflict(changed_key(address, expected, fingerprint))
     return True
 
 

@@ -53,10 +53,10 @@ async def rename(ctx: Context, p: NewName) -> Work:
 
     Its guests keep running. Its daemons restart, and its web interface then has the cluster's certificate.
     """
-    store, what = ctx.store, ctx.service(Renaming)
+    store, renaming = ctx.store, ctx.service(Renaming)
     facts = Facts(
         store.node,
-        what.local.hostname(),
+        renaming.local.hostname(),
         store.names("nodes"),
         store.membership.online,
         [f"{task.upid.type} {task.upid.id}".strip() for task in ctx.service(TaskRunner).running()],
@@ -72,7 +72,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
     old, who = store.node, ctx.identity.name
 
     async def run(log: TaskLog) -> None:
-        await rename_node(what, p.name, who, log.line)
+        await rename_node(renaming, p.name, who, log.line)
         log.line(f"node '{old}' is now '{p.name}'; its daemons restart")
         log.line(f"note: add '{p.name}' to /etc/hosts of the other nodes if '{old}' is listed there")
         restart_daemon(LINGER_S, cluster.changing)
@@ -82,11 +82,11 @@ async def rename(ctx: Context, p: NewName) -> Work:
 
 def _migrating(store: Store) -> list[str]:
     """Returns the vmids of all guests in the cluster that are locked for a migration."""
-    found = []
+    vmids = []
     for node in store.names("nodes"):
         folder = f"nodes/{node}/qemu-server"
         for name in store.names(folder):
             file = store.read(f"{folder}/{name}")
             if file is not None and any(line.strip() == "lock: migrate" for line in file.text.splitlines()):
-                found.append(name.removesuffix(".conf"))
-    return found
+                vmids.append(name.removesuffix(".conf"))
+    return vmids

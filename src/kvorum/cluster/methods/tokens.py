@@ -22,8 +22,8 @@ from kvorum.interface import Anyone, Command, Context, NodeName, NoParameters, P
 from kvorum.store import Expect, File, Store, Write
 
 _SECRET = Field(pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$", description="The join token's secret.")
-_THROTTLED = "join token"
-_WITHDRAWN = "withdrawal"
+_JOIN_THROTTLE_KEY = "join token"
+_WITHDRAWAL_THROTTLE_KEY = "withdrawal"
 """The key under which attempts to withdraw a join are throttled.
 
 Withdrawals have their own key, so that repeated attempts can't block a join.
@@ -93,19 +93,19 @@ async def make(ctx: Context, p: Make) -> Made:
     """
     store = ctx.store
     _, configuration = configured(store)
-    here = configuration.node(store.node)
-    if here is None:
+    local_node = configuration.node(store.node)
+    if local_node is None:
         raise Conflict(f"the configuration of the cluster does not list this node '{store.node}'")
     (row,) = (row for row in join_rows(store, configuration) if row["name"] == store.node)
-    kept, secret = TokenRecord("", "", 0, ""), ""
+    record, secret = TokenRecord("", "", 0, ""), ""
     for attempt in range(_ATTEMPTS):
         file, tokens = _tokens(store)
-        tokens, kept, secret = tokens.with_new_token(ctx.identity.name, p.minutes, time.time())
-        if await _try_write(store, file, tokens, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
+        tokens, record, secret = tokens.with_new_token(ctx.identity.name, p.minutes, time.time())
+        if await _try_write(store, file, tokens, ctx.identity.name, is_last=attempt == _ATTEMPTS - 1):
             break
-    address = here.addresses[min(here.addresses)]
-    ticket = JoinToken(address, str(row["pve_fp"]), here.addresses, secret)
-    return Made(id=kept.id, token=ticket.text(), expires=kept.expires, hostname=address)
+    address = local_node.addresses[min(local_node.addresses)]
+    token = JoinToken(address, str(row["pve_fp"]), local_node.addresses, secret)
+    return Made(id=record.id, token=token.text(), expires=record.expires, hostname=address)
 
 
 @method(
@@ -132,7 +132,7 @@ async def revoke(ctx: Context, p: Revoke) -> None:
     for attempt in range(_ATTEMPTS):
         file, tokens = _tokens(ctx.store)
         new = tokens.revoked(p.id)
-        if await _try_write(ctx.store, file, new, ctx.identity.name, last=attempt == _ATTEMPTS - 1):
+        if await _try_write(ctx.store, file, new, ctx.identity.name, is_last=attempt == _ATTEMPTS - 1):
             return
 
 
@@ -141,7 +141,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
     """Get the cluster's join protocol version, nodes and guests, for a node that has a join token."""
     from kvorum.cluster.admission import JOIN_API_VERSION
 
-    async with ctx.service(Throttle).attempt(ctx.identity.address, _THROTTLED):
+    async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
         _tokens(ctx.store)[1].check_allowing_used(p.secret, time.time())
     _, configuration = configured(ctx.store)
     guests = {vmid: path.split("/")[1] for vmid, path in guest_paths(ctx.store).items()}
@@ -151,15 +151,15 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
 @method("POST", "/kvorum/cluster/join/admit", permission=Anyone(), protected=True)
 async def admit_by_token(ctx: Context, p: Admit) -> Added:
     """Admit a node that has a join token."""
-    async with ctx.service(Throttle).attempt(ctx.identity.address, _THROTTLED):
-        kept = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
-    return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {kept.id}", p.secret)
+    async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
+        record = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
+    return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {record.id}", p.secret)
 
 
 @method("POST", "/kvorum/cluster/join/withdraw", permission=Anyone(), protected=True)
 async def withdraw_by_token(ctx: Context, p: Withdraw) -> None:
     """Remove a node whose join failed. The node authenticates with its join token."""
-    async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWN):
+    async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWAL_THROTTLE_KEY):
         if not _tokens(ctx.store)[1].was_used_by(p.secret, p.node):
             raise AuthenticationError(f"node '{p.node}' did not use this join token")
     await remove_failed_join(ctx.store, p.node, f"node {p.node}")
@@ -170,16 +170,16 @@ def _tokens(store: Store) -> tuple[File | None, Tokens]:
     return file, Tokens.read(file.text if file is not None else "[]")
 
 
-async def _try_write(store: Store, file: File | None, tokens: Tokens, who: str, *, last: bool) -> bool:
+async def _try_write(store: Store, file: File | None, tokens: Tokens, who: str, *, is_last: bool) -> bool:
     """Write the tokens to the store. Returns ``False`` if the token file has changed since it was read.
 
-    If ``last`` is true, this is the caller's last attempt, and a changed file raises ``Conflict`` instead.
+    If ``is_last`` is true, this is the caller's last attempt, and a changed file raises ``Conflict`` instead.
     """
     try:
         expect = Expect.as_read(FILE, file)
         await store.transact([Write(FILE, tokens.text().encode())], [expect], who=who)
     except Conflict:
-        if last:
+        if is_last:
             raise
         return False
     return True

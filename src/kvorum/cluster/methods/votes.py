@@ -62,12 +62,12 @@ async def forecast(ctx: Context, p: NewVotes) -> Forecast:
     _, old = configured(ctx.store)
     listed_node(old, p.node)
     refusals: list[str] = []
-    now = old
-    while not refusals and listed_node(now, p.node).votes != p.votes:
-        before, now = now, _one_step(now, p)
-        refusals = _refusals(ctx.store, before, now, force=False)
-    told = explain(_shape(ctx.store, old.with_votes(p.node, p.votes)))
-    return Forecast(**quorum_row(told), refusals=refusals)
+    config = old
+    while not refusals and listed_node(config, p.node).votes != p.votes:
+        before, config = config, _one_step(config, p)
+        refusals = _refusals(ctx.store, before, config, force=False)
+    explanation = explain(_shape(ctx.store, old.with_votes(p.node, p.votes)))
+    return Forecast(**quorum_row(explanation), refusals=refusals)
 
 
 @method("GET", "/kvorum/cluster/configuration", permission=NodeOnly(), protected=True)
@@ -87,9 +87,9 @@ async def configuration(ctx: Context, p: NoParameters) -> str:
 async def set_votes(ctx: Context, p: Votes) -> Work:
     """Change a node's number of votes. The change takes effect on all nodes at once."""
     _, old = configured(ctx.store)
-    listed = listed_node(old, p.node)
-    if listed.votes != p.votes:
-        _checked(ctx.store, old, _one_step(old, p), p.force)
+    entry = listed_node(old, p.node)
+    if entry.votes != p.votes:
+        _check_step(ctx.store, old, _one_step(old, p), p.force)
 
     async def run(log: TaskLog) -> None:
         await change_votes(ctx.store, p, ctx.identity.name, log)
@@ -101,18 +101,18 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
     """Change a node's votes in steps of one. Raises ``KvorumError`` with the reason if a step fails."""
     while True:
         file, old = configured(store)
-        listed = old.node(p.node)
-        if listed is None:
+        entry = old.node(p.node)
+        if entry is None:
             raise Conflict(f"node '{p.node}' was removed in the meantime")
-        if listed.votes == p.votes:
+        if entry.votes == p.votes:
             break
         new = _one_step(old, p)
-        _checked(store, old, new, p.force)
+        _check_step(store, old, new, p.force)
         await _write(store, file, new, who)
-        late = await wait_until_applied(store, new.config_version)
-        if late:
+        lagging = await wait_until_applied(store, new.config_version)
+        if lagging:
             raise KvorumError(
-                f"corosync on {', '.join(late)} does not run version {new.config_version} of "
+                f"corosync on {', '.join(lagging)} does not run version {new.config_version} of "
                 "corosync.conf yet; check pvedaemon there, then run the command again"
             )
     log.line(
@@ -136,19 +136,19 @@ async def expected(ctx: Context, p: Expected) -> None:
 
 
 def _one_step(old: Configuration, p: NewVotes) -> Configuration:
-    listed = old.node(p.node)
-    assert listed is not None
-    return old.with_votes(p.node, listed.votes + (1 if p.votes > listed.votes else -1)).bumped()
+    entry = old.node(p.node)
+    assert entry is not None
+    return old.with_votes(p.node, entry.votes + (1 if p.votes > entry.votes else -1)).bumped()
 
 
-def _checked(store: Store, old: Configuration, new: Configuration, force: bool) -> None:
+def _check_step(store: Store, old: Configuration, new: Configuration, force: bool) -> None:
     if errors := _refusals(store, old, new, force=force):
         raise Conflict("; ".join(errors))
 
 
 def _refusals(store: Store, old: Configuration, new: Configuration, *, force: bool) -> list[str]:
-    present = {member.nodeid for member in store.membership.members if member.online}
-    return list(judge(old, new.text, present, kept=True, force=force).errors)
+    online_ids = {member.nodeid for member in store.membership.members if member.online}
+    return list(judge(old, new.text, online_ids, forbid_removal=True, force=force).errors)
 
 
 async def _write(store: Store, file: File, new: Configuration, who: str) -> None:
@@ -156,16 +156,18 @@ async def _write(store: Store, file: File, new: Configuration, who: str) -> None
         await store.transact([Write(CONFIGURATION, new.text.encode())], [Expect.of(file)], who=who)
     except OutcomeUnknown:
         # The new votes may have ended quorum before the store confirmed the write. So check the file.
-        now = store.read(CONFIGURATION)
-        if now is None or now.text != new.text:
+        stored = store.read(CONFIGURATION)
+        if stored is None or stored.text != new.text:
             raise
 
 
-def _shape(store: Store, now: Configuration) -> Shape:
+def _shape(store: Store, config: Configuration) -> Shape:
     online = {member.nodeid for member in store.membership.members if member.online}
-    nodes = tuple(Voter(node.name, node.votes, node.nodeid in online) for node in now.nodes)
-    device = Device(now.device.votes, True, algorithm_of(now), now.device.host) if now.device else None
-    quorum = now.document.section("quorum")
+    nodes = tuple(Voter(node.name, node.votes, node.nodeid in online) for node in config.nodes)
+    device = (
+        Device(config.device.votes, True, algorithm_of(config), config.device.host) if config.device else None
+    )
+    quorum = config.document.section("quorum")
     rules = Rules.of(quorum.values() if quorum else {})
     resources = store.read("ha/resources.cfg")
-    return Shape(nodes, device, rules, links=len(now.links), ha=bool(resources and resources.text.strip()))
+    return Shape(nodes, device, rules, links=len(config.links), ha=bool(resources and resources.text.strip()))

@@ -63,12 +63,12 @@ def keep_request(path: Path, address: str, request: Request) -> None:
 def kept_request(path: Path, address: str) -> Request:
     """Returns the saved certificate request for this QNetd address. Raises ``Conflict`` if there is none."""
     try:
-        kept = json.loads(path.read_text())
+        saved = json.loads(path.read_text())
     except (FileNotFoundError, ValueError):
-        kept = {}
-    if kept.get("address") != address:
+        saved = {}
+    if saved.get("address") != address:
         raise Conflict(
             f"no manual setup for {address} was begun on this node; start with: pvecm qdevice setup "
             f"{address} --manual"
         )
-    return Request(kept["cluster"], kept["key"].encode())
+    return Request(saved["cluster"], saved["key"].encode())

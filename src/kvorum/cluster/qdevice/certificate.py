@@ -110,10 +110,10 @@ class Request:
 
 def authority_in(text: bytes) -> bytes:
     """Returns the PEM block of qnetd-cacert.crt, without the text before it. Raises ``KvorumError``."""
-    found = _PEM.search(text)
-    if found is None:
+    match = _PEM.search(text)
+    if match is None:
         raise KvorumError("qnetd-cacert.crt of QNetd contains no certificate")
-    return found[0] + b"\n"
+    return match[0] + b"\n"
 
 
 def parse_signed(line: str) -> Signed:
@@ -121,12 +121,13 @@ def parse_signed(line: str) -> Signed:
 
     Raises ``KvorumError`` if the line is incomplete.
     """
-    first, dot, second = "".join(line.split()).partition(".")
+    certificate, dot, authority = "".join(line.split()).partition(".")
     try:
         if not dot:
             raise ValueError
         return Signed(
-            authority_in(base64.b64decode(second, validate=True)), base64.b64decode(first, validate=True)
+            authority_in(base64.b64decode(authority, validate=True)),
+            base64.b64decode(certificate, validate=True),
         )
     except (ValueError, KvorumError):
         raise KvorumError(

@@ -81,7 +81,7 @@ class Changer:
     vote: Vote
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a setup or removal is carried out, finished or undone."""
-    left: asyncio.Event = field(default_factory=asyncio.Event)
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a setup or removal has ended, successfully or not.
 
     This triggers ``recover``, which finishes or undoes any steps that are left.
@@ -94,7 +94,7 @@ class Changer:
             try:
                 yield
             finally:
-                self.left.set()
+                self.ended.set()
 
     def present(self) -> list[str]:
         """Returns the nodes that are online."""
@@ -113,22 +113,22 @@ class Changer:
         await self.call_on_all_nodes("follow", {}, FOLLOW_S)
 
     async def call_on_all_nodes(
-        self, what: str, parameters: dict[str, object], timeout: float
+        self, action: str, parameters: dict[str, object], timeout: float
     ) -> dict[str, object]:
         """Call a QDevice API method on every online node, and return the answers by node name.
 
         If a call fails, raises the first error, with the node's name in its message.
         """
 
-        async def one(node: str) -> object:
-            path = f"/kvorum/nodes/{node}/qdevice/{what}"
+        async def call_node(node: str) -> object:
+            path = f"/kvorum/nodes/{node}/qdevice/{action}"
             try:
                 return await self.peers.call(node, "POST", path, parameters, timeout=timeout)
             except KvorumError as error:
                 raise KvorumError(f"{node}: {error}") from error
 
         nodes = self.present()
-        answers = await asyncio.gather(*(one(node) for node in nodes), return_exceptions=True)
+        answers = await asyncio.gather(*(call_node(node) for node in nodes), return_exceptions=True)
         for answer in answers:
             if isinstance(answer, BaseException):
                 raise answer
@@ -154,7 +154,7 @@ async def setup(
     old = bundle_in(changer.store)
     file = changer.store.read(CONFIGURATION)
     notes = {
-        "old": _packed(old) if old else "",
+        "old": _encode_bundle(old) if old else "",
         "configuration": file.text if file and Configuration.read(file.text).device else "",
     }
     steps = _Setup(changer, notes, host, log, device, known_host, install, request)
@@ -176,10 +176,10 @@ async def recover(changer: Changer, log: Log) -> None:
     The cause of the interruption may be a failed step or a stop of pvedaemon.
     """
     async with changer.changing:
-        found = changer.journal.load()
-        if found is None:
+        unfinished = changer.journal.load()
+        if unfinished is None:
             return
-        kind, state, notes = found
+        kind, state, notes = unfinished
         await wait_quorate(changer.store)
         if kind == SETUP.kind:
             await _resume(SETUP, _Setup(changer, notes, _NoHost(), log), state)
@@ -191,8 +191,8 @@ async def _resume(plan: Plan[S], steps: S, state: State) -> None:
     state = interrupted(
         plan, state, f"the {plan.kind} of the QDevice was interrupted, because pvedaemon ended"
     )
-    way = "undoing it" if state.failure else "continuing it"
-    steps.log(f"found an unfinished {plan.kind} of the QDevice; {way}")
+    action = "undoing it" if state.failure else "continuing it"
+    steps.log(f"found an unfinished {plan.kind} of the QDevice; {action}")
     await carry_out(plan, steps, steps.changer.journal, steps.notes, steps.log, state)
 
 
@@ -213,7 +213,7 @@ class _Setup:
     request: Request | None = None
 
     @property
-    def wanted(self) -> Device:
+    def required_device(self) -> Device:
         if self.device is None:
             raise KvorumError("the settings of the interrupted setup are lost; start the setup again")
         return self.device
@@ -226,11 +226,11 @@ class _Setup:
             await self.changer.call_on_all_nodes("install", {}, INSTALL_S)
 
     async def sign(self) -> None:
-        asked = self.request or Request.make(configuration(self.changer.store)[1].cluster_name)
-        self.notes["new"] = _packed(asked.bundle(await self.host.sign(asked)))
+        request = self.request or Request.make(configuration(self.changer.store)[1].cluster_name)
+        self.notes["new"] = _encode_bundle(request.bundle(await self.host.sign(request)))
 
     async def check_reachable(self) -> None:
-        address = self.wanted.address
+        address = self.required_device.address
         answers = await self.changer.call_on_all_nodes("check", {"address": address}, FOLLOW_S)
         failed = [
             f"{node} ({answer['way']})"
@@ -244,7 +244,7 @@ class _Setup:
             )
 
     async def write_certificates(self) -> None:
-        new = _unpacked(self.notes["new"])
+        new = _decode_bundle(self.notes["new"])
         operations = [Write(AUTHORITY_FILE, new.authority), Write(BUNDLE_FILE, new.pair)]
         await transact(self.changer.store, operations)
 
@@ -255,7 +255,7 @@ class _Setup:
         if not self._is_ours():
             return
         if self.notes["old"]:
-            old = _unpacked(self.notes["old"])
+            old = _decode_bundle(self.notes["old"])
             operations: list[Operation] = [
                 Write(AUTHORITY_FILE, old.authority),
                 Write(BUNDLE_FILE, old.pair),
@@ -273,7 +273,9 @@ class _Setup:
         """
 
         async def write() -> None:
-            version = await edit_configuration(self.changer.store, lambda old: with_device(old, self.wanted))
+            version = await edit_configuration(
+                self.changer.store, lambda old: with_device(old, self.required_device)
+            )
             self.notes["version"] = str(version)
 
         try:
@@ -292,13 +294,15 @@ class _Setup:
             return
         text = self.notes["configuration"]
         former = Configuration.read(text) if text else None
-        version = await edit_configuration(self.changer.store, lambda present: _with_former(present, former))
+        version = await edit_configuration(
+            self.changer.store, lambda current: _with_former_device(current, former)
+        )
         await self.changer.vote.wait_for_version(version)
 
     def _is_ours(self) -> bool:
         """Returns whether the QDevice certificates in the store are the ones that this setup has made."""
-        now = bundle_in(self.changer.store)
-        return now is not None and self.notes.get("new") == _packed(now)
+        stored = bundle_in(self.changer.store)
+        return stored is not None and self.notes.get("new") == _encode_bundle(stored)
 
     async def follow(self) -> None:
         await self.changer.follow()
@@ -308,9 +312,9 @@ class _Setup:
 
     async def await_vote(self) -> None:
         loop = asyncio.get_running_loop()
-        until = loop.time() + VOTE_S
+        deadline = loop.time() + VOTE_S
         while not await self.changer.vote.has_device_vote():
-            if loop.time() > until:
+            if loop.time() > deadline:
                 state = await self.changer.vote.state()
                 raise DeadlineExceeded(f"the QDevice did not vote within {VOTE_S:g} s: {state}")
             await asyncio.sleep(0.1)  # ends at the vote or at the deadline
@@ -348,30 +352,31 @@ SETUP = Plan(
 class _Removal:
     """The actions of the steps in ``REMOVE``.
 
-    Once the device is removed from corosync.conf, the removal can't fail any more. If a node does not answer,
-    it applies the store's state later, when it is back.
+    Once the device is removed from corosync.conf, the removal can't fail any more. A node that does not
+    answer applies the store's state when it is back.
     """
 
     changer: Changer
     notes: dict[str, str]
     log: Log
 
-    async def take_out(self) -> None:
-        def taken_out(old: Configuration) -> Configuration:
+    async def remove_from_config(self) -> None:
+        def remove_device(old: Configuration) -> Configuration:
             new = without_device(old)
-            present = {node.nodeid for node in old.nodes if node.name in self.changer.present()}
-            verdict = judge(old, new.text, present) if new is not old else None
+            online_ids = {node.nodeid for node in old.nodes if node.name in self.changer.present()}
+            verdict = judge(old, new.text, online_ids) if new is not old else None
             if verdict and verdict.errors and not self.notes["force"]:
                 raise Conflict("; ".join(verdict.errors))
             return new
 
-        self.notes["version"] = str(await edit_configuration(self.changer.store, taken_out))
+        self.notes["version"] = str(await edit_configuration(self.changer.store, remove_device))
 
     async def await_corosync(self) -> None:
-        late = await self.changer.vote.wait_for_version(int(self.notes["version"]))
-        if late:
+        lagging = await self.changer.vote.wait_for_version(int(self.notes["version"]))
+        if lagging:
             self.log(
-                f"corosync on {', '.join(late)} does not run the new configuration yet; it will do so later"
+                f"corosync on {', '.join(lagging)} does not run the new configuration yet; "
+                "it will do so later"
             )
 
     async def follow(self) -> None:
@@ -389,7 +394,7 @@ class _Removal:
 REMOVE = Plan(
     "remove",
     (
-        Step("take the quorum device out of corosync.conf", _Removal.take_out),
+        Step("take the quorum device out of corosync.conf", _Removal.remove_from_config),
         Step("wait for corosync on every node", _Removal.await_corosync),
         Step("stop corosync-qdevice on every node", _Removal.follow),
         Step("remove the certificates from the store", _Removal.remove_certificates),
@@ -409,36 +414,36 @@ class _NoHost:
         raise KvorumError("the setup was interrupted before QNetd signed the certificate")
 
 
-def _with_former(present: Configuration, former: Configuration | None) -> Configuration:
-    """Returns the configuration ``present`` with its quorum device restored from ``former``.
+def _with_former_device(current: Configuration, former: Configuration | None) -> Configuration:
+    """Returns the configuration ``current`` with its quorum device restored from ``former``.
 
     If ``former`` is ``None`` or has no device, the result has no device either.
     """
     quorum = former.document.section("quorum") if former else None
     section = quorum.section("device") if quorum else None
     if section is None:
-        return without_device(present)
-    now = present.document.section("quorum")
-    old = now.section("device") if now else None
-    if now is None or old is None or old == section:
-        return present
-    new = now.with_section(section, instead_of=old)
-    return Configuration.of(present.document.with_section(new, instead_of=now)).bumped()
+        return without_device(current)
+    current_quorum = current.document.section("quorum")
+    old = current_quorum.section("device") if current_quorum else None
+    if current_quorum is None or old is None or old == section:
+        return current
+    new = current_quorum.with_section(section, instead_of=old)
+    return Configuration.of(current.document.with_section(new, instead_of=current_quorum)).bumped()
 
 
 async def _await_corosync(changer: Changer, version: int) -> None:
-    late = await changer.vote.wait_for_version(version)
-    if late:
+    lagging = await changer.vote.wait_for_version(version)
+    if lagging:
         raise DeadlineExceeded(
-            f"corosync on {', '.join(late)} does not run the new configuration; "
+            f"corosync on {', '.join(lagging)} does not run the new configuration; "
             "see 'journalctl -u pvedaemon' there"
         )
 
 
-def _packed(bundle: Bundle) -> str:
+def _encode_bundle(bundle: Bundle) -> str:
     return f"{base64.b64encode(bundle.authority).decode()}.{base64.b64encode(bundle.pair).decode()}"
 
 
-def _unpacked(text: str) -> Bundle:
-    first, _, second = text.partition(".")
-    return Bundle(base64.b64decode(first), base64.b64decode(second))
+def _decode_bundle(text: str) -> Bundle:
+    authority, _, pair = text.partition(".")
+    return Bundle(base64.b64decode(authority), base64.b64decode(pair))

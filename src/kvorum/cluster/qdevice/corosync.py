@@ -18,8 +18,8 @@ APPLY_TIMEOUT_S = 15.0
 class CorosyncVote:
     """Queries this node's Corosync in a thread, because a frozen Corosync would block the event loop."""
 
-    def __init__(self, wait_until_followed: Callable[[int], Awaitable[list[str]]]) -> None:
-        self._wait_until_applied = wait_until_followed
+    def __init__(self, wait_until_applied: Callable[[int], Awaitable[list[str]]]) -> None:
+        self._wait_until_applied = wait_until_applied
 
     async def wait_for_version(self, version: int) -> list[str]:
         """Wait a limited time for all online nodes to run this version of corosync.conf.
@@ -35,10 +35,10 @@ class CorosyncVote:
     async def state(self) -> str:
         """Returns the state of corosync-qdevice's connection."""
         try:
-            told = await status.ask()
+            fields = await status.ask()
         except KvorumError as error:
             return str(error)
-        return f"{told.get('State', 'state unknown')}, QNetd host {told.get('QNetd host', 'unknown')}"
+        return f"{fields.get('State', 'state unknown')}, QNetd host {fields.get('QNetd host', 'unknown')}"
 
 
 def _has_device_vote() -> bool:

@@ -121,67 +121,67 @@ def check_setup(
     Raises ``Conflict`` with all reasons for a refusal. With ``force``, an existing QDevice or an offline node
     causes a warning instead of a refusal.
     """
-    refusals, doubts = [], []
+    refusals, warnings = [], []
     for node in configuration.nodes:
         if address in node.addresses.values() or address == node.name:
             refusals.append(
                 f"{address} is node '{node.name}' of this cluster; the QDevice must be another machine"
             )
     if configuration.device is not None:
-        doubts.append(
+        warnings.append(
             f"the cluster already has a QDevice at {configuration.device.host or 'no address'}; remove "
             "it first (pvecm qdevice remove), or use --force to set it up again"
         )
-    away = [node.name for node in configuration.nodes if node.name not in online]
-    if away:
-        doubts.append(
-            f"{', '.join(away)} can't be prepared while offline; start all nodes first, or use --force "
+    offline = [node.name for node in configuration.nodes if node.name not in online]
+    if offline:
+        warnings.append(
+            f"{', '.join(offline)} can't be prepared while offline; start all nodes first, or use --force "
             "(a node that comes back prepares itself if corosync-qdevice is installed there)"
         )
     if not force:
-        refusals += doubts
+        refusals += warnings
     if refusals:
         raise Conflict("\n".join(refusals))
-    return doubts
+    return warnings
 
 
 def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
     """Returns warnings if the algorithm is a poor choice for this number of nodes, or for their votes."""
     count = len(configuration.nodes)
-    found = []
+    warnings = []
     if algorithm == "lms":
-        found.append(
+        warnings.append(
             f"with {count} nodes and lms, the QDevice has as many votes as all nodes minus one: a single "
             "node can continue alone, but without the QDevice no further node may fail. A QDevice is "
             "meant for an even number of nodes"
         )
     elif count % 2:
-        found.append(
+        warnings.append(
             f"{count} nodes are an odd number: quorum needs one more vote because of the QDevice, but with "
             "ffsplit its vote never breaks a tie. The cluster survives just as many node failures without "
             "a QDevice"
         )
     if algorithm == "ffsplit" and len({node.votes for node in configuration.nodes}) > 1:
-        found.append(
+        warnings.append(
             "the nodes have different numbers of votes: ffsplit counts nodes, so its vote may not decide"
         )
-    return found
+    return warnings
 
 
 def mismatch_warning(configuration: Configuration) -> str:
     """Returns a warning if the QDevice's algorithm or votes don't suit the number of nodes, or else ""."""
-    present = algorithm_of(configuration)
-    if configuration.device is None or not present:
+    algorithm = algorithm_of(configuration)
+    if configuration.device is None or not algorithm:
         return ""
-    wanted, votes = choose_algorithm_and_votes(configuration)
-    if wanted == present and votes == configuration.device.votes:
+    recommended, votes = choose_algorithm_and_votes(configuration)
+    if recommended == algorithm and votes == configuration.device.votes:
         return ""
     return (
-        f"the QDevice uses {present} with {_count(configuration.device.votes, 'vote')}, which does not "
+        f"the QDevice uses {algorithm} with {_count(configuration.device.votes, 'vote')}, which does not "
         f"fit {_count(len(configuration.nodes), 'node')}; set it up again (pvecm qdevice setup "
         f"{configuration.device.host} --force), or remove it (pvecm qdevice remove)"
     )
 
 
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}{'' if number == 1 else 's'}"
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"

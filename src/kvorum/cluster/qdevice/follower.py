@@ -49,33 +49,33 @@ class DeviceFollower:
         self._device = device
         self._running_version = running_version
         self._lock = asyncio.Lock()
-        self._started_with = ""
+        self._started_settings = ""
 
     async def follow(self) -> None:
         """Keep applying the store's settings until cancelled.
 
         After an error, log it once and keep retrying.
         """
-        told = ""
+        last_problem = ""
         async with contextlib.AsyncExitStack() as stack:
             changed = asyncio.Event()
-            watching = asyncio.create_task(self._note_changes(changed))
-            stack.callback(watching.cancel)
+            watcher = asyncio.create_task(self._watch_store(changed))
+            stack.callback(watcher.cancel)
             while True:
-                trouble = ""
+                problem = ""
                 try:
                     await self.apply_now()
                 except (KvorumError, OSError) as error:
-                    trouble = f"QDevice: {error}"
-                if trouble and trouble != told:
-                    _logger.warning("%s", trouble)
-                told = trouble
+                    problem = f"QDevice: {error}"
+                if problem and problem != last_problem:
+                    _logger.warning("%s", problem)
+                last_problem = problem
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(TRY_EVERY_S if trouble else CHECK_EVERY_S):
+                    async with asyncio.timeout(TRY_EVERY_S if problem else CHECK_EVERY_S):
                         await changed.wait()
                 changed.clear()
 
-    async def _note_changes(self, changed: asyncio.Event) -> None:
+    async def _watch_store(self, changed: asyncio.Event) -> None:
         async for change in self._store.watch():
             if change.path == _CONFIGURATION or change.path.startswith("priv/qdevice/"):
                 changed.set()
@@ -83,59 +83,60 @@ class DeviceFollower:
     async def apply_now(self) -> DeviceState:
         """Apply the store's state now. Raises ``KvorumError`` if that fails."""
         async with self._lock:
-            return await self._follow()
+            return await self._apply()
 
-    async def _follow(self) -> DeviceState:
-        bundle, configured = bundle_in(self._store), self._configured()
-        ours = bool(self._device.imported()) or self._device.replaced()
-        if bundle is None and not ours:
+    async def _apply(self) -> DeviceState:
+        bundle, config = bundle_in(self._store), self._config_with_device()
+        is_managed = bool(self._device.imported()) or self._device.replaced()
+        if bundle is None and not is_managed:
             return DeviceState(certificate=False, active=False)
-        fresh = False
+        new_certificate = False
         if bundle is not None and (
             bundle.digest != self._device.imported() or not self._device.is_database_complete()
         ):
             await self._device.import_bundle(bundle)
-            fresh = True
-        if configured is not None and bundle is not None:
-            await self._start(configured, fresh)
-        elif configured is not None:  # a setup was undone, and the QDevice of other tools is back
+            new_certificate = True
+        if config is not None and bundle is not None:
+            await self._start(config, new_certificate)
+        elif config is not None:  # a setup was undone, so restore the QDevice that other tools had set up
             self._device.restore()
-            await self._start(configured, fresh=True)
+            await self._start(config, new_certificate=True)
             self._device.forget()  # comes last, so that a failed start is tried again
         else:
             await self._device.stop()
-            self._started_with = ""
+            self._started_settings = ""
             if bundle is None:
                 self._device.forget()
-        return DeviceState(certificate=bundle is not None, active=configured is not None)
+        return DeviceState(certificate=bundle is not None, active=config is not None)
 
-    async def _start(self, configured: Configuration, fresh: bool) -> None:
+    async def _start(self, config: Configuration, new_certificate: bool) -> None:
         """Wait until Corosync has loaded the QDevice's settings, then start corosync-qdevice.
 
         The wait is needed because corosync-qdevice reads its settings from Corosync. If corosync-qdevice is
-        already running, it is restarted when the settings have changed or the certificate is new (``fresh``).
+        already running, it is restarted when the settings have changed or the certificate is new
+        (``new_certificate``).
         """
-        await self._await_corosync(configured.config_version)
-        device = await asyncio.to_thread(self._device.running_device)
-        if not device:
+        await self._await_corosync(config.config_version)
+        settings = await asyncio.to_thread(self._device.running_device)
+        if not settings:
             raise KvorumError("corosync on this node has not loaded the QDevice's settings")
-        other = bool(self._started_with) and device != self._started_with
-        if fresh or other or not await self._device.active():
-            await self._device.start(restart=fresh or other)
-        self._started_with = device
+        settings_changed = bool(self._started_settings) and settings != self._started_settings
+        if new_certificate or settings_changed or not await self._device.active():
+            await self._device.start(restart=new_certificate or settings_changed)
+        self._started_settings = settings
 
     async def _await_corosync(self, version: int) -> None:
         loop = asyncio.get_running_loop()
-        until = loop.time() + FOLLOW_S
+        deadline = loop.time() + FOLLOW_S
         while (running := await asyncio.to_thread(self._running_version)) is None or running < version:
-            if loop.time() > until:
+            if loop.time() > deadline:
                 raise KvorumError(
                     f"corosync on this node does not run version {version} of corosync.conf yet "
                     f"({'it is stopped' if running is None else f'it runs version {running}'})"
                 )
             await asyncio.sleep(0.1)  # Corosync has no event for a reload
 
-    def _configured(self) -> Configuration | None:
+    def _config_with_device(self) -> Configuration | None:
         """Returns corosync.conf if it lists this node and a QDevice of model ``net``, else ``None``."""
         file = self._store.read(_CONFIGURATION)
         try:

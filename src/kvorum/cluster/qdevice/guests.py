@@ -38,18 +38,18 @@ class Guest:
 
 @dataclass(frozen=True, slots=True)
 class MachineAddresses:
-    """A machine's IP addresses (``numbers``), and its MAC addresses in lower case (``hardware``)."""
+    """A machine's IP addresses (``ips``), and its MAC addresses in lower case (``macs``)."""
 
-    numbers: frozenset[str]
-    hardware: frozenset[str] = frozenset()
+    ips: frozenset[str]
+    macs: frozenset[str] = frozenset()
 
 
-def guest_with(known: MachineAddresses, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
-    """Returns the guest whose configuration contains an address from ``known``, or ``None``. Does no I/O.
+def guest_with(machine: MachineAddresses, configurations: Iterable[tuple[Guest, str]]) -> Guest | None:
+    """Returns the guest whose configuration contains an address from ``machine``, or ``None``. Does no I/O.
 
     The snapshot sections of a configuration are ignored.
     """
-    return next((guest for guest, text in configurations if _has(text, known)), None)
+    return next((guest for guest, text in configurations if _has_address(text, machine)), None)
 
 
 async def guest_at(store: Store, address: str) -> Guest | None:
@@ -58,10 +58,10 @@ async def guest_at(store: Store, address: str) -> Guest | None:
 
     try:
         async with asyncio.timeout(_RESOLVE_S):
-            known = await asyncio.to_thread(resolve_addresses, address)
+            machine = await asyncio.to_thread(resolve_addresses, address)
     except TimeoutError:
         return None
-    return guest_with(known, _in_store(store))
+    return guest_with(machine, _configs_in_store(store))
 
 
 def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
@@ -70,14 +70,14 @@ def node_of_guest_at(address: str, etc_pve: Path, wait_s: float) -> str:
     This function reads /etc/pve directly, without pvedaemon. It returns after ``wait_s`` at the latest, even
     if the store or a name server hangs.
     """
-    found: list[Guest | None] = []
-    looking = threading.Thread(
-        target=lambda: found.append(guest_with(resolve_addresses(address), _configs_on_disk(etc_pve))),
+    result: list[Guest | None] = []
+    thread = threading.Thread(
+        target=lambda: result.append(guest_with(resolve_addresses(address), _configs_on_disk(etc_pve))),
         daemon=True,
     )
-    looking.start()
-    looking.join(wait_s)
-    return found[0].node if found and found[0] else ""
+    thread.start()
+    thread.join(wait_s)
+    return result[0].node if result and result[0] else ""
 
 
 def resolve_addresses(address: str, arp: Path = ARP) -> MachineAddresses:
@@ -85,22 +85,22 @@ def resolve_addresses(address: str, arp: Path = ARP) -> MachineAddresses:
 
     ``address`` may be a host name. The call blocks while the name is resolved.
     """
-    numbers = _resolve_ips(address) if address else frozenset()
-    return MachineAddresses(numbers, _neighbours(numbers, arp))
+    ips = _resolve_ips(address) if address else frozenset()
+    return MachineAddresses(ips, _neighbours(ips, arp))
 
 
-def _has(text: str, known: MachineAddresses) -> bool:
-    own = text.partition("\n[")[0]
-    for line in own.splitlines():
+def _has_address(text: str, machine: MachineAddresses) -> bool:
+    current = text.partition("\n[")[0]
+    for line in current.splitlines():
         key, _, value = line.partition(":")
-        if key.startswith("net") and known.hardware & {mac.lower() for mac in _MAC.findall(value)}:
+        if key.startswith("net") and machine.macs & {mac.lower() for mac in _MAC.findall(value)}:
             return True
-        if key.startswith("ipconfig") and known.numbers & set(_ADDRESS.findall(value)):
+        if key.startswith("ipconfig") and machine.ips & set(_ADDRESS.findall(value)):
             return True
     return False
 
 
-def _in_store(store: Store) -> Iterator[tuple[Guest, str]]:
+def _configs_in_store(store: Store) -> Iterator[tuple[Guest, str]]:
     for node in store.names("nodes"):
         for name in store.names(f"nodes/{node}/qemu-server"):
             file = store.read(f"nodes/{node}/qemu-server/{name}")
@@ -122,36 +122,36 @@ def _resolve_ips(address: str) -> frozenset[str]:
     except ValueError:
         pass
     try:
-        found = socket.getaddrinfo(address, None, type=socket.SOCK_STREAM)
+        resolved = socket.getaddrinfo(address, None, type=socket.SOCK_STREAM)
     except OSError:
         return frozenset()
-    return frozenset(str(entry[4][0]) for entry in found)
+    return frozenset(str(entry[4][0]) for entry in resolved)
 
 
-def _neighbours(numbers: frozenset[str], arp: Path) -> frozenset[str]:
+def _neighbours(ips: frozenset[str], arp: Path) -> frozenset[str]:
     """Returns the MAC addresses for these IP addresses, from the kernel (arp(7), ip-neighbour(8))."""
-    found = set()
+    macs = set()
     try:
         for line in arp.read_text().splitlines()[1:]:
-            address, _, flags, hardware = line.split()[:4]
-            if address in numbers and int(flags, 16) & 2:  # ATF_COM: the neighbour has answered
-                found.add(hardware.lower())
+            address, _, flags, mac = line.split()[:4]
+            if address in ips and int(flags, 16) & 2:  # ATF_COM: the neighbour has answered
+                macs.add(mac.lower())
     except (OSError, ValueError):
         pass  # without the ARP table, the search only compares IP addresses
-    if any(":" in number for number in numbers):
-        found |= _neighbours_six(numbers)
-    return frozenset(found)
+    if any(":" in ip for ip in ips):
+        macs |= _ipv6_neighbours(ips)
+    return frozenset(macs)
 
 
-def _neighbours_six(numbers: frozenset[str]) -> set[str]:
+def _ipv6_neighbours(ips: frozenset[str]) -> set[str]:
     from pyroute2 import IPRoute  # type: ignore[import-untyped]
 
-    found = set()
+    macs = set()
     try:
         with IPRoute() as kernel:
             for entry in kernel.get_neighbours(family=socket.AF_INET6):
-                if entry.get_attr("NDA_DST") in numbers and entry.get_attr("NDA_LLADDR"):
-                    found.add(str(entry.get_attr("NDA_LLADDR")).lower())
+                if entry.get_attr("NDA_DST") in ips and entry.get_attr("NDA_LLADDR"):
+                    macs.add(str(entry.get_attr("NDA_LLADDR")).lower())
     except OSError:
         pass
-    return found
+    return macs

@@ -21,7 +21,7 @@ CERTUTIL = Path("/usr/sbin/corosync-qdevice-net-certutil")
 TOOL_S = 30.0
 INSTALL_S = 300.0
 REACH_S = 5.0
-_MARK = "kvorum.digest"
+_DIGEST_FILE = "kvorum.digest"
 _DATABASE_FILES = ("cert9.db", "key4.db")
 
 
@@ -31,8 +31,8 @@ class LocalDevice:
     def __init__(self, paths: Paths, certutil: Path = CERTUTIL) -> None:
         self._folder = paths.corosync / "qdevice" / "net"
         self._certutil = certutil
-        self._replaced = self._folder / "kvorum.replaced"
-        """The file that records the name under which ``import_bundle`` has set aside an earlier database."""
+        self._backup_record = self._folder / "kvorum.replaced"
+        """The file that names the directory to which ``import_bundle`` has moved an earlier database."""
 
     @property
     def database(self) -> Path:
@@ -67,7 +67,7 @@ class LocalDevice:
     def imported(self) -> str:
         """Returns the digest of the imported bundle, or an empty text if none was imported completely."""
         try:
-            return (self.database / _MARK).read_text()
+            return (self.database / _DIGEST_FILE).read_text()
         except FileNotFoundError:
             return ""
 
@@ -85,10 +85,10 @@ class LocalDevice:
             raise KvorumError("corosync-qdevice is missing on this node; run 'apt install corosync-qdevice'")
         self._remove_imported()
         if self.database.exists():
-            aside = self._unused_name()
-            if self._former() is None:
-                durable.write(self._replaced, aside.name.encode())
-            self.database.rename(aside)
+            backup = self._unused_name()
+            if self._former_database() is None:
+                durable.write(self._backup_record, backup.name.encode())
+            self.database.rename(backup)
         try:
             await self._make_database(bundle)
         except BaseException:
@@ -111,23 +111,23 @@ class LocalDevice:
             pair.write_bytes(bundle.pair)
             await _run([str(self._certutil), "-i", "-c", str(authority)], TOOL_S)
             await _run([str(self._certutil), "-m", "-c", str(pair)], TOOL_S)
-        (self.database / _MARK).write_text(bundle.digest)
+        (self.database / _DIGEST_FILE).write_text(bundle.digest)
 
     def replaced(self) -> bool:
         """Returns whether ``import_bundle`` has set aside a certificate database that Kvorum did not create.
 
-        ``forget`` resets the answer to false.
+        After a call of ``forget``, the result is false again.
         """
-        return self._replaced.exists()
+        return self._backup_record.exists()
 
-    def _former(self) -> Path | None:
+    def _former_database(self) -> Path | None:
         """Returns the path of the certificate database that ``import_bundle`` has set aside, or ``None``."""
-        name = self._replaced.read_text() if self.replaced() else ""
+        name = self._backup_record.read_text() if self.replaced() else ""
         return self._folder / name if name and (self._folder / name).is_dir() else None
 
     def restore(self) -> None:
         """Put back the database that ``import_bundle`` has replaced, if there is one."""
-        if (former := self._former()) is None:
+        if (former := self._former_database()) is None:
             return
         self._remove_imported()
         if self.database.exists():
@@ -140,7 +140,7 @@ class LocalDevice:
         If ``import_bundle`` has set aside an earlier database, ``restore`` will no longer put it back.
         """
         self._remove_imported()
-        durable.remove(self._replaced)
+        durable.remove(self._backup_record)
 
     def _remove_imported(self) -> None:
         if self.imported():
@@ -207,7 +207,7 @@ async def _run(argv: Sequence[str], timeout: float) -> None:
         raise KvorumError(f"{argv[0]} can't be run: {error.strerror}") from None
     try:
         async with asyncio.timeout(timeout):
-            said, _ = await process.communicate()
+            output, _ = await process.communicate()
     except BaseException as error:
         if process.returncode is None:
             process.kill()
@@ -216,5 +216,5 @@ async def _run(argv: Sequence[str], timeout: float) -> None:
             raise KvorumError(f"{argv[0]} did not end within {timeout:g} s") from None
         raise
     if process.returncode:
-        words = said.decode(errors="replace").strip().splitlines()
-        raise KvorumError(f"{' '.join(argv[:3])} failed: {words[-1] if words else process.returncode}")
+        lines = output.decode(errors="replace").strip().splitlines()
+        raise KvorumError(f"{' '.join(argv[:3])} failed: {lines[-1] if lines else process.returncode}")

@@ -29,7 +29,7 @@ _SIGN = (
 
 # Repairs QNetd's certificate database, and prints "made" if it had to create a new one. CERTUTIL makes the
 # database readable only by root, so the script also gives QNetd's group read access.
-_WHOLE_DATABASE = f"""
+_REPAIR_DATABASE = f"""
 set -e
 d={DATABASE}; w=$d/pwdfile.txt
 whole() {{
@@ -92,49 +92,49 @@ class QnetdHost:
 
         On a host without systemd, such as a container, QNetd must already be running. Raises ``KvorumError``.
         """
-        made = b"made" in await self._shell.run(["sh", "-c", _WHOLE_DATABASE])
+        database_created = b"made" in await self._shell.run(["sh", "-c", _REPAIR_DATABASE])
         if not await self._shell.succeeds(["test", "-d", "/run/systemd/system"]):
-            await self._check_runs(made)
+            await self._check_running(database_created)
             return
         await self.check_startable()
         await self._shell.succeeds(["systemctl", "reset-failed", UNIT])  # lifts systemd's start limit
         enabled = await self._shell.succeeds(["systemctl", "enable", "--now", UNIT])
-        if enabled and made:
+        if enabled and database_created:
             enabled = await self._shell.succeeds(["systemctl", "restart", UNIT])
-        if not enabled or not await self._runs():
+        if not enabled or not await self._is_running():
             raise KvorumError(
                 f"corosync-qnetd does not start on {self._shell.address}; see 'journalctl -u "
                 "corosync-qnetd' there"
             )
 
-    async def _check_runs(self, database_made: bool) -> None:
+    async def _check_running(self, database_created: bool) -> None:
         """Check QNetd on a host without systemd, where Kvorum can't start or restart it.
 
         Raises ``KvorumError`` if QNetd is stopped. Also raises it if the certificate database was just
-        created (``database_made``), because QNetd then needs a restart.
+        created (``database_created``), because QNetd then needs a restart.
         """
         address = self._shell.address
-        if not await self._runs():
+        if not await self._is_running():
             raise KvorumError(
                 f"corosync-qnetd does not run on {address}, and systemd is missing there; start "
                 "corosync-qnetd by hand (in a container: restart the container), then repeat the setup"
             )
-        if database_made:
+        if database_created:
             raise KvorumError(
                 f"corosync-qnetd on {address} had no usable certificates and got new ones; restart it "
                 "there (in a container: restart the container), then repeat the setup"
             )
 
-    async def _runs(self) -> bool:
+    async def _is_running(self) -> bool:
         """Returns whether the daemon answers corosync-qnetd-tool. This works with or without systemd."""
         return await self._shell.succeeds(["corosync-qnetd-tool", "-s"])
 
     async def count_connected_nodes(self, cluster: str) -> int:
         """Returns how many nodes of the named cluster are connected to QNetd, or 0 if QNetd is stopped."""
-        if not await self._runs():
+        if not await self._is_running():
             return 0
-        told = await self._shell.run(["corosync-qnetd-tool", "-l", "-c", cluster])
-        return told.count(b"Node ID ")
+        output = await self._shell.run(["corosync-qnetd-tool", "-l", "-c", cluster])
+        return output.count(b"Node ID ")
 
     async def sign(self, request: Request) -> Signed:
         """Have QNetd's CA sign the cluster's certificate request."""

@@ -51,7 +51,7 @@ async def host_key(address: str, port: int = PORT) -> str:
     """Returns a host key's fingerprint (``SHA256:…``) for an admin to compare. Raises ``ShellError``."""
     import asyncssh
 
-    _quiet()
+    _silence_asyncssh()
 
     try:
         async with asyncio.timeout(CONNECT_S):
@@ -59,7 +59,7 @@ async def host_key(address: str, port: int = PORT) -> str:
                 address, port, server_host_key_algs=_KEY_KINDS, config=None
             )
     except (OSError, TimeoutError, asyncssh.Error) as error:
-        raise HostUnreachable(_unreachable(address, port, error)) from None
+        raise HostUnreachable(_unreachable_message(address, port, error)) from None
     if key is None:
         raise ShellError(f"the SSH host key of {address} is not known on this node")
     return str(key.get_fingerprint())
@@ -87,14 +87,14 @@ class SecureShell:
     async def __aenter__(self) -> Self:
         import asyncssh
 
-        _quiet()
-        seen: list[str] = []
+        _silence_asyncssh()
+        fingerprints: list[str] = []
         pinned = self._pinned
 
         class Client(asyncssh.SSHClient):
             def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
-                seen.append(key.get_fingerprint())
-                return seen[-1] == pinned
+                fingerprints.append(key.get_fingerprint())
+                return fingerprints[-1] == pinned
 
         options: dict[str, Any] = {
             "username": "root",
@@ -113,15 +113,17 @@ class SecureShell:
             async with asyncio.timeout(2 * CONNECT_S):
                 self._connection = await asyncssh.connect(self.address, self._port, **options)
         except asyncssh.HostKeyNotVerifiable:
-            raise HostKeyChanged(changed_key(self.address, pinned, seen[-1] if seen else "unknown")) from None
+            raise HostKeyChanged(
+                changed_key(self.address, pinned, fingerprints[-1] if fingerprints else "unknown")
+            ) from None
         except asyncssh.PermissionDenied:
-            raise LoginRefused(self._refused()) from None
+            raise LoginRefused(self._login_refused_message()) from None
         except (asyncssh.KeyImportError, asyncssh.KeyEncryptionError) as error:
             raise LoginRefused(f"the key file '{self._key}' can't be used: {error}") from None
         except (OSError, TimeoutError, asyncssh.Error) as error:
             if isinstance(error, FileNotFoundError | IsADirectoryError) and self._key:
                 raise LoginRefused(f"the key file '{self._key}' can't be read: {error.strerror}") from None
-            raise HostUnreachable(_unreachable(self.address, self._port, error)) from None
+            raise HostUnreachable(_unreachable_message(self.address, self._port, error)) from None
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -145,9 +147,9 @@ class SecureShell:
         """
         status, out, err = await self._run(argv, input, timeout)
         if status != 0:
-            words = (err.strip() or out.strip()).decode(errors="replace").splitlines()
+            lines = (err.strip() or out.strip()).decode(errors="replace").splitlines()
             raise ShellError(
-                f"{self.address}: {argv[0]} failed: {words[-1] if words else f'it ended with {status}'}"
+                f"{self.address}: {argv[0]} failed: {lines[-1] if lines else f'it ended with {status}'}"
             )
         return out
 
@@ -159,14 +161,14 @@ class SecureShell:
         assert self._connection is not None, "use it as an async context manager"
         try:
             async with asyncio.timeout(timeout):
-                done = await self._connection.run(shlex.join(argv), input=input, encoding=None)
+                result = await self._connection.run(shlex.join(argv), input=input, encoding=None)
         except TimeoutError:
             raise ShellError(f"{self.address}: {argv[0]} did not end within {timeout:g} s") from None
         except (OSError, asyncssh.Error) as error:
             raise ShellError(f"{self.address}: the connection was lost: {error}") from None
-        return done.exit_status, _bytes(done.stdout), _bytes(done.stderr)
+        return result.exit_status, _bytes(result.stdout), _bytes(result.stderr)
 
-    def _refused(self) -> str:
+    def _login_refused_message(self) -> str:
         if self._key:
             return (
                 f"{self.address} refuses the login of root with the key '{self._key}'; add its public "
@@ -179,16 +181,16 @@ class SecureShell:
         )
 
 
-def changed_key(address: str, expected: str, seen: str) -> str:
+def changed_key(address: str, expected: str, actual: str) -> str:
     """Returns the error message for an SSH host key that has changed."""
     return (
-        f"the SSH host key of {address} has changed: its fingerprint is {seen} instead of {expected}. "
+        f"the SSH host key of {address} has changed: its fingerprint is {actual} instead of {expected}. "
         "If the machine was reinstalled, confirm the new fingerprint with --hostkey. If not, an attacker "
         "may be intercepting the connection"
     )
 
 
-def _unreachable(address: str, port: int, error: Exception) -> str:
+def _unreachable_message(address: str, port: int, error: Exception) -> str:
     cause = str(error) or f"no answer within {CONNECT_S:g} s"
     return (
         f"can't connect to {address} by SSH at port {port}: {cause}; check that the machine is on and "
@@ -200,6 +202,6 @@ def _bytes(value: object) -> bytes:
     return value if isinstance(value, bytes) else str(value or "").encode()
 
 
-def _quiet() -> None:
+def _silence_asyncssh() -> None:
     """Stop asyncssh from logging every command. This module's errors are informative enough."""
     logging.getLogger("asyncssh").setLevel(logging.WARNING)

@@ -9,7 +9,7 @@ from kvorum.core.errors import DeadlineExceeded, KvorumError
 
 SOCKET = Path("/run/corosync-qdevice/corosync-qdevice.sock")
 ASK_S = 3.0
-_LIMIT = 256 * 1024
+_MAX_BYTES = 256 * 1024
 
 
 class NotRunning(KvorumError):
@@ -23,7 +23,7 @@ async def ask(socket: Path = SOCKET) -> dict[str, str]:
     """
     try:
         async with asyncio.timeout(ASK_S):
-            reader, writer = await asyncio.open_unix_connection(str(socket), limit=_LIMIT)
+            reader, writer = await asyncio.open_unix_connection(str(socket), limit=_MAX_BYTES)
             try:
                 writer.write(b"status verbose\n")
                 await writer.drain()
@@ -39,12 +39,12 @@ async def ask(socket: Path = SOCKET) -> dict[str, str]:
 
 def parse(text: str) -> dict[str, str]:
     """Returns the "label: value" lines of a status as a mapping. A repeated label keeps its first value."""
-    verdict, _, body = text.partition("\n")
-    if verdict != "OK":
+    first_line, _, body = text.partition("\n")
+    if first_line != "OK":
         raise KvorumError(f"corosync-qdevice answers: {text.strip() or 'nothing'}")
-    found: dict[str, str] = {}
+    fields: dict[str, str] = {}
     for line in body.splitlines():
         label, colon, value = line.partition(":")
         if colon and value.strip() and not line.startswith(" "):
-            found.setdefault(label.strip(), value.strip())
-    return found
+            fields.setdefault(label.strip(), value.strip())
+    return fields

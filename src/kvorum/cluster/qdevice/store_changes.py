@@ -27,7 +27,7 @@ async def until_written(
     ``change`` must read the current state each time, because it may be called several times. Raises
     ``Conflict`` after repeated conflicts with other changes.
     """
-    met = 0
+    conflicts = 0
     while True:
         if not store.membership.quorate:
             log(f"waiting for quorum: {store.membership.reason}")
@@ -37,7 +37,7 @@ async def until_written(
         except (NoQuorum, OutcomeUnknown):
             continue  # the membership changed at that moment
         except Conflict:
-            if (met := met + 1) >= _ATTEMPTS:
+            if (conflicts := conflicts + 1) >= _ATTEMPTS:
                 raise
 
 

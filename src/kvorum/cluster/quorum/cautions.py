@@ -25,10 +25,15 @@ def cautions(shape: Shape) -> tuple[Caution, ...]:
     """Returns all warnings about a cluster, the most important first. A single node has none."""
     if len(shape.nodes) < 2:
         return ()
-    return (*_weights(shape), *_device(shape), *_split(shape), *_options(shape))
+    return (
+        *_vote_cautions(shape),
+        *_device_cautions(shape),
+        *_split_cautions(shape),
+        *_option_cautions(shape),
+    )
 
 
-def _weights(shape: Shape) -> Iterator[Caution]:
+def _vote_cautions(shape: Shape) -> Iterator[Caution]:
     votes = [node.votes for node in shape.nodes]
     if len(set(votes)) == 1 and votes[0] > 1:
         total = sum(votes)
@@ -72,7 +77,7 @@ def _indispensable(shape: Shape, votes: int) -> bool:
     return 2 * (shape.total - votes) <= shape.total
 
 
-def _device(shape: Shape) -> Iterator[Caution]:
+def _device_cautions(shape: Shape) -> Iterator[Caution]:
     device = shape.device
     if device is None:
         return
@@ -88,35 +93,35 @@ def _device(shape: Shape) -> Iterator[Caution]:
             f"The QDevice runs as a guest on {device.guest_on}: if that node fails, both votes are lost. "
             "Run it on a machine outside this cluster.",
         )
-    of_nodes = sum(node.votes for node in shape.nodes)
+    node_votes = sum(node.votes for node in shape.nodes)
     if device.algorithm == "ffsplit" and len(shape.nodes) % 2:
         yield Caution(
             "device-odd-nodes",
             f"With the QDevice, {len(shape.nodes)} nodes have an even number of votes, so no more nodes "
             "may fail than without it. Remove it (pvecm qdevice remove), or add a node.",
         )
-    elif device.votes > 1 and of_nodes < shape.needed:
+    elif device.votes > 1 and node_votes < shape.needed:
         yield Caution(
             "device-heavy",
             f"The QDevice has {device.votes} of {shape.total} votes: without it, the nodes have no quorum, "
             "even if all of them are online. Set it up again (pvecm qdevice setup ADDRESS --force).",
         )
-    elif device.algorithm == "lms" and device.votes != (fit := max(1, of_nodes - 1)):
+    elif device.algorithm == "lms" and device.votes != (needed := max(1, node_votes - 1)):
         yield Caution(
             "device-misfit",
-            f"The QDevice uses lms with {device.votes} votes, but needs {fit} so that the last of "
+            f"The QDevice uses lms with {device.votes} votes, but needs {needed} so that the last of "
             f"{len(shape.nodes)} nodes can continue alone. Set it up again (pvecm qdevice setup ADDRESS "
             "--force).",
         )
 
 
-def _split(shape: Shape) -> Iterator[Caution]:
+def _split_cautions(shape: Shape) -> Iterator[Caution]:
     if shape.total % 2 or len(shape.nodes) < 3 or shape.device or shape.rules.auto_tie_breaker:
         return
     half = shape.total // 2
     sums = {0}
     for node in shape.nodes:
-        sums |= {known + node.votes for known in sums}
+        sums |= {subtotal + node.votes for subtotal in sums}
     if half in sums:
         yield Caution(
             "even-split",
@@ -125,7 +130,7 @@ def _split(shape: Shape) -> Iterator[Caution]:
         )
 
 
-def _options(shape: Shape) -> Iterator[Caution]:
+def _option_cautions(shape: Shape) -> Iterator[Caution]:
     if shape.links == 1:
         yield Caution(
             "one-link",

@@ -1,9 +1,10 @@
-"""Explains a cluster's quorum: needed votes, missing voters, what may still fail, and what to do. Does no
-I/O.
+"""Explains a cluster's quorum: needed votes, missing voters, tolerated failures, and remedies.
 
 The web interface and ``pvecm status`` show the explanation. It also points out when the store and Corosync
 disagree. The store can be read-only although Corosync has quorum (``kvorum.store.protocol.views``). The store
 can also be writable for a moment after Corosync has lost quorum.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from kvorum.cluster.quorum.cautions import Caution, cautions
 from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
-_SHOWN = 8
+_MAX_LISTED_SETS = 8
 """The maximum number of sets of voters that a sentence lists. The API returns all sets."""
 
 
@@ -67,25 +68,27 @@ def explain(
     differ from what the votes suggest, for example while Corosync waits for all nodes.
     """
     shape = shape if isinstance(shape, Shape) else Shape(tuple(shape))
-    can_fail, come_back = losses(shape), restoring_sets(shape)
-    now = has_quorum(shape, shape.here, device=shape.device_here) if quorate is None else quorate
-    if not now:
-        can_fail = ()
+    loss_sets, return_sets = losses(shape), restoring_sets(shape)
+    is_quorate = (
+        has_quorum(shape, shape.present_nodes, device=shape.device_present) if quorate is None else quorate
+    )
+    if not is_quorate:
+        loss_sets = ()
     missing = tuple(voter.name for voter in shape.nodes if not voter.present and voter.votes)
     if shape.device is not None and not shape.device.present:
         missing = (*missing, DEVICE)
-    sizes = [sum(choice.count for choice in together) for together in can_fail]
-    fatal = tuple(n for together in can_fail if _size(together) == 1 for n in together[0].names)
+    sizes = [sum(choice.count for choice in voter_set) for voter_set in loss_sets]
+    fatal = tuple(n for voter_set in loss_sets if _size(voter_set) == 1 for n in voter_set[0].names)
     may_fail = min(sizes, default=1) - 1
-    writable = now if store is None else store.writable
-    warned = cautions(shape)
-    head = _head(shape, now, may_fail, fatal, missing, come_back)
-    said = [head, *_disagreement(now, store)]
-    if now and len(shape.nodes) > 1 and max(sizes, default=0) > 1:
-        said.append(f"Quorum is lost if these fail together: {_alternatives(can_fail, 'or')}.")
-    said += [caution.sentence for caution in warned]
+    writable = is_quorate if store is None else store.writable
+    warnings = cautions(shape)
+    summary = _summary(shape, is_quorate, may_fail, fatal, missing, return_sets)
+    sentences = [summary, *_disagreement(is_quorate, store)]
+    if is_quorate and len(shape.nodes) > 1 and max(sizes, default=0) > 1:
+        sentences.append(f"Quorum is lost if these fail together: {_format_sets(loss_sets, 'or')}.")
+    sentences += [caution.sentence for caution in warnings]
     return Explanation(
-        now,
+        is_quorate,
         writable,
         shape.total,
         shape.present_votes,
@@ -93,35 +96,42 @@ def explain(
         may_fail,
         fatal,
         missing,
-        can_fail,
-        come_back if not now else (),
-        warned,
-        head,
-        tuple(said),
+        loss_sets,
+        return_sets if not is_quorate else (),
+        warnings,
+        summary,
+        tuple(sentences),
     )
 
 
-def _head(
-    shape: Shape, quorate: bool, may_fail: int, fatal: Sequence[str], missing: Sequence[str], back: Sets
+def _summary(
+    shape: Shape,
+    quorate: bool,
+    may_fail: int,
+    fatal: Sequence[str],
+    missing: Sequence[str],
+    return_sets: Sets,
 ) -> str:
     present, needed = shape.present_votes, shape.needed
     if not quorate and present >= needed:
         return _quorum_withheld_message(shape, missing, present, needed)
     if not quorate:
-        return f"{no_quorum(present, needed)} {_recovery_advice(shape, back)}"
-    counted = f"Quorate: {_votes(present)} here, {needed} {'is' if needed == 1 else 'are'} needed."
+        return f"{no_quorum(present, needed)} {_recovery_advice(shape, return_sets)}"
+    prefix = f"Quorate: {_votes(present)} here, {needed} {'is' if needed == 1 else 'are'} needed."
     if may_fail:
-        which = "node or device" if may_fail == 1 else "nodes or devices"
-        return f"{counted} Any {may_fail} more {which} may fail."
+        noun = "node or device" if may_fail == 1 else "nodes or devices"
+        return f"{prefix} Any {may_fail} more {noun} may fail."
     if len(shape.nodes) == 1 and shape.device is None:
-        return f"{counted} This is the only node; with three nodes one may fail."
-    spared = [n for n in (*shape.here, *([DEVICE] if shape.device_here else [])) if n not in fatal]
-    if spared and fatal:
-        may = _listed(sorted(spared), "or")
-        return f"{counted} Without {_listed(fatal, 'or')} quorum is lost; {may} may fail."
+        return f"{prefix} This is the only node; with three nodes one may fail."
+    dispensable = [
+        n for n in (*shape.present_nodes, *([DEVICE] if shape.device_present else [])) if n not in fatal
+    ]
+    if dispensable and fatal:
+        names = _join_names(sorted(dispensable), "or")
+        return f"{prefix} Without {_join_names(fatal, 'or')} quorum is lost; {names} may fail."
     if fatal:
-        return f"{counted} Nothing more may fail: without {_listed(fatal, 'or')} quorum is lost."
-    return counted
+        return f"{prefix} Nothing more may fail: without {_join_names(fatal, 'or')} quorum is lost."
+    return prefix
 
 
 def no_quorum(present: int, needed: int) -> str:
@@ -133,33 +143,35 @@ def no_quorum(present: int, needed: int) -> str:
 
 
 def _quorum_withheld_message(shape: Shape, missing: Sequence[str], present: int, needed: int) -> str:
-    counted = f"{_votes(present)} here, {needed} are needed"
+    vote_counts = f"{_votes(present)} here, {needed} are needed"
     if shape.rules.wait_for_all and missing:
         return (
-            f"No quorum although {counted}: Corosync waits until all nodes have been online at the same "
-            f"time (wait_for_all). Start {_listed(missing, 'and')}, or continue without them: pvecm "
+            f"No quorum although {vote_counts}: Corosync waits until all nodes have been online at the same "
+            f"time (wait_for_all). Start {_join_names(missing, 'and')}, or continue without them: pvecm "
             f"expected {present}"
         )
     return (
-        f"No quorum although {counted}: nodes are joining or leaving at this moment, or Corosync waits "
+        f"No quorum although {vote_counts}: nodes are joining or leaving at this moment, or Corosync waits "
         "for all nodes."
     )
 
 
-def _recovery_advice(shape: Shape, back: Sets) -> str:
-    if not back:
+def _recovery_advice(shape: Shape, return_sets: Sets) -> str:
+    if not return_sets:
         return "Starting the missing nodes would not restore quorum; see 'pvecm expected'."
-    nodes = [together for together in back if all(DEVICE not in choice.names for choice in together)]
-    device = [together for together in back if together not in nodes]
-    ways = []
+    nodes = [
+        voter_set for voter_set in return_sets if all(DEVICE not in choice.names for choice in voter_set)
+    ]
+    device = [voter_set for voter_set in return_sets if voter_set not in nodes]
+    remedies = []
     if nodes:
-        ways.append(f"start {_alternatives(tuple(nodes), 'or')}")
-    for together in device:
-        others = tuple(choice for choice in together if DEVICE not in choice.names)
+        remedies.append(f"start {_format_sets(tuple(nodes), 'or')}")
+    for voter_set in device:
+        others = tuple(choice for choice in voter_set if DEVICE not in choice.names)
         host = f" ({shape.device.host})" if shape.device and shape.device.host else ""
-        with_nodes = f"start {_together(others)} and " if others else ""
-        ways.append(f"{with_nodes}reach the QDevice{host} again")
-    text = ", or ".join(ways)
+        with_nodes = f"start {_format_set(others)} and " if others else ""
+        remedies.append(f"{with_nodes}reach the QDevice{host} again")
+    text = ", or ".join(remedies)
     return f"{text[0].upper()}{text[1:]} to restore quorum."
 
 
@@ -169,40 +181,40 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
         return []
     if store.writable:
         return ["Corosync has just lost quorum, and /etc/pve is about to become read-only."]
-    why = store.reason or "the store gave no reason"
-    return [f"Corosync has quorum, but nothing can be changed here: {why}."]
+    reason = store.reason or "the store gave no reason"
+    return [f"Corosync has quorum, but nothing can be changed here: {reason}."]
 
 
-def _alternatives(sets: Sets, word: str) -> str:
+def _format_sets(sets: Sets, conjunction: str) -> str:
     """Returns the sets of voters as a phrase. For example, a choice of one from a and b becomes "a or b"."""
-    parts = [_together(together, word) for together in sets[:_SHOWN]]
-    more = f"; and {len(sets) - _SHOWN} more" if len(sets) > _SHOWN else ""
-    return (f", {word} " if len(parts) == 2 else "; ").join(parts) + more
+    parts = [_format_set(voter_set, conjunction) for voter_set in sets[:_MAX_LISTED_SETS]]
+    more = f"; and {len(sets) - _MAX_LISTED_SETS} more" if len(sets) > _MAX_LISTED_SETS else ""
+    return (f", {conjunction} " if len(parts) == 2 else "; ").join(parts) + more
 
 
-def _together(choices: Sequence[Choice], word: str = "or") -> str:
+def _format_set(choices: Sequence[Choice], conjunction: str = "or") -> str:
     if len(choices) == 1 and choices[0].count == 1:
-        return _listed(choices[0].names, word)
-    return " and ".join(_choice(choice) for choice in choices)
+        return _join_names(choices[0].names, conjunction)
+    return " and ".join(_format_choice(choice) for choice in choices)
 
 
-def _choice(choice: Choice) -> str:
+def _format_choice(choice: Choice) -> str:
     if choice.count == len(choice.names):
-        return _listed(choice.names, "and")
+        return _join_names(choice.names, "and")
     return f"any {choice.count} of {', '.join(choice.names)}"
 
 
-def _listed(names: Sequence[str], word: str) -> str:
+def _join_names(names: Sequence[str], conjunction: str) -> str:
     if len(names) < 2:
         return "".join(names)
     if len(names) == 2:
-        return f"{names[0]} {word} {names[1]}"
-    return f"{', '.join(names[:-1])} {word} {names[-1]}"
+        return f"{names[0]} {conjunction} {names[1]}"
+    return f"{', '.join(names[:-1])} {conjunction} {names[-1]}"
 
 
 def _votes(count: int) -> str:
     return f"{count} vote is" if count == 1 else f"{count} votes are"
 
 
-def _size(together: Sequence[Choice]) -> int:
-    return sum(choice.count for choice in together)
+def _size(voter_set: Sequence[Choice]) -> int:
+    return sum(choice.count for choice in voter_set)

@@ -37,13 +37,15 @@ def losses(shape: Shape) -> Sets:
 
     The result is empty if the cluster has no quorum now.
     """
-    if not has_quorum(shape, shape.here, device=shape.device_here):
+    if not has_quorum(shape, shape.present_nodes, device=shape.device_present):
         return ()
 
-    def lost(gone: frozenset[str]) -> bool:
-        return not has_quorum(shape, shape.here - gone, device=shape.device_here and DEVICE not in gone)
+    def ends_quorum(failed: frozenset[str]) -> bool:
+        return not has_quorum(
+            shape, shape.present_nodes - failed, device=shape.device_present and DEVICE not in failed
+        )
 
-    return _smallest(_kinds(shape, present=True), lost)
+    return _smallest_sets(_voter_groups(shape, present=True), ends_quorum)
 
 
 def restoring_sets(shape: Shape) -> Sets:
@@ -51,69 +53,77 @@ def restoring_sets(shape: Shape) -> Sets:
 
     The result is empty if the cluster has quorum, or if even the return of all voters would not restore it.
     """
-    if has_quorum(shape, shape.here, device=shape.device_here):
+    if has_quorum(shape, shape.present_nodes, device=shape.device_present):
         return ()
 
-    def enough(back: frozenset[str]) -> bool:
-        return has_quorum(shape, shape.here | (back - {DEVICE}), device=shape.device_here or DEVICE in back)
+    def restores_quorum(returned: frozenset[str]) -> bool:
+        return has_quorum(
+            shape,
+            shape.present_nodes | (returned - {DEVICE}),
+            device=shape.device_present or DEVICE in returned,
+        )
 
-    return _smallest(_kinds(shape, present=False), enough)
+    return _smallest_sets(_voter_groups(shape, present=False), restores_quorum)
 
 
-def _kinds(shape: Shape, *, present: bool) -> list[tuple[str, ...]]:
+def _voter_groups(shape: Shape, *, present: bool) -> list[tuple[str, ...]]:
     """Returns groups of interchangeable voters, such as nodes with the same number of votes.
 
     If ``present`` is true, the online voters are grouped. If it is false, the missing voters are grouped. The
     nodes with the most votes come first. The QDevice is a group of its own, and comes last.
     """
     nodes = [node for node in shape.nodes if node.present is present]
-    kinds: dict[tuple[int, bool], list[str]] = {}
+    groups: dict[tuple[int, bool], list[str]] = {}
     for node in nodes:
-        kinds.setdefault((-node.votes, _breaks_ties(shape, node)), []).append(node.name)
-    found = [tuple(kinds[key]) for key in sorted(kinds)]
+        groups.setdefault((-node.votes, _breaks_ties(shape, node)), []).append(node.name)
+    node_groups = [tuple(groups[key]) for key in sorted(groups)]
     device = shape.device is not None and shape.device.present is present
-    return [*found, (DEVICE,)] if device else found
+    return [*node_groups, (DEVICE,)] if device else node_groups
 
 
 def _breaks_ties(shape: Shape, node: Voter) -> bool:
     return shape.rules.auto_tie_breaker and node is shape.nodes[0]
 
 
-def _smallest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> Sets:
-    found: list[tuple[int, ...]] = []
-    looks = 0
-    for size in range(1, sum(map(len, kinds)) + 1):
-        fresh = False
-        for counts in _counts([len(kind) for kind in kinds], size):
-            looks += 1
-            if looks > MAX_COMBINATIONS:
-                return _to_sets(kinds, found or [_heaviest(kinds, hit)])
-            if any(all(c >= f for c, f in zip(counts, smaller, strict=True)) for smaller in found):
+def _smallest_sets(groups: Sequence[tuple[str, ...]], suffices: Callable[[frozenset[str]], bool]) -> Sets:
+    results: list[tuple[int, ...]] = []
+    attempts = 0
+    for size in range(1, sum(map(len, groups)) + 1):
+        has_candidates = False
+        for counts in _counts([len(group) for group in groups], size):
+            attempts += 1
+            if attempts > MAX_COMBINATIONS:
+                return _to_sets(groups, results or [_greedy_set(groups, suffices)])
+            if any(all(c >= f for c, f in zip(counts, smaller, strict=True)) for smaller in results):
                 continue
-            fresh = True
-            if hit(frozenset(n for kind, count in zip(kinds, counts, strict=True) for n in kind[:count])):
-                found.append(counts)
-        if not fresh:
+            has_candidates = True
+            if suffices(
+                frozenset(n for group, count in zip(groups, counts, strict=True) for n in group[:count])
+            ):
+                results.append(counts)
+        if not has_candidates:
             break
-    return _to_sets(kinds, found)
+    return _to_sets(groups, results)
 
 
-def _to_sets(kinds: Sequence[tuple[str, ...]], found: Sequence[tuple[int, ...]]) -> Sets:
+def _to_sets(groups: Sequence[tuple[str, ...]], results: Sequence[tuple[int, ...]]) -> Sets:
     return tuple(
-        tuple(Choice(count, kind) for kind, count in zip(kinds, counts, strict=True) if count)
-        for counts in found
+        tuple(Choice(count, group) for group, count in zip(groups, counts, strict=True) if count)
+        for counts in results
     )
 
 
-def _heaviest(kinds: Sequence[tuple[str, ...]], hit: Callable[[frozenset[str]], bool]) -> tuple[int, ...]:
-    """Pick voters one by one until ``hit`` returns true for the picked set. Returns a count per group.
+def _greedy_set(
+    groups: Sequence[tuple[str, ...]], suffices: Callable[[frozenset[str]], bool]
+) -> tuple[int, ...]:
+    """Pick voters one by one until ``suffices`` returns true for the picked set. Returns a count per group.
 
     The choice is greedy. It starts with the first group, whose nodes have the most votes.
     """
-    counts = [0] * len(kinds)
+    counts = [0] * len(groups)
     taken: set[str] = set()
-    for index, name in ((index, name) for index, kind in enumerate(kinds) for name in kind):
-        if hit(frozenset(taken)):
+    for index, name in ((index, name) for index, group in enumerate(groups) for name in group):
+        if suffices(frozenset(taken)):
             break
         taken.add(name)
         counts[index] += 1

@@ -1,4 +1,7 @@
-"""Models a cluster's votes, and computes who has quorum (votequorum(5), corosync-qdevice(8)). Does no I/O."""
+"""Models a cluster's votes, and computes which partition has quorum.
+
+The rules come from votequorum(5) and corosync-qdevice(8). Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -43,15 +46,15 @@ class Rules:
     def of(cls, options: Mapping[str, object]) -> Rules:
         """Build the rules from the options in the ``quorum`` section of corosync.conf."""
 
-        def chosen(name: str) -> bool:
+        def is_set(name: str) -> bool:
             return str(options.get(name, "0")) in ("1", "yes")
 
-        two_node = chosen("two_node")
+        two_node = is_set("two_node")
         return cls(
             two_node,
-            chosen("wait_for_all") or (two_node and "wait_for_all" not in options),
-            chosen("last_man_standing"),
-            chosen("auto_tie_breaker"),
+            is_set("wait_for_all") or (two_node and "wait_for_all" not in options),
+            is_set("last_man_standing"),
+            is_set("auto_tie_breaker"),
         )
 
 
@@ -85,25 +88,25 @@ class Shape:
         return 1 if self.rules.two_node else self.total // 2 + 1
 
     @property
-    def here(self) -> frozenset[str]:
+    def present_nodes(self) -> frozenset[str]:
         """The names of the nodes that are present."""
         return frozenset(node.name for node in self.nodes if node.present)
 
     @property
-    def device_here(self) -> bool:
+    def device_present(self) -> bool:
         """Whether the QDevice's vote is present."""
         return self.device is not None and self.device.present
 
     @property
     def present_votes(self) -> int:
         """The votes that are present, including the QDevice's."""
-        return votes(self, self.here, device=self.device_here)
+        return votes(self, self.present_nodes, device=self.device_present)
 
 
 def votes(shape: Shape, nodes: Set[str], *, device: bool) -> int:
     """Returns the sum of these nodes' votes, plus the QDevice's votes if ``device`` is true."""
-    own = sum(node.votes for node in shape.nodes if node.name in nodes)
-    return own + (shape.device.votes if device and shape.device else 0)
+    node_votes = sum(node.votes for node in shape.nodes if node.name in nodes)
+    return node_votes + (shape.device.votes if device and shape.device else 0)
 
 
 def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
@@ -115,28 +118,39 @@ def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
     """
     if not nodes:
         return False
-    gathered = votes(shape, nodes, device=device and _grants(shape, nodes))
-    if gathered >= shape.needed:
+    partition_votes = votes(shape, nodes, device=device and _device_would_vote(shape, nodes))
+    if partition_votes >= shape.needed:
         return True
-    lowest = shape.nodes[0].name in nodes
-    return shape.rules.auto_tie_breaker and shape.total > 0 and 2 * gathered == shape.total and lowest
+    has_lowest_id = shape.nodes[0].name in nodes
+    return (
+        shape.rules.auto_tie_breaker
+        and shape.total > 0
+        and 2 * partition_votes == shape.total
+        and has_lowest_id
+    )
 
 
 def quorum_per_partition(
-    shape: Shape, sides: Sequence[Set[str]], reach_device: Collection[int]
+    shape: Shape, partitions: Sequence[Set[str]], reach_device: Collection[int]
 ) -> tuple[bool, ...]:
-    """Returns, for each partition in ``sides``, whether it has quorum.
+    """Returns, for each partition in ``partitions``, whether it has quorum.
 
     ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
     to the largest of these partitions. In a tie, the partition with the lowest node id wins.
     """
     order = {node.name: number for number, node in enumerate(shape.nodes)}
-    asking = [index for index in reach_device if sides[index] and _grants(shape, sides[index])]
-    chosen = min(asking, key=lambda i: (-len(sides[i]), min(order[n] for n in sides[i])), default=None)
-    return tuple(has_quorum(shape, side, device=index == chosen) for index, side in enumerate(sides))
+    candidates = [
+        index for index in reach_device if partitions[index] and _device_would_vote(shape, partitions[index])
+    ]
+    winner = min(
+        candidates, key=lambda i: (-len(partitions[i]), min(order[n] for n in partitions[i])), default=None
+    )
+    return tuple(
+        has_quorum(shape, partition, device=index == winner) for index, partition in enumerate(partitions)
+    )
 
 
-def _grants(shape: Shape, nodes: Set[str]) -> bool:
+def _device_would_vote(shape: Shape, nodes: Set[str]) -> bool:
     """Returns whether the QDevice would vote for a partition of these nodes, if no other partition competes.
 
     With ffsplit, the partition needs at least half of the cluster's nodes. With lms, one node is enough.

@@ -57,9 +57,9 @@ def present_name(text: str, name: str) -> str:
 
     If ``name`` is not in the list of former names, it is returned unchanged.
     """
-    now = {row.old: row.new for row in read_former(text)}
-    for _ in now:
-        name = now.get(name, name)
+    new_names = {row.old: row.new for row in read_former(text)}
+    for _ in new_names:
+        name = new_names.get(name, name)
     return name
 
 
@@ -76,30 +76,30 @@ def hosts(text: str, old: str, new: str) -> str:
     The name is replaced both alone and in front of a domain. Comments stay unchanged.
     """
 
-    def word(match: re.Match[str]) -> str:
+    def rename_host(match: re.Match[str]) -> str:
         name, dot, domain = match[0].partition(".")
         return f"{new}{dot}{domain}" if name == old else match[0]
 
-    found = []
+    output = []
     for line in lines(text):
         entry, hash, comment = line.partition("#")
         address = re.match(r"\s*\S+", entry)
-        at = address.end() if address else 0
-        found.append(entry[:at] + re.sub(r"[^\s]+", word, entry[at:]) + hash + comment)
-    return "".join(found)
+        start = address.end() if address else 0
+        output.append(entry[:start] + re.sub(r"[^\s]+", rename_host, entry[start:]) + hash + comment)
+    return "".join(output)
 
 
 def _lists(text: str, old: str, new: str) -> str:
     """Rename the node in lines that list nodes, such as ``nodes a,b:2``."""
 
-    def line(one: str) -> str:
-        match = re.fullmatch(r"(\s+nodes\s+)(.*?)(\s*)", one, re.DOTALL)
+    def rename_line(line_text: str) -> str:
+        match = re.fullmatch(r"(\s+nodes\s+)(.*?)(\s*)", line_text, re.DOTALL)
         if match is None:
-            return one
+            return line_text
         names = re.sub(r"[^,;\s:]+(?=:\d|[,;\s]|$)", lambda m: new if m[0] == old else m[0], match[2])
         return match[1] + names + match[3]
 
-    return _lines(text, line)
+    return _map_lines(text, rename_line)
 
 
 def _values(*keys: str) -> Callable[[str, str, str], str]:
@@ -108,11 +108,11 @@ def _values(*keys: str) -> Callable[[str, str, str], str]:
     def change(text: str, old: str, new: str) -> str:
         pattern = re.compile(rf"(\s+(?:{'|'.join(keys)})\s+){re.escape(old)}(\s*)", re.DOTALL)
 
-        def line(one: str) -> str:
-            match = pattern.fullmatch(one)
-            return f"{match[1]}{new}{match[2]}" if match else one
+        def rename_line(line_text: str) -> str:
+            match = pattern.fullmatch(line_text)
+            return f"{match[1]}{new}{match[2]}" if match else line_text
 
-        return _lines(text, line)
+        return _map_lines(text, rename_line)
 
     return change
 
@@ -120,32 +120,34 @@ def _values(*keys: str) -> Callable[[str, str, str], str]:
 def _users(text: str, old: str, new: str) -> str:
     """Rename the node in the ACL entries for ``/nodes/NODE`` and the paths below it."""
 
-    def line(one: str) -> str:
-        parts = one.split(":")
+    def rename_line(line_text: str) -> str:
+        parts = line_text.split(":")
         if parts[0] != "acl" or len(parts) < 3:
-            return one
+            return line_text
         path = parts[2].strip()
         if path == f"/nodes/{old}" or path.startswith(f"/nodes/{old}/"):
             parts[2] = f"/nodes/{new}{path.removeprefix(f'/nodes/{old}')}"
         return ":".join(parts)
 
-    return _lines(text, line)
+    return _map_lines(text, rename_line)
 
 
 def _known_hosts(text: str, old: str, new: str) -> str:
-    def line(one: str) -> str:
-        first, blank, rest = one.partition(" ")
+    def rename_line(line_text: str) -> str:
+        first, blank, rest = line_text.partition(" ")
         names = [
             new if host == old else f"[{new}]{host[len(old) + 2 :]}" if host.startswith(f"[{old}]") else host
             for host in first.split(",")
         ]
         return ",".join(names) + blank + rest
 
-    return _lines(text, line)
+    return _map_lines(text, rename_line)
 
 
 def _authorized_keys(text: str, old: str, new: str) -> str:
-    return _lines(text, lambda one: re.sub(rf"(?<=\s)root@{re.escape(old)}(?=\s*$)", f"root@{new}", one))
+    return _map_lines(
+        text, lambda line: re.sub(rf"(?<=\s)root@{re.escape(old)}(?=\s*$)", f"root@{new}", line)
+    )
 
 
 def _json(text: str, old: str, new: str) -> str:
@@ -154,11 +156,11 @@ def _json(text: str, old: str, new: str) -> str:
         value = json.loads(text)
     except ValueError:
         return text
-    changed = _deep(value, old, new)
+    changed = _rename_in_json(value, old, new)
     return text if changed == value else json.dumps(changed, indent=1) + "\n"
 
 
-def _deep(value: object, old: str, new: str, field: str = "") -> object:
+def _rename_in_json(value: object, old: str, new: str, field: str = "") -> object:
     """Rename the node in a JSON value, but only in fields that are known to hold node names.
 
     Replacing every occurrence would be wrong, because a node may have a name such as ``node`` or ``online``.
@@ -166,15 +168,15 @@ def _deep(value: object, old: str, new: str, field: str = "") -> object:
     if isinstance(value, dict) and field in _BY_NODE:
         return {new if key == old else key: item for key, item in value.items()}
     if isinstance(value, dict):
-        return {key: _deep(item, old, new, key) for key, item in value.items()}
+        return {key: _rename_in_json(item, old, new, key) for key, item in value.items()}
     if isinstance(value, list):
-        return [_deep(item, old, new, field) for item in value]
+        return [_rename_in_json(item, old, new, field) for item in value]
     if isinstance(value, str) and field == "cmd":
         return re.sub(rf"^((?:migrate|relocate) \S+ ){re.escape(old)}$", rf"\g<1>{new}", value)
     return new if value == old and field in _NODE_FIELDS else value
 
 
-def _lines(text: str, change: Callable[[str], str]) -> str:
+def _map_lines(text: str, change: Callable[[str], str]) -> str:
     return "".join(change(line) for line in lines(text))
 
 

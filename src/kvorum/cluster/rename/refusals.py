@@ -30,38 +30,38 @@ def rename_refusals(
     configuration: Configuration | None, facts: Facts, new: str, *, force: bool = False
 ) -> list[str]:
     """Returns why the node can't be renamed to ``new``. With ``force``, other nodes may be offline."""
-    old, found = facts.node, []
+    old, refusals = facts.node, []
     if new == old:
         return [f"node '{old}' already has this name"]
     names = [node.name for node in configuration.nodes] if configuration else [old]
     if new in names:
-        found.append(f"the cluster already has a node '{new}'; choose another name")
+        refusals.append(f"the cluster already has a node '{new}'; choose another name")
     elif new in facts.folders:
-        found.append(
+        refusals.append(
             f"'/etc/pve/nodes/{new}' still exists from a removed node; check its content, then remove it"
         )
     if facts.hostname != old:
-        found.append(
+        refusals.append(
             f"the host name of this node is '{facts.hostname}', not '{old}'; set it back first "
             f"(hostnamectl set-hostname {old}), because the renaming changes it itself"
         )
-    away = sorted(set(names) - set(facts.online))
-    if away and not force:
-        found.append(
-            f"node {', '.join(away)} is offline; start it first, or use --force (it then learns the new name "
-            "from a third node when it is back)"
+    offline = sorted(set(names) - set(facts.online))
+    if offline and not force:
+        refusals.append(
+            f"node {', '.join(offline)} is offline; start it first, or use --force (it then learns "
+            "the new name from a third node when it is back)"
         )
     if facts.ha_armed:
-        found.append(
+        refusals.append(
             f"HA is armed and could reset node '{old}' while its name changes; run 'ha-manager crm-command "
             "disarm-ha freeze' first, and wait until 'ha-manager status' shows 'disarmed'"
         )
     if facts.migrating:
         guests = ", ".join(f"VM {vmid}" for vmid in facts.migrating)
-        found.append(f"{guests} is being migrated; wait until this has ended")
+        refusals.append(f"{guests} is being migrated; wait until this has ended")
     if facts.running:
-        found.append(
+        refusals.append(
             f"tasks are running on node '{old}', whose daemon has to restart under the new name: "
             f"{', '.join(facts.running)}; wait until they have ended, or stop them"
         )
-    return found
+    return refusals

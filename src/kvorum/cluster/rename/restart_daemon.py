@@ -11,7 +11,7 @@ UNIT = "pvedaemon.service"
 END_S = 30.0
 """Seconds to wait for systemd to stop this daemon, after the restart was requested."""
 _logger = logging.getLogger(__name__)
-_under_way: set[asyncio.Task[None]] = set()
+_restart_tasks: set[asyncio.Task[None]] = set()
 
 
 def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
@@ -29,11 +29,11 @@ def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
             await asyncio.sleep(END_S)
 
     task = asyncio.get_running_loop().create_task(restart())
-    _under_way.add(task)
-    task.add_done_callback(_ended)
+    _restart_tasks.add(task)
+    task.add_done_callback(_on_restart_done)
 
 
-def _ended(task: asyncio.Task[None]) -> None:
-    _under_way.discard(task)
+def _on_restart_done(task: asyncio.Task[None]) -> None:
+    _restart_tasks.discard(task)
     if not task.cancelled() and (error := task.exception()) is not None:
         _logger.error("can't restart pvedaemon: %s; run 'systemctl restart pvedaemon'", error)

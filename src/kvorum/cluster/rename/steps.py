@@ -47,58 +47,58 @@ class Renaming:
 class _Steps:
     """The actions of the steps in ``RENAME``."""
 
-    what: Renaming
+    renaming: Renaming
     notes: dict[str, str]
     log: Log
 
-    async def in_the_store(self) -> None:
-        notes, new, local = self.notes, self.notes["new"], self.what.local
-        store = self.what.cluster.store
+    async def rename_in_store(self) -> None:
+        notes, new, local = self.notes, self.notes["new"], self.renaming.local
+        store = self.renaming.cluster.store
         try:
             full_name = local.full_name(new)
-            made = await rename(store, notes["old"], new, notes["who"], addresses_here(), full_name)
-            notes["configuration"] = made.configuration
+            transaction = await rename(store, notes["old"], new, notes["who"], addresses_here(), full_name)
+            notes["configuration"] = transaction.configuration
         except (OutcomeUnknown, NoQuorum) as error:
             self.log(f"{error}; checking whether the change took effect")
-            if not await _happened(self.what, notes):
+            if not await _took_effect(self.renaming, notes):
                 raise
 
-    async def take_name(self) -> None:
-        await asyncio.to_thread(self.what.local.change_hostname, self.notes["old"], self.notes["new"])
+    async def change_hostname(self) -> None:
+        await asyncio.to_thread(self.renaming.local.change_hostname, self.notes["old"], self.notes["new"])
 
     async def write_configuration(self) -> None:
-        file = self.what.cluster.store.read(CONFIGURATION)
-        text = _newest((file.text if file else "", self.notes.get("configuration", "")), self.notes)
+        file = self.renaming.cluster.store.read(CONFIGURATION)
+        text = _newest_config((file.text if file else "", self.notes.get("configuration", "")), self.notes)
         if not text:
             return  # a single node without a cluster
-        self.what.cluster.host.write_configuration(text)
-        await self.what.local.follow_corosync()
+        self.renaming.cluster.host.write_configuration(text)
+        await self.renaming.local.follow_corosync()
 
     async def restart_store(self) -> None:
-        await self.what.cluster.host.restart_store()
+        await self.renaming.cluster.host.restart_store()
 
     async def wait(self) -> None:
-        cluster = self.what.cluster
+        cluster = self.renaming.cluster
         await _wait_renamed(cluster, self.notes["new"], in_cluster=cluster.host.configuration.exists())
 
     async def node_files(self) -> None:
-        cluster, local = self.what.cluster, self.what.local
+        cluster, local = self.renaming.cluster, self.renaming.local
         await ensure_node_files(cluster.store, cluster.paths, fqdn=local.full_name(self.notes["new"]))
-        await _forget_folder(cluster, self.notes["old"], self.notes["who"])
+        await _remove_old_folder(cluster, self.notes["old"], self.notes["who"])
         local.forget_marker()
 
     async def restart_ha(self) -> None:
-        await self.what.cluster.host.restart_ha()
+        await self.renaming.cluster.host.restart_ha()
 
     async def restart_proxy(self) -> None:
-        await self.what.cluster.host.restart_proxy()
+        await self.renaming.cluster.host.restart_proxy()
 
 
 RENAME = Plan(
     "rename",
     (
-        Step("rename this node in the cluster", _Steps.in_the_store),
-        Step("take the new host name", _Steps.take_name),
+        Step("rename this node in the cluster", _Steps.rename_in_store),
+        Step("take the new host name", _Steps.change_hostname),
         Step("write corosync configuration to /etc/corosync", _Steps.write_configuration),
         Step("restart pve-cluster", _Steps.restart_store),
         Step("wait for quorum", _Steps.wait),
@@ -110,32 +110,32 @@ RENAME = Plan(
 )
 
 
-async def rename_node(what: Renaming, new: str, who: str, log: Log) -> None:
+async def rename_node(renaming: Renaming, new: str, who: str, log: Log) -> None:
     """Rename this node. Raises ``SequenceFailed`` if the renaming fails and the node keeps its old name."""
-    old = what.cluster.store.node
-    notes = {"old": old, "new": new, "who": who, "nodeid": str(_nodeid(what.cluster, old))}
-    async with changing(what.cluster):
-        await carry_out(RENAME, _Steps(what, notes, log), what.cluster.journal, notes, log)
+    old = renaming.cluster.store.node
+    notes = {"old": old, "new": new, "who": who, "nodeid": str(_nodeid(renaming.cluster, old))}
+    async with changing(renaming.cluster):
+        await carry_out(RENAME, _Steps(renaming, notes, log), renaming.cluster.journal, notes, log)
 
 
-async def recover_rename(what: Renaming, log: Log) -> bool:
+async def recover_rename(renaming: Renaming, log: Log) -> bool:
     """Finish or undo a renaming that was interrupted when the daemon stopped.
 
     Returns whether a renaming was finished.
     """
-    found = what.cluster.journal.load()
-    if found is None or found[0] != RENAME.kind:
+    unfinished = renaming.cluster.journal.load()
+    if unfinished is None or unfinished[0] != RENAME.kind:
         return False
-    _, state, notes = found
+    _, state, notes = unfinished
     first = RENAME.steps[0]
     if not committed(RENAME, state) and first in state.begun and not state.failure:
-        happened = await _happened(what, notes)
-        state = replace(state, finished=(first,)) if happened else state
+        took_effect = await _took_effect(renaming, notes)
+        state = replace(state, finished=(first,)) if took_effect else state
     if committed(RENAME, state):
         state = replace(state, finished=(first,))  # all later steps can be repeated
     state = interrupted(RENAME, state, "the renaming was interrupted, because pvedaemon ended")
     log(f"found an unfinished renaming; {'nothing was changed' if state.failure else 'continuing it'}")
-    await carry_out(RENAME, _Steps(what, notes, log), what.cluster.journal, notes, log, state)
+    await carry_out(RENAME, _Steps(renaming, notes, log), renaming.cluster.journal, notes, log, state)
     return True
 
 
@@ -144,13 +144,13 @@ def addresses_here() -> Sequence[str]:
     return local_addresses()
 
 
-async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
+async def _took_effect(renaming: Renaming, notes: dict[str, str]) -> bool:
     """Returns whether the transaction that renames this node took effect. Waits until the answer is certain.
 
     The answer is yes as soon as any node's corosync.conf has the new name. The answer is no only if this
     node's store is up to date and lacks the new name.
     """
-    store = what.cluster.store
+    store = renaming.cluster.store
     while True:
         if store.membership.quorate:
             try:
@@ -161,39 +161,39 @@ async def _happened(what: Renaming, notes: dict[str, str]) -> bool:
             file = store.read(CONFIGURATION)
             if file is None:
                 return notes["new"] in store.names("nodes")
-            return bool(_newest((file.text,), notes))
+            return bool(_newest_config((file.text,), notes))
         file = store.read(CONFIGURATION)
-        for node in _others(file.text if file is not None else "", notes):
-            if text := _newest((await _fetch_config(what, node),), notes):
+        for node in _other_nodes(file.text if file is not None else "", notes):
+            if text := _newest_config((await _fetch_config(renaming, node),), notes):
                 notes["configuration"] = text
                 return True
         await asyncio.sleep(_POLL_S)
 
 
-async def _fetch_config(what: Renaming, node: str) -> str:
-    if what.peers is None:
+async def _fetch_config(renaming: Renaming, node: str) -> str:
+    if renaming.peers is None:
         return ""
     try:
-        return str(await what.peers.call(node, "GET", _CONFIG_API_PATH, timeout=ASK_S))
+        return str(await renaming.peers.call(node, "GET", _CONFIG_API_PATH, timeout=ASK_S))
     except KvorumError:
         return ""
 
 
-def _newest(texts: Sequence[str], notes: dict[str, str]) -> str:
+def _newest_config(texts: Sequence[str], notes: dict[str, str]) -> str:
     """Returns the newest corosync.conf in ``texts`` that lists this node under its new name, or else ""."""
-    found = []
+    candidates = []
     for text in texts:
         try:
             configuration = Configuration.read(text) if text else None
         except DocumentError:
             continue
-        listed = configuration.node(notes["new"]) if configuration else None
-        if configuration and listed and str(listed.nodeid) == notes["nodeid"]:
-            found.append((configuration.config_version, text))
-    return max(found)[1] if found else ""
+        entry = configuration.node(notes["new"]) if configuration else None
+        if configuration and entry and str(entry.nodeid) == notes["nodeid"]:
+            candidates.append((configuration.config_version, text))
+    return max(candidates)[1] if candidates else ""
 
 
-def _others(text: str, notes: dict[str, str]) -> list[str]:
+def _other_nodes(text: str, notes: dict[str, str]) -> list[str]:
     try:
         nodes = Configuration.read(text).nodes if text else ()
     except DocumentError:
@@ -201,7 +201,7 @@ def _others(text: str, notes: dict[str, str]) -> list[str]:
     return [node.name for node in nodes if node.name not in (notes["old"], notes["new"])]
 
 
-async def _forget_folder(cluster: Cluster, old: str, who: str) -> None:
+async def _remove_old_folder(cluster: Cluster, old: str, who: str) -> None:
     """Remove the empty folder ``nodes/OLD``, which the store may have created again after a power cut."""
     operations = _delete_empty_tree(cluster.store, f"nodes/{old}")
     if operations:
@@ -217,10 +217,10 @@ def _delete_empty_tree(store: Store, path: str) -> list[Operation]:
     if name not in store.names(parent):
         return []
     operations: list[Operation] = []
-    for below in store.names(path):
-        if store.read(f"{path}/{below}") is not None:
+    for child in store.names(path):
+        if store.read(f"{path}/{child}") is not None:
             return []
-        inner = _delete_empty_tree(store, f"{path}/{below}")
+        inner = _delete_empty_tree(store, f"{path}/{child}")
         if not inner:
             return []
         operations += inner
@@ -229,8 +229,8 @@ def _delete_empty_tree(store: Store, path: str) -> list[Operation]:
 
 def _nodeid(cluster: Cluster, node: str) -> int:
     file = cluster.store.read(CONFIGURATION)
-    listed = Configuration.read(file.text).node(node) if file is not None else None
-    return listed.nodeid if listed else 0
+    entry = Configuration.read(file.text).node(node) if file is not None else None
+    return entry.nodeid if entry else 0
 
 
 async def _wait_renamed(cluster: Cluster, new: str, *, in_cluster: bool) -> None:

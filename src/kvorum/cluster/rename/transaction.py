@@ -35,31 +35,31 @@ def draft(
     expect: list[Expect] = []
     file, text = store.read(CONFIGURATION), ""
     if file is not None:
-        listed = Configuration.read(file.text)
-        if listed.node(old) is None:
+        config = Configuration.read(file.text)
+        if config.node(old) is None:
             raise Conflict(f"the cluster no longer has a node '{old}'")
-        text = listed.renamed(old, new).bumped().text
+        text = config.renamed(old, new).bumped().text
         operations.append(Write(CONFIGURATION, text.encode()))
         expect.append(Expect.of(file))
     for path in (*FILES, *(f"{failover.FOLDER}/{vmid}" for vmid in store.names(failover.FOLDER))):
-        found = store.read(path)
-        if found is None:
+        other_file = store.read(path)
+        if other_file is None:
             continue
-        changed = renamed(path, found.text, old, new)
-        if changed != found.text:
+        changed = renamed(path, other_file.text, old, new)
+        if changed != other_file.text:
             operations.append(Write.of(path, changed))
-            expect.append(Expect.of(found))
+            expect.append(Expect.of(other_file))
     former = store.read(FORMER)
-    line = with_former(former.text if former else "[]", FormerName(old, new, int(now), who))
-    operations.append(Write(FORMER, line.encode()))
+    former_text = with_former(former.text if former else "[]", FormerName(old, new, int(now), who))
+    operations.append(Write(FORMER, former_text.encode()))
     expect.append(Expect.as_read(FORMER, former))
     pair = new_node_certificate(store, new, addresses, fqdn)
-    made = {"pve-ssl.pem": pair.certificate, "pve-ssl.key": pair.key} if pair else {}
-    operations += _moved(store, f"nodes/{old}", f"nodes/{new}", made, expect)
-    operations += [Write(f"nodes/{new}/{name}", data) for name, data in made.items()]
-    if (fenced := store.read(f"ha/fence/{old}")) is not None:
-        operations.append(Rename(fenced.path, f"ha/fence/{new}"))
-        expect.append(Expect.of(fenced))
+    certificate_files = {"pve-ssl.pem": pair.certificate, "pve-ssl.key": pair.key} if pair else {}
+    operations += _move_folder(store, f"nodes/{old}", f"nodes/{new}", certificate_files, expect)
+    operations += [Write(f"nodes/{new}/{name}", data) for name, data in certificate_files.items()]
+    if (fence_record := store.read(f"ha/fence/{old}")) is not None:
+        operations.append(Rename(fence_record.path, f"ha/fence/{new}"))
+        expect.append(Expect.of(fence_record))
     lock = f"ha_agent_{old}_lock"
     if lock in store.names("priv/lock"):
         operations.append(Rename(f"priv/lock/{lock}", f"priv/lock/ha_agent_{new}_lock"))
@@ -69,18 +69,18 @@ def draft(
 async def rename(store: Store, old: str, new: str, who: str, addresses: Sequence[str], fqdn: str) -> Draft:
     """Rename the node, and retry if the store changes. Raises the errors of ``Store.transact``."""
     for _ in range(_ATTEMPTS - 1):
-        made = draft(store, old, new, who, time.time(), addresses, fqdn)
+        transaction = draft(store, old, new, who, time.time(), addresses, fqdn)
         try:
-            await store.transact(made.operations, made.expect, who=who)
+            await store.transact(transaction.operations, transaction.expect, who=who)
         except Conflict:
             continue
-        return made
-    made = draft(store, old, new, who, time.time(), addresses, fqdn)
-    await store.transact(made.operations, made.expect, who=who)
-    return made
+        return transaction
+    transaction = draft(store, old, new, who, time.time(), addresses, fqdn)
+    await store.transact(transaction.operations, transaction.expect, who=who)
+    return transaction
 
 
-def _moved(
+def _move_folder(
     store: Store, source: str, target: str, replaced: dict[str, bytes], expect: list[Expect]
 ) -> list[Operation]:
     """Returns the operations that move a folder's content. The files keep their modification times."""
@@ -88,7 +88,7 @@ def _moved(
     for name in store.names(source):
         file = store.read(f"{source}/{name}")
         if file is None:
-            operations += _moved(store, f"{source}/{name}", f"{target}/{name}", {}, expect)
+            operations += _move_folder(store, f"{source}/{name}", f"{target}/{name}", {}, expect)
         elif name in replaced:
             operations.append(Delete(file.path))
         else:

@@ -11,7 +11,7 @@ from kvorum.tasks.record import kind, record_of
 
 TASK = "noderename"
 """The task type of a rename. In the task's UPID, ``node`` is the old name and ``id`` is the new name."""
-LONGEST_S = 300
+MAX_RENAME_S = 300
 """If the result of a rename task is unknown, the task counts as running until it is this many seconds old."""
 
 
@@ -24,7 +24,7 @@ def running_rename(store: Store) -> Upid | None:
     tasks = [record_of(row) for row in cluster_rows(store) if row["type"] == TASK]
     ended = {task.upid for task in tasks if kind(task) not in ("running", "unknown")}
     for task in tasks:
-        recent = time.time() - task.upid.starttime < LONGEST_S
+        recent = time.time() - task.upid.starttime < MAX_RENAME_S
         if task.upid not in ended and (task.endtime is None or recent):
             return task.upid
     return None

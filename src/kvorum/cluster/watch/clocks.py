@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-APART_S, APART_CLEAR_S = 1.0, 0.5
+SKEW_S, SKEW_CLEAR_S = 1.0, 0.5
 """The thresholds for the warning about a wrong clock, in seconds.
 
-The warning starts at a difference of ``APART_S``, and ends below ``APART_CLEAR_S``. For comparison, NTP keeps
+The warning starts at a difference of ``SKEW_S``, and ends below ``SKEW_CLEAR_S``. For comparison, NTP keeps
 clocks within milliseconds of each other.
 """
 
@@ -22,21 +22,21 @@ clocks within milliseconds of each other.
 class Answer:
     """One reading of another node's clock.
 
-    ``theirs_s`` is the time that the other node reported. ``asked_s`` and ``answered_s`` are the times on
+    ``peer_time_s`` is the time that the other node reported. ``asked_s`` and ``answered_s`` are the times on
     this node's clock when the request was sent and when the answer arrived.
     """
 
     asked_s: float
-    theirs_s: float
+    peer_time_s: float
     answered_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Offset:
-    """How far another node's clock is ahead of this one's. ``unsure_s`` is the possible error."""
+    """How far another node's clock is ahead of this one's. ``error_s`` is the possible error."""
 
     ahead_s: float
-    unsure_s: float
+    error_s: float
 
 
 def offset(answers: Sequence[Answer]) -> Offset | None:
@@ -45,42 +45,43 @@ def offset(answers: Sequence[Answer]) -> Offset | None:
     An answer is unusable if its round trip is negative, which means that this node's clock was set back
     during the request.
     """
-    usable = [one for one in answers if one.answered_s >= one.asked_s]
+    usable = [answer for answer in answers if answer.answered_s >= answer.asked_s]
     if not usable:
         return None
-    best = min(usable, key=lambda one: one.answered_s - one.asked_s)
-    took = best.answered_s - best.asked_s
-    return Offset(best.theirs_s - best.asked_s - took / 2, took / 2)
+    best = min(usable, key=lambda answer: answer.answered_s - answer.asked_s)
+    round_trip = best.answered_s - best.asked_s
+    return Offset(best.peer_time_s - best.asked_s - round_trip / 2, round_trip / 2)
 
 
-def wrong(here: str, offsets: Mapping[str, Offset], had: frozenset[str]) -> frozenset[str]:
-    """Returns the nodes whose clocks differ from the median of all clocks by ``APART_S`` or more.
+def wrong(local_node: str, offsets: Mapping[str, Offset], previous: frozenset[str]) -> frozenset[str]:
+    """Returns the nodes whose clocks differ from the median of all clocks by ``SKEW_S`` or more.
 
-    With only two clocks, this node's clock (``here``) is taken as correct. ``had`` contains the nodes whose
-    clocks were wrong at the last check. They count as wrong until the difference drops below
-    ``APART_CLEAR_S`` (hysteresis).
+    With only two clocks, this node's clock (``local_node``) is taken as correct. ``previous`` contains the
+    nodes whose clocks were wrong at the last check. They count as wrong until the difference drops below
+    ``SKEW_CLEAR_S`` (hysteresis).
     """
-    ahead = {here: 0.0} | {node: one.ahead_s for node, one in offsets.items()}
+    ahead = {local_node: 0.0} | {node: peer_offset.ahead_s for node, peer_offset in offsets.items()}
     ordered = sorted(ahead.values())
-    middle = 0.0 if len(ordered) == 2 else ordered[(len(ordered) - 1) // 2]
-    found = set()
+    median = 0.0 if len(ordered) == 2 else ordered[(len(ordered) - 1) // 2]
+    wrong_nodes = set()
     for node, seconds in ahead.items():
-        unsure = offsets[node].unsure_s if node in offsets else 0.0
-        if abs(seconds - middle) - unsure >= (APART_CLEAR_S if node in had else APART_S):
-            found.add(node)
-    return frozenset(found)
+        error_s = offsets[node].error_s if node in offsets else 0.0
+        if abs(seconds - median) - error_s >= (SKEW_CLEAR_S if node in previous else SKEW_S):
+            wrong_nodes.add(node)
+    return frozenset(wrong_nodes)
 
 
-def sentence(node: str, here: str, offsets: Mapping[str, Offset]) -> str:
+def sentence(node: str, local_node: str, offsets: Mapping[str, Offset]) -> str:
     """Returns the warning for a node whose clock is wrong."""
-    mend = "so tickets and logs have wrong times. Set the clocks by NTP (timedatectl set-ntp true)."
+    advice = "so tickets and logs have wrong times. Set the clocks by NTP (timedatectl set-ntp true)."
     if len(offsets) == 1:
-        ((other, one),) = offsets.items()
-        return f"The clocks of {here} and {other} differ by {_seconds(one.ahead_s)}, {mend}"
-    ahead = {here: 0.0} | {name: one.ahead_s for name, one in offsets.items()}
+        ((other, peer_offset),) = offsets.items()
+        return f"The clocks of {local_node} and {other} differ by {_seconds(peer_offset.ahead_s)}, {advice}"
+    ahead = {local_node: 0.0} | {name: peer_offset.ahead_s for name, peer_offset in offsets.items()}
     ordered = sorted(ahead.values())
-    by = ahead[node] - ordered[(len(ordered) - 1) // 2]
-    return f"The clock of {node} is {_seconds(by)} {'ahead of' if by > 0 else 'behind'} the others, {mend}"
+    difference = ahead[node] - ordered[(len(ordered) - 1) // 2]
+    direction = "ahead of" if difference > 0 else "behind"
+    return f"The clock of {node} is {_seconds(difference)} {direction} the others, {advice}"
 
 
 def _seconds(value: float) -> str:

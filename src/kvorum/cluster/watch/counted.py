@@ -13,7 +13,7 @@ def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
 
     Links that Corosync does not use are left out. Raises ``CorosyncError`` if Corosync is not running.
     """
-    found = {}
+    stats = {}
     with Cmap(Map.STATISTICS) as cmap:
         for nodeid, link in keys:
             stem = f"stats.knet.node{nodeid}.link{link}"
@@ -23,7 +23,7 @@ def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
                 return int(value)
 
             try:
-                found[nodeid, link] = LinkStats(
+                stats[nodeid, link] = LinkStats(
                     bool(number("connected")),
                     number("latency_ave"),
                     number("tx_ping_packets"),
@@ -32,7 +32,7 @@ def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
                 )
             except CorosyncNotFound:
                 continue  # Corosync does not use this link, or does not use knet
-    return found
+    return stats
 
 
 def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[str]:
@@ -44,10 +44,10 @@ def link_lines(names: Sequence[tuple[int, str]], links: Sequence[int]) -> list[s
     rows = read_link_stats([(nodeid, link) for nodeid, _ in names for link in links])
     if not rows:
         return []
-    named = dict(names)
+    name_by_id = dict(names)
     lines = ["Link information", "-" * 16, f"{'Nodeid':>10} {'Link':>10} {'State':>10} {'Latency':>10} Name"]
-    for (nodeid, link), one in rows.items():
-        state = "connected" if one.connected else "down"
-        latency = f"{one.latency_us / 1000:.2f} ms" if one.connected else "-"
-        lines.append(f"0x{nodeid:08x} {link:>10} {state:>10} {latency:>10} {named[nodeid]}")
+    for (nodeid, link), stats in rows.items():
+        state = "connected" if stats.connected else "down"
+        latency = f"{stats.latency_us / 1000:.2f} ms" if stats.connected else "-"
+        lines.append(f"0x{nodeid:08x} {link:>10} {state:>10} {latency:>10} {name_by_id[nodeid]}")
     return lines

@@ -1,9 +1,10 @@
-"""Computes the state of a node's links from Corosync's statistics (``stats.knet`` in cmap_keys(7)). Does no
-I/O.
+"""Computes the state of a node's links from Corosync's statistics (``stats.knet`` in cmap_keys(7)).
 
 Corosync sends pings on every link all the time. Loss is the percentage of the last minute's pings that got no
 answer. Both the ping and its answer can be lost, so a link that drops 10 % of its frames shows a loss of
 about 20 %.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class Sample:
 
     at: float
     links: Mapping[Key, LinkStats]
-    away: frozenset[int] = frozenset()
+    offline: frozenset[int] = frozenset()
     """The node ids of the peers that were offline when the sample was taken."""
 
 
@@ -80,9 +81,9 @@ def with_sample(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
     The result has the samples of the last ``WINDOW_S`` seconds, and one older sample as the starting point
     for counting loss.
     """
-    young = [sample for sample in samples if new.at - sample.at < WINDOW_S]
-    older = samples[: len(samples) - len(young)][-1:]
-    return (*older, *young, new)
+    recent = [sample for sample in samples if new.at - sample.at < WINDOW_S]
+    older = samples[: len(samples) - len(recent)][-1:]
+    return (*older, *recent, new)
 
 
 def measured(samples: tuple[Sample, ...]) -> tuple[LinkState, ...]:
@@ -93,22 +94,24 @@ def measured(samples: tuple[Sample, ...]) -> tuple[LinkState, ...]:
     """
     newest = samples[-1]
     return tuple(
-        LinkState(nodeid, link, now.connected, now.latency_us, _loss(samples, (nodeid, link)), now.downs)
-        for (nodeid, link), now in sorted(newest.links.items())
+        LinkState(
+            nodeid, link, current.connected, current.latency_us, _loss(samples, (nodeid, link)), current.downs
+        )
+        for (nodeid, link), current in sorted(newest.links.items())
     )
 
 
 def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
-    now = samples[-1].links[key]
+    current = samples[-1].links[key]
     for index, sample in enumerate(samples[:-1]):
-        if any(key[0] in one.away for one in samples[index:]):
+        if any(key[0] in later.offline for later in samples[index:]):
             continue  # pings to an offline peer don't count as loss
         before = sample.links.get(key)
-        if before is None or before.pings > now.pings or before.pongs > now.pongs:
+        if before is None or before.pings > current.pings or before.pongs > current.pongs:
             continue  # Corosync or the link has restarted since then
-        if now.downs - before.downs == 1:
+        if current.downs - before.downs == 1:
             continue  # One outage is taken as a restart of the peer. A lossy link goes down more often.
-        sent, answered = now.pings - before.pings, now.pongs - before.pongs
+        sent, answered = current.pings - before.pings, current.pongs - before.pongs
         if sent < _MIN_PINGS:
             return None
         # The answer to the newest ping may still arrive.
@@ -117,38 +120,38 @@ def _loss(samples: tuple[Sample, ...], key: Key) -> float | None:
 
 
 def troubles(
-    states: Collection[LinkState], members: Collection[int], had: Collection[Trouble]
+    states: Collection[LinkState], members: Collection[int], previous: Collection[Trouble]
 ) -> frozenset[Trouble]:
     """Returns the faults of the links between this node and the online nodes (``members``).
 
     Links to offline nodes are ignored, because ``cluster.quorum`` already reports those nodes.
 
-    ``had`` contains the faults that the previous check found. A lossy link stays faulty until its loss drops
-    below ``LOSS_CLEAR_PERCENT``, and a slow link until its latency drops below ``SLOW_CLEAR_US``
+    ``previous`` contains the faults that the previous check found. A lossy link stays faulty until its loss
+    drops below ``LOSS_CLEAR_PERCENT``, and a slow link until its latency drops below ``SLOW_CLEAR_US``
     (hysteresis).
     """
-    found = set()
+    faults = set()
     for state in states:
         if state.nodeid not in members:
             continue
         down, loss, slow = (Trouble(kind, state.nodeid, state.link) for kind in ("down", "loss", "slow"))
         if not state.connected:
-            found.add(down)
+            faults.add(down)
             continue
         if state.loss_percent is not None and state.loss_percent >= (
-            LOSS_CLEAR_PERCENT if loss in had else LOSS_PERCENT
+            LOSS_CLEAR_PERCENT if loss in previous else LOSS_PERCENT
         ):
-            found.add(loss)
-        if state.latency_us >= (SLOW_CLEAR_US if slow in had else SLOW_US):
-            found.add(slow)
-    return frozenset(found)
+            faults.add(loss)
+        if state.latency_us >= (SLOW_CLEAR_US if slow in previous else SLOW_US):
+            faults.add(slow)
+    return frozenset(faults)
 
 
-def sentence(trouble: Trouble, state: LinkState, nodes: tuple[str, str], links: int) -> str:
+def sentence(fault: Trouble, state: LinkState, nodes: tuple[str, str], links: int) -> str:
     """Returns the warning for a fault. ``links`` is how many links the cluster has."""
-    where = f"Link {trouble.link} between {nodes[0]} and {nodes[1]}"
-    if trouble.kind == "down":
-        rest = (
+    subject = f"Link {fault.link} between {nodes[0]} and {nodes[1]}"
+    if fault.kind == "down":
+        advice = (
             (
                 "Corosync uses the other links. Check the cable, switch and address of this one (pvecm "
                 "link status)."
@@ -156,14 +159,14 @@ def sentence(trouble: Trouble, state: LinkState, nodes: tuple[str, str], links: 
             if links > 1
             else "check its cable, switch and address."
         )
-        return f"{where} is down: {rest}"
-    if trouble.kind == "loss":
+        return f"{subject} is down: {advice}"
+    if fault.kind == "loss":
         return (
-            f"{where} loses packets: {state.loss_percent or 0:g} % of the pings in the last minute were "
+            f"{subject} loses packets: {state.loss_percent or 0:g} % of the pings in the last minute were "
             "not answered. Corosync repeats lost messages, but if too many are lost, it removes nodes "
             "from the cluster."
         )
     return (
-        f"{where} is slow: {state.latency_us / 1000:.1f} ms on average for a round trip. Each change "
+        f"{subject} is slow: {state.latency_us / 1000:.1f} ms on average for a round trip. Each change "
         "waits for this time, and Corosync needs a few milliseconds at most."
     )

@@ -55,19 +55,19 @@ def encode(report: Report) -> bytes:
 
 def decode(published: Mapping[str, bytes]) -> dict[str, Report]:
     """Returns the published reports by node name, sorted. Reports that can't be decoded are skipped."""
-    found = {}
+    reports = {}
     for node, value in sorted(published.items()):
         try:
-            found[node] = msgspec.msgpack.decode(value, type=Report)
+            reports[node] = msgspec.msgpack.decode(value, type=Report)
         except msgspec.MsgspecError:
             continue
-    return found
+    return reports
 
 
 def warnings(reports: Mapping[str, Report]) -> tuple[Warning, ...]:
     """Returns the warnings of all nodes. If both ends of a link report the same fault, it is listed once."""
-    found: dict[tuple[str, tuple[str, ...], int | None], Warning] = {}
+    unique: dict[tuple[str, tuple[str, ...], int | None], Warning] = {}
     for report in reports.values():
         for warning in report.warnings:
-            found.setdefault((warning.kind, warning.nodes, warning.link), warning)
-    return tuple(found[key] for key in sorted(found, key=lambda key: (key[0], key[1], key[2] or 0)))
+            unique.setdefault((warning.kind, warning.nodes, warning.link), warning)
+    return tuple(unique[key] for key in sorted(unique, key=lambda key: (key[0], key[1], key[2] or 0)))

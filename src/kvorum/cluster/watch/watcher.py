@@ -36,7 +36,7 @@ CLOCK = "/api2/json/kvorum/cluster/clock"
 PORT = 8006
 _CLOCK_SAMPLES = 3
 _STATISTICS_S = 3.0
-_LIMIT = aiohttp.ClientTimeout(total=5, connect=3)
+_TIMEOUT = aiohttp.ClientTimeout(total=5, connect=3)
 _logger = logging.getLogger(__name__)
 
 
@@ -46,22 +46,22 @@ class Watcher:
     def __init__(
         self,
         store: Store,
-        note: Callable[[str], None] = lambda _: None,
+        log: Callable[[str], None] = lambda _: None,
         *,
-        count: Callable[[list[links.Key]], dict[links.Key, links.LinkStats]] | None = None,
+        read_stats: Callable[[list[links.Key]], dict[links.Key, links.LinkStats]] | None = None,
         port: int = PORT,
     ) -> None:
         """Create the watcher.
 
-        ``note`` writes a message to the cluster's log. ``count`` returns Corosync's link statistics.
+        ``log`` writes a message to the cluster's log. ``read_stats`` returns Corosync's link statistics.
         """
-        self._store, self._note, self._port = store, note, port
-        self._count = count or read_link_stats
+        self._store, self._log, self._port = store, log, port
+        self._read_stats = read_stats or read_link_stats
         self._samples: tuple[links.Sample, ...] = ()
         self._offsets: dict[str, tuple[clocks.Offset, int]] = {}
-        self._clocks_at = float("-inf")
-        self._links_wrong: frozenset[links.Trouble] = frozenset()
-        self._clocks_wrong: frozenset[str] = frozenset()
+        self._clocks_checked_at = float("-inf")
+        self._link_faults: frozenset[links.Trouble] = frozenset()
+        self._wrong_clocks: frozenset[str] = frozenset()
         self._logged_faults: frozenset[tuple[str, tuple[str, ...], int | None]] = frozenset()
 
     async def watch(self) -> None:
@@ -80,56 +80,58 @@ class Watcher:
         if membership.cluster is None:
             return Report()
         others = [member for member in membership.members if member.name != self._store.node]
-        numbers = links_of(self._store)
-        keys = [(member.nodeid, link) for member in others for link in numbers]
-        away = frozenset(member.nodeid for member in others if not member.online)
+        link_numbers = links_of(self._store)
+        keys = [(member.nodeid, link) for member in others for link in link_numbers]
+        offline = frozenset(member.nodeid for member in others if not member.online)
         try:
             async with asyncio.timeout(_STATISTICS_S):
-                sample = links.Sample(now, await asyncio.to_thread(self._count, keys), away)
+                sample = links.Sample(now, await asyncio.to_thread(self._read_stats, keys), offline)
         except (CorosyncError, TimeoutError):
             sample = links.Sample(now, {})  # Corosync has ended or is frozen
         self._samples = links.with_sample(self._samples, sample)
-        if now - self._clocks_at >= CLOCKS_EVERY_S:
-            self._clocks_at = now
+        if now - self._clocks_checked_at >= CLOCKS_EVERY_S:
+            self._clocks_checked_at = now
             await self._ask_clocks([member for member in others if member.online])
-        report = self._report(others, len(numbers))
+        report = self._report(others, len(link_numbers))
         self._log_changes(report)
         await self._store.publish(KEY, encode(report), ttl=4 * EVERY_S)
-        ours = [one.sentence for one in report.warnings if one.nodes[0] == self._store.node]
-        if ours or self._store.published(WARNINGS_KEY).get(self._store.node):
-            await self._store.publish(WARNINGS_KEY, "\n".join(ours).encode(), ttl=4 * EVERY_S)
+        own_warnings = [
+            warning.sentence for warning in report.warnings if warning.nodes[0] == self._store.node
+        ]
+        if own_warnings or self._store.published(WARNINGS_KEY).get(self._store.node):
+            await self._store.publish(WARNINGS_KEY, "\n".join(own_warnings).encode(), ttl=4 * EVERY_S)
         return report
 
-    def _report(self, others: list[Member], count: int) -> Report:
-        here = self._store.node
+    def _report(self, others: list[Member], link_count: int) -> Report:
+        local_node = self._store.node
         names = {member.nodeid: member.name for member in others}
         online = {member.name for member in others if member.online}
         states = links.measured(self._samples)
         members = {nodeid for nodeid, name in names.items() if name in online}
-        self._links_wrong = links.troubles(states, members, self._links_wrong)
-        self._offsets = {node: told for node, told in self._offsets.items() if node in online}
-        offsets = {node: one for node, (one, _) in self._offsets.items()}
-        self._clocks_wrong = clocks.wrong(here, offsets, self._clocks_wrong)
+        self._link_faults = links.troubles(states, members, self._link_faults)
+        self._offsets = {node: reading for node, reading in self._offsets.items() if node in online}
+        offsets = {node: offset for node, (offset, _) in self._offsets.items()}
+        self._wrong_clocks = clocks.wrong(local_node, offsets, self._wrong_clocks)
         by_key = {(state.nodeid, state.link): state for state in states}
-        found = []
-        for one in self._links_wrong:
-            pair = min(here, names[one.nodeid]), max(here, names[one.nodeid])
-            said = links.sentence(one, by_key[one.nodeid, one.link], pair, count)
-            found.append(Warning(f"link-{one.kind}", pair, one.link, said))
-        for node in self._clocks_wrong:
-            about = (node,) if len(offsets) > 1 else tuple(sorted((here, node)))
-            found.append(Warning("clock-apart", about, None, clocks.sentence(node, here, offsets)))
-        found.sort(key=lambda one: (one.kind, one.nodes, one.link or 0))
+        warnings = []
+        for fault in self._link_faults:
+            pair = min(local_node, names[fault.nodeid]), max(local_node, names[fault.nodeid])
+            message = links.sentence(fault, by_key[fault.nodeid, fault.link], pair, link_count)
+            warnings.append(Warning(f"link-{fault.kind}", pair, fault.link, message))
+        for node in self._wrong_clocks:
+            nodes = (node,) if len(offsets) > 1 else tuple(sorted((local_node, node)))
+            warnings.append(Warning("clock-apart", nodes, None, clocks.sentence(node, local_node, offsets)))
+        warnings.sort(key=lambda warning: (warning.kind, warning.nodes, warning.link or 0))
         rows = [
             LinkRow(names[s.nodeid], s.link, s.connected, s.latency_us, s.loss_percent, s.downs)
             for s in states
             if s.nodeid in names
         ]
-        told = [
-            ClockRow(node, round(1000 * one.ahead_s, 1), round(1000 * one.unsure_s, 1), asked)
-            for node, (one, asked) in sorted(self._offsets.items())
+        clock_rows = [
+            ClockRow(node, round(1000 * offset.ahead_s, 1), round(1000 * offset.error_s, 1), asked)
+            for node, (offset, asked) in sorted(self._offsets.items())
         ]
-        return Report(tuple(rows), tuple(told), tuple(found))
+        return Report(tuple(rows), tuple(clock_rows), tuple(warnings))
 
     def _log_changes(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
@@ -138,28 +140,30 @@ class Watcher:
         cluster's log. For a wrong clock, that is the node with the wrong clock. For a fault between two
         nodes, such as a broken link, it is the node whose name sorts first.
         """
-        now = {(one.kind, one.nodes, one.link): one.sentence for one in report.warnings}
-        for key in sorted(now.keys() - self._logged_faults, key=str):
-            _logger.warning("%s", now[key])
+        current = {
+            (warning.kind, warning.nodes, warning.link): warning.sentence for warning in report.warnings
+        }
+        for key in sorted(current.keys() - self._logged_faults, key=str):
+            _logger.warning("%s", current[key])
             if key[1][0] == self._store.node:
-                self._note(now[key])
-        for kind, nodes, link in sorted(self._logged_faults - now.keys(), key=str):
-            what = f"link {link} between {' and '.join(nodes)}" if link is not None else ", ".join(nodes)
-            _logger.info("resolved: %s (%s)", what, kind)
+                self._log(current[key])
+        for kind, nodes, link in sorted(self._logged_faults - current.keys(), key=str):
+            subject = f"link {link} between {' and '.join(nodes)}" if link is not None else ", ".join(nodes)
+            _logger.info("resolved: %s (%s)", subject, kind)
             if nodes[0] == self._store.node:
-                self._note(f"resolved: {what} ({kind})")
-        self._logged_faults = frozenset(now)
+                self._log(f"resolved: {subject} ({kind})")
+        self._logged_faults = frozenset(current)
 
     async def _ask_clocks(self, others: list[Member]) -> None:
         context = trusting_nodes(self._store)
         if context is None or not others:
             return
-        async with aiohttp.ClientSession(timeout=_LIMIT) as session:
-            found = await asyncio.gather(*(self._ask(session, context, one) for one in others))
-        for member, answers in zip(others, found, strict=True):
-            one = clocks.offset(answers)
-            if one is not None:
-                self._offsets[member.name] = one, int(time.time())
+        async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
+            results = await asyncio.gather(*(self._ask(session, context, offset) for offset in others))
+        for member, answers in zip(others, results, strict=True):
+            offset = clocks.offset(answers)
+            if offset is not None:
+                self._offsets[member.name] = offset, int(time.time())
             else:
                 self._offsets.pop(member.name, None)
 

@@ -123,7 +123,7 @@ def _majority_without(shape: Shape, node: str) -> bool:
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.
     """
     plain = replace(shape, rules=Rules(), expected=None)
-    return has_quorum(plain, plain.here - {node}, device=plain.device_here)
+    return has_quorum(plain, plain.present_nodes - {node}, device=plain.device_present)
 
 
 def _to_node_outlook(loss: Loss) -> NodeOutlook:

@@ -117,7 +117,7 @@ class CorosyncConfValidator:
             if m.online and parse_config_version(running_versions.get(m.name)) < old.config_version
         ]
         online_ids = {member.nodeid for member in members if member.online}
-        return judge(old, text, online_ids, behind=behind, kept=True).errors
+        return judge(old, text, online_ids, lagging=behind, forbid_removal=True).errors
 
     def _current_configuration(self) -> Configuration | None:
         """Returns the current corosync.conf, or ``None`` if no usable copy exists.

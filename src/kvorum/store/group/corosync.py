@@ -224,21 +224,21 @@ class CorosyncGroup:
     def _open_votes(self) -> Votequorum:
         with self._in_namespace():
             return Votequorum(
-                quorum_change=lambda _quorate, _states: self._count_votes(),
-                nodelist_change=lambda _ring, _nodes: self._count_votes(),
-                expected_change=lambda _votes: self._count_votes(),
+                on_quorum_change=lambda _quorate, _states: self._count_votes(),
+                on_nodelist_change=lambda _ring, _nodes: self._count_votes(),
+                on_expected_change=lambda _votes: self._count_votes(),
             )
 
     def _open_quorum(self) -> Quorum:
         with self._in_namespace():
-            return Quorum(quorum_change=self._on_quorum_change)
+            return Quorum(on_quorum_change=self._on_quorum_change)
 
     def _open_cpg(self) -> Cpg:
         with self._in_namespace():
             return Cpg(
-                deliver=self._on_deliver,
-                group_change=self._on_group_change,
-                totem_change=self._on_ring_change,
+                on_message=self._on_deliver,
+                on_group_change=self._on_group_change,
+                on_totem_change=self._on_ring_change,
             )
 
     def _clear_session(self) -> None:

@@ -296,7 +296,7 @@ async def test_the_watch_for_a_removal_outlasts_an_unreadable_journal(
     cluster.paths.state.mkdir(parents=True, exist_ok=True)
     (cluster.paths.state / "cluster-change.json").write_text("garbage")
     store.set_membership(Membership("home", MEMBERS, False, 3, "no quorum"))
-    watching = asyncio.create_task(returned.watch_for_removal(cluster, again_s=0))
+    watching = asyncio.create_task(returned.watch_for_removal(cluster, interval_s=0))
     try:
         for _turn in range(20):
             await asyncio.sleep(0)

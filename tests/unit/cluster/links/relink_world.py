@@ -105,7 +105,7 @@ class World(Peers):
 
     def relinker(self) -> Relinker:
         """Returns a new ``Relinker``, like the one that a daemon creates after a power cut."""
-        return Relinker(self.store, self, self.followed, connect_s=0.0, expect=self.expect, reach=self.reach)
+        return Relinker(self.store, self, self.followed, connect_s=0.0, expect=self.expect, probe=self.reach)
 
     async def reach(self, store: Store, own: str, others: Mapping[str, str]) -> list[str]:
         return [f"no answer at {at}" for at in others.values() if at not in self.answering]

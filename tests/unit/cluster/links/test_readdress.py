@@ -144,7 +144,7 @@ async def test_the_change_of_another_online_node_is_left_to_it(world: World) -> 
 def test_a_change_of_address_is_stored_as_text() -> None:
     under = PendingLinkChange(moving(), "n1")
     assert PendingLinkChange.read(under.text()) == under
-    assert PendingLinkChange.read(under.text()).change.aside == "n3"
+    assert PendingLinkChange.read(under.text()).change.removed_node == "n3"
 
 
 def test_only_the_affected_node_leaves_the_configuration() -> None:

@@ -56,7 +56,7 @@ def test_the_mac_of_an_address_is_read_from_the_kernel(tmp_path: Path) -> None:
     )
     arp.write_text(ARP)
     assert resolve_addresses("10.0.0.7", arp) == MachineAddresses(frozenset({"10.0.0.7"}), frozenset({MAC}))
-    assert resolve_addresses("10.0.0.8", arp).hardware == frozenset(), "nobody answers there"
+    assert resolve_addresses("10.0.0.8", arp).macs == frozenset(), "nobody answers there"
     for nobody in ("no such name.invalid", ""):
         assert resolve_addresses(nobody, arp) == MachineAddresses(frozenset())
 

@@ -33,6 +33,6 @@ async def test_the_restart_waits_for_a_change_that_began_meanwhile(monkeypatch: 
     async with asyncio.timeout(10):
         await restarted.wait()
     assert changing.locked(), "nothing begins that the daemon's end would break off"
-    (task,) = restart_daemon._under_way
+    (task,) = restart_daemon._restart_tasks
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
