@@ -26,7 +26,7 @@ class Recorded(Systemd):
     async def reset_failed(self, unit: str) -> None:
         return
 
-    async def _manager(self, member: str, signature: str = "", body: Sequence[object] = ()) -> list[Any]:
+    async def _call_manager(self, member: str, signature: str = "", body: Sequence[object] = ()) -> list[Any]:
         message = Message(
             destination="org.freedesktop.systemd1", path="/org/freedesktop/systemd1",
             interface="org.freedesktop.systemd1.Manager", member=member, signature=signature, body=list(body),
@@ -35,10 +35,10 @@ class Recorded(Systemd):
         self.sent.append((member, list(body)))
         return []
 
-    async def _wait(
+    async def _run_job(
         self, unit: str, member: str, signature: str, body: Sequence[object], timeout: float
     ) -> None:
-        await self._manager(member, signature, body)
+        await self._call_manager(member, signature, body)
 
 
 def properties(values: object) -> Mapping[str, object]:

@@ -31,7 +31,7 @@ def test_an_unbroken_sequence_has_no_gaps_however_often_it_went_round(first: int
     assert found is not None
     assert found.last == first + count - 1
     assert found.first == max(first, found.last - SECTORS + 1)
-    assert found.missing == found.astray == ()
+    assert found.missing == found.misplaced == ()
 
 
 def test_a_lost_write_is_a_gap_even_if_older_data_is_in_its_place() -> None:
@@ -46,7 +46,7 @@ def test_a_write_in_the_wrong_sector_is_named() -> None:
     moved = content[: 2 * ring.SECTOR_BYTES] + bytes(ring.SECTOR_BYTES) + content[2 * ring.SECTOR_BYTES :]
     found = ring.read_sequence(moved[: len(content)])
     assert found is not None
-    assert (found.last, found.astray) == (1, (2,))
+    assert (found.last, found.misplaced) == (1, (2,))
 
 
 def test_an_empty_disk_has_no_findings() -> None:

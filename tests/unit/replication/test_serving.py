@@ -22,7 +22,7 @@ async def serve(stack: contextlib.AsyncExitStack) -> Served:
 
 
 async def test_the_daemon_answers_a_client_that_does_not_wait_for_its_start() -> None:
-    """With a listening QMP socket, QEMU 7.2 breaks about one in 150 of these handshakes."""
+    """With a listening QMP socket, QEMU 7.2 breaks about one in 200 of these handshakes."""
 
     async def answers() -> bool:
         async with contextlib.AsyncExitStack() as stack:
