@@ -14,9 +14,9 @@ import "./shell/page.css";
 applyTheme();
 void resumeSession();
 
-const place = document.getElementById("page");
-if (!place) throw new Error("index.html has no element with the id page");
-createRoot(place).render(
+const container = document.getElementById("page");
+if (!container) throw new Error("index.html has no element with the id page");
+createRoot(container).render(
   <StrictMode>
     <QueryClientProvider client={liveData}>
       <TextProvider>

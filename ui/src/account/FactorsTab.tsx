@@ -5,7 +5,7 @@ import { Button, Form } from "@patternfly/react-core";
 import { addGenerator, addSecurityKey, makeRecoveryKeys, mustConfirm, removeFactor, useFactors } from "../api/account";
 import { useLanguage } from "../i18n/text";
 import { moment } from "../i18n/units";
-import { base32, grouped, otpauth, SECRET_BYTES } from "./generator";
+import { base32, groupSecret, otpauthUri, SECRET_BYTES } from "./generator";
 import { Failure, Field, ShownOnce, useAttempt } from "../shell/form";
 import { QrCode } from "../shell/QrCode";
 
@@ -15,17 +15,17 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
   const { failure, working, attempt } = useAttempt();
   const [password, setPassword] = useState("");
   const [secret, setSecret] = useState<string>();
-  const [keys, setKeys] = useState<string[]>();
-  const [newKey, setNewKey] = useState(false);
+  const [recoveryKeys, setRecoveryKeys] = useState<string[]>();
+  const [addingKey, setAddingKey] = useState(false);
   const confirmation = mustConfirm(user) ? password : undefined;
   const confirmed = confirmation === undefined || confirmation !== "";
   const rows = factors.data ?? [];
-  const names: Record<string, string> = {
+  const typeNames: Record<string, string> = {
     totp: t.account.generator,
     webauthn: t.account.securityKey,
     recovery: t.account.keys,
   };
-  const name = (type: string) => names[type] ?? type;
+  const typeName = (type: string) => typeNames[type] ?? type;
   return (
     <div className="kv-account">
       <p className="kv-quiet">{t.account.factorsText}</p>
@@ -45,7 +45,7 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
           <tbody>
             {rows.map((factor) => (
               <tr key={factor.id}>
-                <th scope="row">{[name(factor.type), factor.description].filter(Boolean).join(": ")}</th>
+                <th scope="row">{[typeName(factor.type), factor.description].filter(Boolean).join(": ")}</th>
                 <td className="kv-quiet">
                   {factor.created !== undefined && moment(factor.created, language, new Date())}
                 </td>
@@ -55,7 +55,7 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
                     variant="secondary"
                     isDanger
                     isDisabled={working || !confirmed}
-                    aria-label={t.account.removeThing(factor.description || name(factor.type))}
+                    aria-label={t.account.removeThing(factor.description || typeName(factor.type))}
                     onClick={() => void attempt(() => removeFactor(user, factor.id, confirmation))}
                   >
                     {t.account.remove}
@@ -68,15 +68,15 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
       ) : (
         factors.data && <p>{t.account.noFactor}</p>
       )}
-      {keys && <ShownOnce title={t.account.keysMade} text={keys.join("\n")} label={t.account.keys} />}
-      {newKey ? (
-        <NewSecurityKey user={user} password={confirmation} onDone={() => setNewKey(false)} />
+      {recoveryKeys && <ShownOnce title={t.account.keysMade} text={recoveryKeys.join("\n")} label={t.account.keys} />}
+      {addingKey ? (
+        <NewSecurityKey user={user} password={confirmation} onDone={() => setAddingKey(false)} />
       ) : secret === undefined ? (
         <div className="kv-actions kv-left">
           <Button
             size="sm"
             onClick={() => {
-              setKeys(undefined);
+              setRecoveryKeys(undefined);
               setSecret(base32(crypto.getRandomValues(new Uint8Array(SECRET_BYTES))));
             }}
           >
@@ -86,8 +86,8 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
             size="sm"
             variant="secondary"
             onClick={() => {
-              setKeys(undefined);
-              setNewKey(true);
+              setRecoveryKeys(undefined);
+              setAddingKey(true);
             }}
           >
             {t.account.addKey}
@@ -96,13 +96,13 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
             size="sm"
             variant="secondary"
             isDisabled={working || !confirmed}
-            onClick={() => void attempt(async () => setKeys(await makeRecoveryKeys(user, confirmation)))}
+            onClick={() => void attempt(async () => setRecoveryKeys(await makeRecoveryKeys(user, confirmation)))}
           >
             {t.account.makeKeys}
           </Button>
         </div>
       ) : (
-        <NewGenerator
+        <NewAuthenticator
           user={user}
           secret={secret}
           issuer={issuer}
@@ -114,7 +114,7 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
   );
 }
 
-interface NewProps {
+interface NewFactorProps {
   user: string;
   secret: string;
   issuer: string;
@@ -122,12 +122,12 @@ interface NewProps {
   onDone: () => void;
 }
 
-function NewGenerator({ user, secret, issuer, password, onDone }: NewProps) {
+function NewAuthenticator({ user, secret, issuer, password, onDone }: NewFactorProps) {
   const { t } = useLanguage();
   const { failure, working, attempt } = useAttempt();
   const [description, setDescription] = useState("");
   const [value, setValue] = useState("");
-  const uri = otpauth(user, secret, issuer);
+  const uri = otpauthUri(user, secret, issuer);
   const submit = async () => {
     if (await attempt(() => addGenerator(user, { uri, value: value.trim(), description }, password))) onDone();
   };
@@ -143,7 +143,7 @@ function NewGenerator({ user, secret, issuer, password, onDone }: NewProps) {
         <QrCode text={uri} label={t.account.qr} />
         <div>
           <p>{t.account.scan}</p>
-          <p className="kv-mono">{grouped(secret)}</p>
+          <p className="kv-mono">{groupSecret(secret)}</p>
         </div>
       </div>
       <Failure text={failure} />
@@ -166,7 +166,7 @@ function NewGenerator({ user, secret, issuer, password, onDone }: NewProps) {
   );
 }
 
-function NewSecurityKey({ user, password, onDone }: Pick<NewProps, "user" | "password" | "onDone">) {
+function NewSecurityKey({ user, password, onDone }: Pick<NewFactorProps, "user" | "password" | "onDone">) {
   const { t } = useLanguage();
   const { failure, working, attempt } = useAttempt();
   const [description, setDescription] = useState("");

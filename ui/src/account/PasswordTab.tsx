@@ -6,29 +6,29 @@ import { changePassword } from "../api/account";
 import { useText } from "../i18n/text";
 import { Failure, Field, useAttempt } from "../shell/form";
 
-const SHORTEST = 8;
+const MIN_LENGTH = 8;
 
 export function PasswordTab({ user }: { user: string }) {
   const t = useText();
   const { failure, working, attempt } = useAttempt();
-  const [present, setPresent] = useState("");
-  const [fresh, setFresh] = useState("");
-  const [again, setAgain] = useState("");
+  const [current, setCurrent] = useState("");
+  const [password, setPassword] = useState("");
+  const [repeated, setRepeated] = useState("");
   const [done, setDone] = useState(false);
   if (!user.endsWith("@pve")) return <p>{t.account.passwordElsewhere(user)}</p>;
-  const wrong =
-    fresh !== "" && fresh.length < SHORTEST
-      ? t.account.tooShort(SHORTEST)
-      : again !== "" && again !== fresh
+  const problem =
+    password !== "" && password.length < MIN_LENGTH
+      ? t.account.tooShort(MIN_LENGTH)
+      : repeated !== "" && repeated !== password
         ? t.account.differ
         : undefined;
   const submit = async () => {
     setDone(false);
-    if (!(await attempt(() => changePassword(user, fresh, present)))) return;
+    if (!(await attempt(() => changePassword(user, password, current)))) return;
     setDone(true);
-    setPresent("");
-    setFresh("");
-    setAgain("");
+    setCurrent("");
+    setPassword("");
+    setRepeated("");
   };
   return (
     <Form
@@ -39,15 +39,15 @@ export function PasswordTab({ user }: { user: string }) {
     >
       <Failure text={failure} />
       {done && <Alert isInline variant="success" title={t.account.passwordChanged} />}
-      <Field id="present" label={t.account.present} value={present} onChange={setPresent} secret="current-password" />
-      <Field id="fresh" label={t.account.fresh} value={fresh} onChange={setFresh} secret="new-password" />
-      <Field id="again" label={t.account.again} value={again} onChange={setAgain} secret="new-password" />
-      {wrong !== undefined && <p role="status">{wrong}</p>}
+      <Field id="present" label={t.account.present} value={current} onChange={setCurrent} secret="current-password" />
+      <Field id="fresh" label={t.account.fresh} value={password} onChange={setPassword} secret="new-password" />
+      <Field id="again" label={t.account.again} value={repeated} onChange={setRepeated} secret="new-password" />
+      {problem !== undefined && <p role="status">{problem}</p>}
       <div>
         <Button
           type="submit"
           isLoading={working}
-          isDisabled={working || wrong !== undefined || present === "" || fresh === "" || again !== fresh}
+          isDisabled={working || problem !== undefined || current === "" || password === "" || repeated !== password}
         >
           {t.account.changePassword}
         </Button>

@@ -1,4 +1,4 @@
-/** API tokens, with which programs act for the user. */
+/** Manages the user's API tokens. A token lets a program act for the user. */
 
 import { useState } from "react";
 import { Button, Checkbox, Form } from "@patternfly/react-core";
@@ -13,11 +13,11 @@ export function TokensTab({ user }: { user: string }) {
   const [tokenid, setTokenid] = useState("");
   const [comment, setComment] = useState("");
   const [privsep, setPrivsep] = useState(true);
-  const [made, setMade] = useState<{ name: string; secret: string }>();
+  const [newToken, setNewToken] = useState<{ name: string; secret: string }>();
   const rows = tokens.data ?? [];
   const submit = () =>
     attempt(async () => {
-      setMade(await addToken(user, { tokenid, comment: comment || undefined, privsep }));
+      setNewToken(await addToken(user, { tokenid, comment: comment || undefined, privsep }));
       setTokenid("");
       setComment("");
     });
@@ -25,7 +25,7 @@ export function TokensTab({ user }: { user: string }) {
     <div className="kv-account">
       <p className="kv-quiet">{t.account.tokensText}</p>
       <Failure text={failure ?? tokens.error?.message} />
-      {made && <ShownOnce title={t.account.secretOf(made.name)} text={made.secret} label={t.account.secret} />}
+      {newToken && <ShownOnce title={t.account.secretOf(newToken.name)} text={newToken.secret} label={t.account.secret} />}
       {rows.length > 0 ? (
         <table className="kv-table">
           <thead>

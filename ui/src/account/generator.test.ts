@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { base32, grouped, otpauth } from "./generator";
+import { base32, groupSecret, otpauthUri } from "./generator";
 
 // RFC 4648, section 10, without the padding.
 test.each([
@@ -18,12 +18,12 @@ test("all bits of high bytes are kept", () => {
   expect(base32(new Uint8Array(20).fill(255))).toBe("7".repeat(32));
 });
 
-test("the address names issuer and user, escaped", () => {
-  expect(otpauth("anna@pve", "MZXW6YTB", "my home")).toBe(
+test("the URI contains the issuer and the user, percent-encoded", () => {
+  expect(otpauthUri("anna@pve", "MZXW6YTB", "my home")).toBe(
     "otpauth://totp/my%20home:anna%40pve?secret=MZXW6YTB&issuer=my%20home&algorithm=SHA1&digits=6&period=30",
   );
 });
 
-test("a secret is typed in groups", () => {
-  expect(grouped("MZXW6YTBOI")).toBe("MZXW 6YTB OI");
+test("a secret is shown in groups of four", () => {
+  expect(groupSecret("MZXW6YTBOI")).toBe("MZXW 6YTB OI");
 });

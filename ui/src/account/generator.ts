@@ -22,12 +22,12 @@ export function base32(bytes: Uint8Array): string {
 }
 
 /** Returns the otpauth URI that the QR code contains. */
-export function otpauth(user: string, secret: string, issuer: string): string {
+export function otpauthUri(user: string, secret: string, issuer: string): string {
   const label = `${encodeURIComponent(issuer)}:${encodeURIComponent(user)}`;
   return `otpauth://totp/${label}?secret=${secret}&issuer=${encodeURIComponent(issuer)}&algorithm=SHA1&digits=6&period=30`;
 }
 
 /** Returns the secret in groups of four characters, which are easier to type. */
-export function grouped(secret: string): string {
+export function groupSecret(secret: string): string {
   return secret.replace(/(.{4})(?=.)/g, "$1 ");
 }

@@ -16,10 +16,10 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest, Node } from "../tree/model";
-import { lastTest } from "./lastTest";
-import { backupPlaces } from "./places";
+import { lastTestText } from "./lastTest";
+import { backupLocations } from "./places";
 
-type Asked = { does: "make" } | { does: "restore"; row: BackupRow; vmid: string } | { does: "delete"; row: BackupRow };
+type DialogState = { action: "make" } | { action: "restore"; row: BackupRow; vmid: string } | { action: "delete"; row: BackupRow };
 
 interface Props {
   guest: Guest;
@@ -29,55 +29,55 @@ interface Props {
 
 export default function BackupTab({ guest, nodes, refusal }: Props) {
   const { t, language } = useLanguage();
-  const seen = useStorages(guest.node).data;
-  const storages = takesBackups(seen ?? []);
-  const hidden = !useRights()("/storage", "Datastore.Audit") && seen !== undefined && storages.length === 0;
-  const places = backupPlaces(guest.node, storages, nodes);
-  const backups = useBackups(guest.vmid, places.asked);
-  const [asked, setAsked] = useState<Asked>();
+  const visible = useStorages(guest.node).data;
+  const storages = takesBackups(visible ?? []);
+  const hidden = !useRights()("/storage", "Datastore.Audit") && visible !== undefined && storages.length === 0;
+  const locations = backupLocations(guest.node, storages, nodes);
+  const backups = useBackups(guest.vmid, locations.reachable);
+  const [dialog, setDialog] = useState<DialogState>();
   const { failure, attempt } = useAttempt();
   const { follow } = useTaskFocus();
   const refused = refusal("VM.Backup") ?? (hidden ? t.backup.hidden : undefined);
-  const close = () => setAsked(undefined);
-  const date = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
+  const close = () => setDialog(undefined);
+  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   const rows = backups.data?.rows ?? [];
-  const silent = [...(backups.data?.silent ?? []), ...places.silent];
+  const unreachable = [...(backups.data?.silent ?? []), ...locations.unreachable];
   const nameOf = ({ node, storage }: Place) => (node === guest.node ? storage : t.backup.on(storage, node));
   const restore = async (row: BackupRow) =>
-    setAsked({ does: "restore", row, vmid: row.node === guest.node ? String(guest.vmid) : await nextId() });
-  const act = (word: string, name: string, does: () => void) => (
-    <Button variant="link" isInline isDisabled={refused !== undefined} aria-label={name} onClick={does}>
-      {word}
+    setDialog({ action: "restore", row, vmid: row.node === guest.node ? String(guest.vmid) : await nextId() });
+  const actionButton = (text: string, name: string, onClick: () => void) => (
+    <Button variant="link" isInline isDisabled={refused !== undefined} aria-label={name} onClick={onClick}>
+      {text}
     </Button>
   );
   return (
-    <Panel title={t.tab.backup} aside={<Act name={t.backup.make} refused={refused} onClick={() => setAsked({ does: "make" })} />}>
+    <Panel title={t.tab.backup} aside={<Act name={t.backup.make} refused={refused} onClick={() => setDialog({ action: "make" })} />}>
       {failure && <Alert isInline variant="danger" title={failure} />}
-      {backups.data !== undefined && rows.length === 0 && (hidden || silent.length === 0) && (
+      {backups.data !== undefined && rows.length === 0 && (hidden || unreachable.length === 0) && (
         <p className="kv-quiet">{hidden ? t.backup.hidden : t.backup.none}</p>
       )}
-      {silent.length > 0 && <p className="kv-quiet">{t.backup.silent(silent.map(nameOf).join(", "))}</p>}
+      {unreachable.length > 0 && <p className="kv-quiet">{t.backup.silent(unreachable.map(nameOf).join(", "))}</p>}
       {rows.length > 0 && (
         <Table columns={[t.backup.made, t.backup.storage, wide(t.backup.size), wide(t.backup.notes), t.backup.tested]}>
           {rows.map((row) => {
-            const when = date(row.ctime ?? 0);
+            const created = formatDate(row.ctime ?? 0);
             return (
               <tr key={row.volid}>
-                <th scope="row">{when}</th>
+                <th scope="row">{created}</th>
                 <td>{nameOf({ node: row.node, storage: row.volid.split(":")[0] ?? "" })}</td>
                 <td className="kv-wide">{row.size !== undefined && bytes(row.size, language)}</td>
                 <td className="kv-wide kv-notes">{row.notes}</td>
-                <Tested row={row} now={backups.dataUpdatedAt / 1000} />
+                <LastTestCell row={row} now={backups.dataUpdatedAt / 1000} />
                 <td className="kv-acts">
                   <span>
-                    {act(t.backup.restore, t.backup.restoreOf(when), () => void attempt(() => restore(row)))}
-                    {act(t.backup.test, t.backup.testOf(when), () => void attempt(async () => follow(await testBackup(row.node, row.volid))))}
-                    {act(
+                    {actionButton(t.backup.restore, t.backup.restoreOf(created), () => void attempt(() => restore(row)))}
+                    {actionButton(t.backup.test, t.backup.testOf(created), () => void attempt(async () => follow(await testBackup(row.node, row.volid))))}
+                    {actionButton(
                       row.protected ? t.backup.release : t.backup.protect,
-                      row.protected ? t.backup.releaseOf(when) : t.backup.protectOf(when),
+                      row.protected ? t.backup.releaseOf(created) : t.backup.protectOf(created),
                       () => void attempt(() => protect(row.node, row.volid, !row.protected)),
                     )}
-                    {!row.protected && act(t.backup.delete, t.backup.deleteOf(when), () => setAsked({ does: "delete", row }))}
+                    {!row.protected && actionButton(t.backup.delete, t.backup.deleteOf(created), () => setDialog({ action: "delete", row }))}
                   </span>
                 </td>
               </tr>
@@ -85,38 +85,38 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
           })}
         </Table>
       )}
-      {asked?.does === "make" && <Make guest={guest} storages={storages} onClose={close} />}
-      {asked?.does === "restore" && (
-        <Restore guest={guest} row={asked.row} free={asked.vmid} when={date(asked.row.ctime ?? 0)} onClose={close} />
+      {dialog?.action === "make" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
+      {dialog?.action === "restore" && (
+        <RestoreDialog guest={guest} row={dialog.row} defaultVmid={dialog.vmid} created={formatDate(dialog.row.ctime ?? 0)} onClose={close} />
       )}
-      {asked?.does === "delete" && <Delete row={asked.row} when={date(asked.row.ctime ?? 0)} onClose={close} />}
+      {dialog?.action === "delete" && <DeleteDialog row={dialog.row} created={formatDate(dialog.row.ctime ?? 0)} onClose={close} />}
     </Panel>
   );
 }
 
 /** The result and the age of the last restore test. */
-function Tested({ row, now }: { row: BackupRow; now: number }) {
+function LastTestCell({ row, now }: { row: BackupRow; now: number }) {
   const t = useText();
   const state = row.verification?.state;
   return (
     <td className={state === "failed" ? "kv-bad" : state ? undefined : "kv-quiet"} title={row.verification?.text}>
-      {lastTest(t, row, now)}
+      {lastTestText(t, row, now)}
     </td>
   );
 }
 
-function Make({ guest, storages, onClose }: { guest: Guest; storages: readonly string[]; onClose: () => void }) {
+function BackupDialog({ guest, storages, onClose }: { guest: Guest; storages: readonly string[]; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState(storages[0] ?? "");
   const [mode, setMode] = useState("snapshot");
   const [notes, setNotes] = useState("");
-  const [kept, setKept] = useState(false);
+  const [isProtected, setProtected] = useState(false);
   const { errors, attempt, ...state } = useAttempt("storage", "mode", "notes-template", "protected");
   const submit = () =>
     attempt(async () => {
       const template = notes === "" ? undefined : notes.replaceAll("\\", "\\\\");
-      follow(await backUp(guest.node, guest.vmid, { storage, mode, "notes-template": template, protected: kept ? 1 : undefined }));
+      follow(await backUp(guest.node, guest.vmid, { storage, mode, "notes-template": template, protected: isProtected ? 1 : undefined }));
       onClose();
     });
   return (
@@ -139,42 +139,42 @@ function Make({ guest, storages, onClose }: { guest: Guest; storages: readonly s
         error={errors.mode}
       />
       <Field id="notes-template" label={t.backup.notes} value={notes} onChange={setNotes} error={errors["notes-template"]} />
-      <CheckField id="protected" label={t.backup.protected} checked={kept} onChange={setKept} />
+      <CheckField id="protected" label={t.backup.protected} checked={isProtected} onChange={setProtected} />
     </Dialog>
   );
 }
 
-interface OfBackup {
+interface BackupProps {
   row: BackupRow;
-  when: string;
+  created: string;
   onClose: () => void;
 }
 
-function Restore({ guest, row, free, when, onClose }: OfBackup & { guest: Guest; free: string }) {
+function RestoreDialog({ guest, row, defaultVmid, created, onClose }: BackupProps & { guest: Guest; defaultVmid: string }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const [vmid, setVmid] = useState(free);
+  const [vmid, setVmid] = useState(defaultVmid);
   const [start, setStart] = useState(false);
-  const here = row.node === guest.node;
-  const same = here && vmid === String(guest.vmid);
+  const isLocal = row.node === guest.node;
+  const overwrites = isLocal && vmid === String(guest.vmid);
   const { errors, attempt, ...state } = useAttempt("vmid", "start");
   const submit = () =>
     attempt(async () => {
-      const how = same ? { force: 1 } : { unique: 1 };
-      follow(await createGuest(row.node, { vmid, archive: row.volid, start: start ? 1 : undefined, ...how }));
+      const options = overwrites ? { force: 1 } : { unique: 1 };
+      follow(await createGuest(row.node, { vmid, archive: row.volid, start: start ? 1 : undefined, ...options }));
       onClose();
     });
   return (
-    <Dialog title={t.backup.restoreOf(when)} attempt={state} submit={t.backup.restore} danger={same} onSubmit={() => void submit()} onClose={onClose}>
-      <Field id="vmid" label={t.backup.vmid} value={vmid} onChange={setVmid} hint={here ? t.backup.vmidHint : undefined} error={errors.vmid} />
-      <p>{same ? t.backup.overwrites : t.backup.beside}</p>
-      {!here && <p>{t.backup.away(row.node, guest.vmid)}</p>}
+    <Dialog title={t.backup.restoreOf(created)} attempt={state} submit={t.backup.restore} danger={overwrites} onSubmit={() => void submit()} onClose={onClose}>
+      <Field id="vmid" label={t.backup.vmid} value={vmid} onChange={setVmid} hint={isLocal ? t.backup.vmidHint : undefined} error={errors.vmid} />
+      <p>{overwrites ? t.backup.overwrites : t.backup.beside}</p>
+      {!isLocal && <p>{t.backup.away(row.node, guest.vmid)}</p>}
       <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />
     </Dialog>
   );
 }
 
-function Delete({ row, when, onClose }: OfBackup) {
+function DeleteDialog({ row, created, onClose }: BackupProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { failure, working, attempt } = useAttempt();
@@ -185,7 +185,7 @@ function Delete({ row, when, onClose }: OfBackup) {
     });
   return (
     <Dialog
-      title={t.backup.deleteOf(when)}
+      title={t.backup.deleteOf(created)}
       attempt={{ failure, working }}
       submit={t.backup.delete}
       danger

@@ -10,7 +10,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import type { Cluster } from "../tree/model";
-import { CHOICES, FLAGS, isComplete, NEW_JOB, printJob, readJob, RETENTIONS, RULES, TEXTS, type Choice, type JobForm, type Retention } from "./jobForm";
+import { SELECTION_MODES, FLAGS, isComplete, NEW_JOB, printJob, readJob, RETENTIONS, RULES, TEXTS, type SelectionMode, type JobForm, type Retention } from "./jobForm";
 import { MoreSettings } from "./MoreSettings";
 
 interface Props {
@@ -23,28 +23,28 @@ interface Props {
 export function JobDialog({ cluster, job, onClose }: Props) {
   const { backupJobs: t } = useText();
   const [before] = useState(job && readJob(job));
-  const places = usePlaces();
-  const [opened, setForm] = useState<JobForm>(before ?? NEW_JOB);
+  const storages = useBackupStorages();
+  const [draft, setDraft] = useState<JobForm>(before ?? NEW_JOB);
   const [id, setId] = useState("");
-  const storage = opened.values.storage ?? places?.[0] ?? "";
-  const form: JobForm = { ...opened, values: { ...opened.values, storage } };
+  const storage = draft.values.storage ?? storages?.[0] ?? "";
+  const form: JobForm = { ...draft, values: { ...draft.values, storage } };
   const { errors, attempt, ...state } = useAttempt("id", "vmid", "exclude", "pool", "prune-backups", ...FLAGS, ...TEXTS);
-  const guarded = useDigest(job && jobPath(job.id));
-  const set = (part: Partial<JobForm>) => setForm({ ...form, ...part });
+  const withDigest = useDigest(job && jobPath(job.id));
+  const set = (changes: Partial<JobForm>) => setDraft({ ...form, ...changes });
   const submit = () =>
     attempt(async () => {
-      const wanted = printJob(form, before);
-      if (!job) await addJob(id === "" ? wanted : { ...wanted, id });
-      else if (Object.keys(wanted).length > 0) await guarded((digest) => changeJob(job.id, { ...wanted, digest }));
+      const parameters = printJob(form, before);
+      if (!job) await addJob(id === "" ? parameters : { ...parameters, id });
+      else if (Object.keys(parameters).length > 0) await withDigest((digest) => changeJob(job.id, { ...parameters, digest }));
       onClose();
     });
-  const of = (name: string) => ({
+  const fieldProps = (name: string) => ({
     id: name,
     value: form.values[name] ?? "",
     onChange: (value: string) => set({ values: { ...form.values, [name]: value } }),
     error: errors[name],
   });
-  const flag = (name: string) => ({
+  const flagProps = (name: string) => ({
     id: name,
     checked: form.values[name] === "1",
     onChange: (on: boolean) => set({ values: { ...form.values, [name]: on ? "1" : "" } }),
@@ -58,13 +58,13 @@ export function JobDialog({ cluster, job, onClose }: Props) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Guests cluster={cluster} form={form} errors={errors} onChange={set} />
-      <Schedule {...of("schedule")} />
+      <GuestSelection cluster={cluster} form={form} errors={errors} onChange={set} />
+      <ScheduleField {...fieldProps("schedule")} />
       <SelectField
-        {...of("storage")}
+        {...fieldProps("storage")}
         label={t.storage}
-        options={plain(places ?? [])}
-        error={errors.storage ?? (places?.length === 0 ? t.noStorage : undefined)}
+        options={plain(storages ?? [])}
+        error={errors.storage ?? (storages?.length === 0 ? t.noStorage : undefined)}
       />
       <SelectField
         id="retention"
@@ -83,22 +83,22 @@ export function JobDialog({ cluster, job, onClose }: Props) {
               holds="whole"
               label={t.rules[rule]}
               value={form.rules[rule] ?? ""}
-              onChange={(number) => set({ rules: { ...form.rules, [rule]: number } })}
+              onChange={(count) => set({ rules: { ...form.rules, [rule]: count } })}
             />
           ))}
         </div>
       )}
-      <CheckField {...flag("restore-test")} label={t.restoreTestLabel} description={t.restoreTestText} />
+      <CheckField {...flagProps("restore-test")} label={t.restoreTestLabel} description={t.restoreTestText} />
       <SelectField
-        {...of("node")}
+        {...fieldProps("node")}
         label={t.node}
         options={[{ value: "", label: t.allNodes }, ...plain(cluster.nodes.map(({ name }) => name))]}
         hint={t.nodeHint}
       />
-      <SelectField {...of("mode")} label={t.mode} options={named(t.modes)} />
+      <SelectField {...fieldProps("mode")} label={t.mode} options={toOptions(t.modes)} />
       <CheckField id="enabled" label={t.enabled} checked={form.enabled} onChange={(enabled) => set({ enabled })} />
-      <Field {...of("comment")} label={t.comment} />
-      <MoreSettings of={of} flag={flag} errors={errors}>
+      <Field {...fieldProps("comment")} label={t.comment} />
+      <MoreSettings fieldProps={fieldProps} flagProps={flagProps} errors={errors}>
         {!before && <Field id="id" label={t.id} value={id} onChange={setId} error={errors.id} />}
       </MoreSettings>
     </Dialog>
@@ -106,34 +106,34 @@ export function JobDialog({ cluster, job, onClose }: Props) {
 }
 
 /** Returns the storages that accept backups; undefined until the server has answered. */
-function usePlaces(): readonly string[] | undefined {
+function useBackupStorages(): readonly string[] | undefined {
   const entries = useStorageEntries().data;
   return entries?.filter(({ content, disable }) => !disable && content.split(",").includes("backup")).map(({ storage }) => storage);
 }
 
-const named = (words: Readonly<Record<string, string>>): Option[] => Object.entries(words).map(([value, label]) => ({ value, label }));
+const toOptions = (labels: Readonly<Record<string, string>>): Option[] => Object.entries(labels).map(([value, label]) => ({ value, label }));
 
-interface GuestsProps {
+interface GuestSelectionProps {
   cluster: Cluster;
   form: JobForm;
   errors: Readonly<Record<string, string>>;
-  onChange: (part: Partial<JobForm>) => void;
+  onChange: (changes: Partial<JobForm>) => void;
 }
 
 /** Selects the VMs to back up. */
-function Guests({ cluster, form, errors, onChange }: GuestsProps) {
+function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps) {
   const { backupJobs: t } = useText();
   const pools = usePools().data ?? [];
   const { choice, vmids } = form;
-  const known = new Map(cluster.guests.map(({ vmid, name }) => [String(vmid), `${vmid} ${name}`]));
+  const guestLabels = new Map(cluster.guests.map(({ vmid, name }) => [String(vmid), `${vmid} ${name}`]));
   return (
     <>
       <SelectField
         id="choice"
         label={t.choice}
         value={choice}
-        options={CHOICES.map((value) => ({ value, label: t.choices[value] }))}
-        onChange={(next) => onChange({ choice: next as Choice })}
+        options={SELECTION_MODES.map((value) => ({ value, label: t.choices[value] }))}
+        onChange={(next) => onChange({ choice: next as SelectionMode })}
       />
       {choice === "pool" && (
         <SelectField
@@ -148,13 +148,13 @@ function Guests({ cluster, form, errors, onChange }: GuestsProps) {
       {(choice === "exclude" || choice === "vmid") && (
         <FormGroup role="group" label={choice === "vmid" ? t.these : t.leftOut} fieldId="vmids">
           <div className="kv-choices">
-            {[...new Set([...known.keys(), ...vmids])].map((vmid) => (
+            {[...new Set([...guestLabels.keys(), ...vmids])].map((vmid) => (
               <CheckField
                 key={vmid}
                 id={`vm-${vmid}`}
-                label={known.get(vmid) ?? vmid}
+                label={guestLabels.get(vmid) ?? vmid}
                 checked={vmids.includes(vmid)}
-                onChange={(on) => onChange({ vmids: on ? [...vmids, vmid] : vmids.filter((each) => each !== vmid) })}
+                onChange={(on) => onChange({ vmids: on ? [...vmids, vmid] : vmids.filter((other) => other !== vmid) })}
               />
             ))}
           </div>
@@ -173,23 +173,23 @@ interface ScheduleProps {
 }
 
 /** Lets the user pick a common schedule, or type any calendar event. */
-function Schedule({ id, value, onChange, error }: ScheduleProps) {
+function ScheduleField({ id, value, onChange, error }: ScheduleProps) {
   const { backupJobs: t } = useText();
-  const [isOther, setOther] = useState(!(value in t.schedules));
+  const [isCustom, setCustom] = useState(!(value in t.schedules));
   return (
     <>
       <SelectField
         id="times"
         label={t.schedule}
-        value={isOther ? "" : value}
-        options={[...named(t.schedules), { value: "", label: t.otherSchedule }]}
+        value={isCustom ? "" : value}
+        options={[...toOptions(t.schedules), { value: "", label: t.otherSchedule }]}
         onChange={(next) => {
-          setOther(next === "");
+          setCustom(next === "");
           if (next !== "") onChange(next);
         }}
-        error={isOther ? undefined : error}
+        error={isCustom ? undefined : error}
       />
-      {isOther && <Field id={id} label={t.calendar} value={value} onChange={onChange} hint={t.calendarHint} error={error} />}
+      {isCustom && <Field id={id} label={t.calendar} value={value} onChange={onChange} hint={t.calendarHint} error={error} />}
     </>
   );
 }

@@ -16,61 +16,61 @@ import type { Cluster, Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
 import { printRun, selectionText } from "./jobForm";
 
-type Open = { does: "add" } | { does: "edit" | "remove"; job: BackupJob };
+type DialogState = { action: "add" } | { action: "edit" | "remove"; job: BackupJob };
 
-const SHOWN = 10;
+const MAX_LISTED = 10;
 
 export function JobsTab({ cluster }: { cluster: Cluster }) {
   const { t, language } = useLanguage();
-  const { backupJobs: words } = t;
-  const times: Readonly<Partial<Record<string, string>>> = words.schedules;
+  const { backupJobs: texts } = t;
+  const scheduleLabels: Readonly<Partial<Record<string, string>>> = texts.schedules;
   const jobs = useJobs();
-  const [open, setOpen] = useState<Open>();
+  const [dialog, setDialog] = useState<DialogState>();
   const { failure, working, attempt } = useAttempt();
   const { follow } = useTaskFocus();
   const refused = useRights()("/", "Sys.Modify") ? undefined : t.rights.lacks("Sys.Modify");
-  const close = () => setOpen(undefined);
-  const date = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
+  const close = () => setDialog(undefined);
+  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   const run = (job: BackupJob) =>
     attempt(async () => {
       const online = cluster.nodes.filter(({ name, state }) => state === "online" && (job.node ?? name) === name);
       const [upid] = await runJob(online.map(({ name }) => name), printRun(job));
-      if (upid === undefined) throw new Error(words.nothingToRun);
+      if (upid === undefined) throw new Error(texts.nothingToRun);
       follow(upid);
     });
   if (!jobs.data) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
   return (
     <div className="kv-stack">
-      <Panel title={words.title} aside={<Act name={words.add} primary refused={refused} onClick={() => setOpen({ does: "add" })} />}>
+      <Panel title={texts.title} aside={<Act name={texts.add} primary refused={refused} onClick={() => setDialog({ action: "add" })} />}>
         {failure && <Alert isInline variant="danger" title={failure} />}
-        {jobs.data.length === 0 && <p className="kv-quiet">{words.none}</p>}
+        {jobs.data.length === 0 && <p className="kv-quiet">{texts.none}</p>}
         {jobs.data.length > 0 && (
-          <Table columns={[words.guests, words.schedule, words.storage, wide(words.nextRun), wide(words.restoreTest)]}>
+          <Table columns={[texts.guests, texts.schedule, texts.storage, wide(texts.nextRun), wide(texts.restoreTest)]}>
             {jobs.data.map((job) => {
-              const name = selectionText(words, job, (vmid) => nameOf(vmid, cluster.guests));
+              const name = selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
               return (
                 <tr key={job.id}>
                   <th scope="row">
                     {name}
                     {job.comment && <div className="kv-quiet">{job.comment}</div>}
                   </th>
-                  <td>{times[job.schedule ?? ""] ?? job.schedule}</td>
+                  <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
                   <td>{job.dumpdir ?? job.storage}</td>
                   <td className="kv-wide">
-                    {job.enabled ? job["next-run"] !== undefined && date(job["next-run"]) : <StateText state="stopped" text={words.disabled} />}
+                    {job.enabled ? job["next-run"] !== undefined && formatDate(job["next-run"]) : <StateText state="stopped" text={texts.disabled} />}
                   </td>
-                  <td className="kv-wide">{job["restore-test"] ? words.yes : words.no}</td>
+                  <td className="kv-wide">{job["restore-test"] ? texts.yes : texts.no}</td>
                   <td className="kv-acts">
                     <span>
-                      <Act name={words.run} label={words.runOf(name)} refused={refused ?? (working ? t.notifications.waits : undefined)} onClick={() => void run(job)} />
-                      <Act name={words.edit} label={words.editOf(name)} refused={refused} onClick={() => setOpen({ does: "edit", job })} />
+                      <Act name={texts.run} label={texts.runOf(name)} refused={refused ?? (working ? t.notifications.waits : undefined)} onClick={() => void run(job)} />
+                      <Act name={texts.edit} label={texts.editOf(name)} refused={refused} onClick={() => setDialog({ action: "edit", job })} />
                       <Act
-                        name={job.enabled ? words.disable : words.enable}
-                        label={job.enabled ? words.disableOf(name) : words.enableOf(name)}
+                        name={job.enabled ? texts.disable : texts.enable}
+                        label={job.enabled ? texts.disableOf(name) : texts.enableOf(name)}
                         refused={refused}
                         onClick={() => void attempt(() => changeJob(job.id, { enabled: job.enabled ? 0 : 1 }))}
                       />
-                      <Act name={words.remove} label={words.removeOf(name)} refused={refused} onClick={() => setOpen({ does: "remove", job })} />
+                      <Act name={texts.remove} label={texts.removeOf(name)} refused={refused} onClick={() => setDialog({ action: "remove", job })} />
                     </span>
                   </td>
                 </tr>
@@ -79,11 +79,11 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
           </Table>
         )}
       </Panel>
-      <Uncovered />
-      {open?.does === "add" && <JobDialog cluster={cluster} onClose={close} />}
-      {open?.does === "edit" && <JobDialog cluster={cluster} job={open.job} onClose={close} />}
-      {open?.does === "remove" && (
-        <Remove job={open.job} name={selectionText(words, open.job, (vmid) => nameOf(vmid, cluster.guests))} onClose={close} />
+      <UncoveredGuests />
+      {dialog?.action === "add" && <JobDialog cluster={cluster} onClose={close} />}
+      {dialog?.action === "edit" && <JobDialog cluster={cluster} job={dialog.job} onClose={close} />}
+      {dialog?.action === "remove" && (
+        <RemoveDialog job={dialog.job} name={selectionText(texts, dialog.job, (vmid) => nameOf(vmid, cluster.guests))} onClose={close} />
       )}
     </div>
   );
@@ -91,29 +91,29 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
 
 /** Returns a VM's ID and name. */
 function nameOf(vmid: string, guests: readonly Guest[]): string {
-  const guest = guests.find((each) => String(each.vmid) === vmid);
+  const guest = guests.find((candidate) => String(candidate.vmid) === vmid);
   return guest ? `${vmid} ${guest.name}` : vmid;
 }
 
 /** Warns about the VMs that no job includes. Renders nothing if there are none. */
-function Uncovered() {
-  const { backupJobs: words } = useText();
+function UncoveredGuests() {
+  const { backupJobs: texts } = useText();
   const guests = useUncovered().data ?? [];
   if (guests.length === 0) return null;
   return (
-    <Alert isInline variant="warning" title={words.uncovered(guests.length)}>
-      {guests.slice(0, SHOWN).map(({ vmid, name = "" }) => (
+    <Alert isInline variant="warning" title={texts.uncovered(guests.length)}>
+      {guests.slice(0, MAX_LISTED).map(({ vmid, name = "" }) => (
         <div key={vmid}>
           <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>
         </div>
       ))}
-      {guests.length > SHOWN && <div>…</div>}
+      {guests.length > MAX_LISTED && <div>…</div>}
     </Alert>
   );
 }
 
-function Remove({ job, name, onClose }: { job: BackupJob; name: string; onClose: () => void }) {
-  const { backupJobs: words } = useText();
+function RemoveDialog({ job, name, onClose }: { job: BackupJob; name: string; onClose: () => void }) {
+  const { backupJobs: texts } = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
     attempt(async () => {
@@ -121,8 +121,8 @@ function Remove({ job, name, onClose }: { job: BackupJob; name: string; onClose:
       onClose();
     });
   return (
-    <Dialog title={words.removeAsk(name)} attempt={state} submit={words.remove} danger onSubmit={() => void submit()} onClose={onClose}>
-      <p>{words.removeText}</p>
+    <Dialog title={texts.removeAsk(name)} attempt={state} submit={texts.remove} danger onSubmit={() => void submit()} onClose={onClose}>
+      <p>{texts.removeText}</p>
     </Dialog>
   );
 }

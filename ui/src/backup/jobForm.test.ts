@@ -8,7 +8,7 @@ const NIGHTLY: BackupJob = {
 };
 
 describe("printJob", () => {
-  it("gives all that was chosen for a new job", () => {
+  it("sends every setting of a new job", () => {
     const form = { ...NEW_JOB, choice: "exclude" as const, vmids: ["101", "102"], retention: "rules" as const };
     expect(printJob({ ...form, values: { ...form.values, storage: "nas", "restore-test": "1" } })).toEqual({
       ...{ all: 1, exclude: "101,102", schedule: "02:00", storage: "nas", mode: "snapshot", compress: "zstd" },
@@ -16,7 +16,7 @@ describe("printJob", () => {
     });
   });
 
-  it("says nothing about what stays", () => {
+  it("sends nothing for an unchanged job", () => {
     const rows: BackupJob[] = [
       NIGHTLY,
       { ...NIGHTLY, exclude: "101" },
@@ -27,13 +27,13 @@ describe("printJob", () => {
     for (const row of rows) expect(printJob(readJob(row), readJob(row))).toEqual({});
   });
 
-  it("deletes what is emptied, and gives a new choice of VMs whole", () => {
+  it("deletes emptied settings, and sends a changed VM selection in full", () => {
     const before = readJob({ ...NIGHTLY, comment: "old", exclude: "101" });
-    const now = { ...before, choice: "all" as const, retention: "storage" as const, values: { ...before.values, comment: "", "restore-test": "" } };
-    expect(printJob(now, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups" });
+    const after = { ...before, choice: "all" as const, retention: "storage" as const, values: { ...before.values, comment: "", "restore-test": "" } };
+    expect(printJob(after, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups" });
   });
 
-  it("lets rules work again where a job kept every backup", () => {
+  it("deletes remove=0 when a job that kept every backup gets retention rules", () => {
     const before = readJob({ ...NIGHTLY, "prune-backups": undefined, remove: false });
     expect(before.retention).toBe("all");
     expect(printJob({ ...before, retention: "rules", rules: { "keep-last": "3" } }, before)).toEqual({
@@ -45,7 +45,7 @@ describe("printJob", () => {
 
 describe("isComplete", () => {
   const form = { ...NEW_JOB, values: { ...NEW_JOB.values, storage: "nas" } };
-  it("wants a time, a place, and something to back up and to keep", () => {
+  it("requires a schedule, a storage, VMs and a valid retention", () => {
     expect(isComplete(form)).toBe(true);
     expect(isComplete(NEW_JOB)).toBe(false);
     expect(isComplete({ ...form, values: { ...form.values, schedule: "" } })).toBe(false);
@@ -55,7 +55,7 @@ describe("isComplete", () => {
   });
 });
 
-it("runs a job now with its options, without its times", () => {
+it("an immediate run gets the job's options, but not its schedule", () => {
   expect(printRun(NIGHTLY)).toEqual({
     ...{ all: 1, storage: "nas", mode: "snapshot", compress: "zstd", "restore-test": 1 },
     "prune-backups": "keep-daily=7,keep-weekly=4",

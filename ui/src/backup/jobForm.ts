@@ -5,8 +5,8 @@ import type { Parameters } from "../api/client";
 import type { Dictionary } from "../i18n/en";
 
 /** How a job selects its VMs. */
-export const CHOICES = ["all", "exclude", "vmid", "pool"] as const;
-export type Choice = (typeof CHOICES)[number];
+export const SELECTION_MODES = ["all", "exclude", "vmid", "pool"] as const;
+export type SelectionMode = (typeof SELECTION_MODES)[number];
 
 /** The choices for retention: follow the storage's rules, keep all backups, or follow the job's own rules. */
 export const RETENTIONS = ["storage", "all", "rules"] as const;
@@ -25,7 +25,7 @@ export const TEXTS = [
 
 export interface JobForm {
   enabled: boolean;
-  choice: Choice;
+  choice: SelectionMode;
   /** The VMs that are selected or excluded. */
   vmids: readonly string[];
   pool: string;
@@ -49,24 +49,24 @@ export const NEW_JOB: JobForm = {
 };
 
 export function readJob(job: BackupJob): JobForm {
-  const vmids = words(job.exclude ?? job.vmid);
-  const kept = Object.fromEntries(words(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]));
-  const { "keep-all": all, ...rules } = kept;
-  const isAll = isOn(all) || job.remove === false || job.remove === 0;
+  const vmids = splitList(job.exclude ?? job.vmid);
+  const pruneOptions = Object.fromEntries(splitList(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]));
+  const { "keep-all": keepAll, ...rules } = pruneOptions;
+  const keepsAll = isOn(keepAll) || job.remove === false || job.remove === 0;
   const texts = TEXTS.map((name) => [name, String(job[name] ?? "")] as const);
   const flags = FLAGS.map((name) => [name, isOn(job[name]) ? "1" : ""] as const);
   return {
     enabled: Boolean(job.enabled),
-    choice: choiceOf(job),
+    choice: selectionModeOf(job),
     vmids,
     pool: String(job.pool ?? ""),
-    retention: isAll ? "all" : Object.keys(rules).length > 0 ? "rules" : "storage",
+    retention: keepsAll ? "all" : Object.keys(rules).length > 0 ? "rules" : "storage",
     rules: Object.keys(rules).length > 0 ? rules : NEW_JOB.rules,
-    values: Object.fromEntries([...texts, ...flags, ["remove", isAll && !isOn(all) ? "0" : ""]]),
+    values: Object.fromEntries([...texts, ...flags, ["remove", keepsAll && !isOn(keepAll) ? "0" : ""]]),
   };
 }
 
-export function choiceOf(job: BackupJob): Choice {
+export function selectionModeOf(job: BackupJob): SelectionMode {
   if (job.exclude !== undefined) return "exclude";
   if (isOn(job.all)) return "all";
   return job.pool === undefined ? "vmid" : "pool";
@@ -74,37 +74,37 @@ export function choiceOf(job: BackupJob): Choice {
 
 /** Describes the VMs of a job in words. `nameOf` returns the name of a VM by its ID. */
 export function selectionText({ chosen }: Dictionary["backupJobs"], job: BackupJob, nameOf: (vmid: string) => string): string {
-  const named = words(job.exclude ?? job.vmid).map(nameOf).join(", ");
-  const text = { all: chosen.all, exclude: chosen.exclude(named), vmid: chosen.vmid(named), pool: chosen.pool(String(job.pool)) }[choiceOf(job)];
+  const names = splitList(job.exclude ?? job.vmid).map(nameOf).join(", ");
+  const text = { all: chosen.all, exclude: chosen.exclude(names), vmid: chosen.vmid(names), pool: chosen.pool(String(job.pool)) }[selectionModeOf(job)];
   return job.node === undefined ? text : chosen.onNode(text, String(job.node));
 }
 
 /** Returns whether the form can be saved: it needs a schedule, a destination, a selection of VMs and a valid retention. */
 export function isComplete({ choice, vmids, pool, retention, rules, values }: JobForm): boolean {
   if (!values.schedule || (!values.storage && !values.dumpdir)) return false;
-  if (retention === "rules" && Object.values(rules).every((number) => !(Number(number) > 0))) return false;
+  if (retention === "rules" && Object.values(rules).every((count) => !(Number(count) > 0))) return false;
   return choice === "pool" ? pool !== "" : choice === "all" || vmids.length > 0;
 }
 
 /** Returns the API parameters for the form. For an existing job, it returns only those that differ from `before`. */
 export function printJob(form: JobForm, before?: JobForm): Parameters {
-  const now = settingsOf(form);
-  const then = before ? settingsOf(before) : {};
-  const chosen = selectionOf(form);
-  const isSame = before !== undefined && JSON.stringify(chosen) === JSON.stringify(selectionOf(before));
-  const changed = Object.entries(now).filter(([key, value]) => value !== then[key]);
-  const gone = Object.keys(then).filter((key) => !(key in now));
-  return { ...(isSame ? {} : chosen), ...Object.fromEntries(changed), ...(gone.length > 0 ? { delete: gone.join() } : {}) };
+  const newSettings = settingsOf(form);
+  const oldSettings = before ? settingsOf(before) : {};
+  const selection = selectionOf(form);
+  const sameSelection = before !== undefined && JSON.stringify(selection) === JSON.stringify(selectionOf(before));
+  const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
+  const deleted = Object.keys(oldSettings).filter((key) => !(key in newSettings));
+  return { ...(sameSelection ? {} : selection), ...Object.fromEntries(changed), ...(deleted.length > 0 ? { delete: deleted.join() } : {}) };
 }
 
 /** Returns the vzdump options with which to run a job immediately. */
 export function printRun(job: BackupJob): Parameters {
-  const given = Object.entries(job).filter(([key, value]) => value !== undefined && !OF_JOBS.has(key));
-  return Object.fromEntries(given.map(([key, value]) => [key, typeof value === "boolean" ? Number(value) : (value as string | number)]));
+  const options = Object.entries(job).filter(([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key));
+  return Object.fromEntries(options.map(([key, value]) => [key, typeof value === "boolean" ? Number(value) : (value as string | number)]));
 }
 
 /** The settings of a job that are not passed on to vzdump. */
-const OF_JOBS: ReadonlySet<string> = new Set([
+const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
   ...["id", "type", "enabled", "schedule", "next-run", "repeat-missed", "comment", "node", "digest", "starttime", "dow", "stop"],
 ]);
 
@@ -116,16 +116,16 @@ function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
 }
 
 function settingsOf({ enabled, retention, rules, values }: JobForm): Record<string, string> {
-  const numbers = RULES.filter((rule) => Number(rules[rule]) > 0).map((rule) => `${rule}=${rules[rule]}`);
+  const keepRules = RULES.filter((rule) => Number(rules[rule]) > 0).map((rule) => `${rule}=${rules[rule]}`);
   const { remove = "", ...others } = values;
-  const all = {
+  const settings = {
     ...others,
     enabled: enabled ? "" : "0",
     remove: retention === "all" ? remove : "",
-    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: numbers.join() }[retention],
+    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: keepRules.join() }[retention],
   };
-  return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== ""));
+  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== ""));
 }
 
 const isOn = (value: unknown): boolean => value === true || /^(1|on|yes|true)$/.test(String(value));
-const words = (text: BackupJob[string]): string[] => String(text ?? "").split(/[\s,;]+/).filter(Boolean);
+const splitList = (text: BackupJob[string]): string[] => String(text ?? "").split(/[\s,;]+/).filter(Boolean);

@@ -3,20 +3,20 @@
 import type { Place } from "../api/backup";
 import type { Node } from "../tree/model";
 
-export interface Places {
+export interface BackupLocations {
   /** The storages to query: first those of the guest's node, then the local storages of the other nodes. */
-  asked: Place[];
+  reachable: Place[];
   /** The storages that can't be queried, because they are unavailable or their node is offline. */
-  silent: Place[];
+  unreachable: Place[];
 }
 
-export function backupPlaces(node: string, storages: readonly string[], nodes: readonly Node[]): Places {
-  const own = storages.map((storage) => ({ node, storage }));
-  const others = nodes
+export function backupLocations(node: string, storages: readonly string[], nodes: readonly Node[]): BackupLocations {
+  const local = storages.map((storage) => ({ node, storage }));
+  const remote = nodes
     .filter(({ name }) => name !== node)
-    .flatMap((each) => each.storages.map((storage) => ({ ...storage, answers: storage.available && each.state === "online" })))
+    .flatMap((other) => other.storages.map((storage) => ({ ...storage, reachable: storage.available && other.state === "online" })))
     .filter(({ resource }) => !resource.shared && resource.content?.split(",").includes("backup"));
-  const places = (answers: boolean) =>
-    others.filter((each) => each.answers === answers).map(({ node, name }) => ({ node, storage: name }));
-  return { asked: [...own, ...places(true)], silent: places(false) };
+  const withState = (reachable: boolean) =>
+    remote.filter((other) => other.reachable === reachable).map(({ node, name }) => ({ node, storage: name }));
+  return { reachable: [...local, ...withState(true)], unreachable: withState(false) };
 }

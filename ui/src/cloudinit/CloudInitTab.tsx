@@ -4,34 +4,34 @@ import { useState, type ReactNode } from "react";
 import { Alert, Button, FormGroup, TextArea } from "@patternfly/react-core";
 import { renewCloudInit, setOptions, useCloudInit, usePending } from "../api/guest";
 import { Edited } from "../guest/Edited";
-import { hasCloudInit, settingsThen } from "../hardware/model";
+import { hasCloudInit, nextSettingsOf } from "../hardware/model";
 import { useText } from "../i18n/text";
-import { Setting, Settings, Waiting } from "../options/Settings";
+import { Setting, Settings, PendingValue } from "../options/Settings";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
 import { Failure, Field, Help, useAttempt } from "../shell/form";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { isOld, keysInWords, printAddresses, printKeys, readAddresses, readKeys, rowsOf, type CloudRow } from "./model";
+import { isOutdated, summarizeKeys, printAddresses, printKeys, readAddresses, readKeys, rowsOf, type CloudRow } from "./model";
 
 export default function CloudInitTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
   const t = useText();
   const pending = usePending(guest.node, guest.vmid);
   const drive = useCloudInit(guest.node, guest.vmid);
-  const [edited, setEdited] = useState<string>();
+  const [editedKey, setEditedKey] = useState<string>();
   const { attempt, failure, working } = useAttempt();
   const error = pending.error ?? drive.error;
   if (pending.data === undefined || drive.data === undefined) {
     return error && <Alert isInline variant="warning" title={error.message} />;
   }
-  const settings = settingsThen(pending.data);
-  const present = hasCloudInit(pending.data);
+  const settings = nextSettingsOf(pending.data);
+  const hasDrive = hasCloudInit(pending.data);
   const disabled = refused !== undefined || guest.state === "template";
   return (
     <Panel
       title={t.tab.cloudinit}
       aside={
-        present && (
+        hasDrive && (
           <Button
             size="sm"
             variant="secondary"
@@ -44,22 +44,22 @@ export default function CloudInitTab({ guest, refused }: { guest: Guest; refused
       }
     >
       <Failure text={failure} />
-      {!present && <Alert isInline variant="info" title={t.cloudinit.noDrive} />}
-      {present && isOld(drive.data) && <Alert isInline isPlain variant="info" title={t.cloudinit.old} />}
+      {!hasDrive && <Alert isInline variant="info" title={t.cloudinit.noDrive} />}
+      {hasDrive && isOutdated(drive.data) && <Alert isInline isPlain variant="info" title={t.cloudinit.old} />}
       <Settings>
-        {rowsOf(settings, present ? drive.data : []).map((row) => (
+        {rowsOf(settings, hasDrive ? drive.data : []).map((row) => (
           <Setting
             key={row.key}
             name={label(row.key, t)}
-            waits={row.pending !== undefined || row.goes}
+            isPending={row.pending !== undefined || row.deleted}
             isDisabled={disabled}
-            onEdit={() => setEdited(row.key)}
+            onEdit={() => setEditedKey(row.key)}
           >
             <Value row={row} />
           </Setting>
         ))}
       </Settings>
-      {edited && <EditDialog guest={guest} name={edited} settings={settings} onClose={() => setEdited(undefined)} />}
+      {editedKey && <EditDialog guest={guest} name={editedKey} settings={settings} onClose={() => setEditedKey(undefined)} />}
     </Panel>
   );
 }
@@ -67,19 +67,19 @@ export default function CloudInitTab({ guest, refused }: { guest: Guest; refused
 type Dictionary = ReturnType<typeof useText>;
 
 function label(key: string, t: Dictionary): string {
-  const card = /^ipconfig(\d+)$/.exec(key)?.[1];
-  return card === undefined ? ((t.cloudinit.names as Record<string, string>)[key] ?? key) : t.cloudinit.addressesOf(`net${card}`);
+  const nicIndex = /^ipconfig(\d+)$/.exec(key)?.[1];
+  return nicIndex === undefined ? ((t.cloudinit.names as Record<string, string>)[key] ?? key) : t.cloudinit.addressesOf(`net${nicIndex}`);
 }
 
 function Value({ row }: { row: CloudRow }) {
   const t = useText();
-  const word = (value: string | undefined): string => {
+  const format = (value: string | undefined): string => {
     if (row.key === "ciupgrade") return value === "0" ? t.options.no : t.options.yes;
     if (value === undefined || value === "") return "–";
-    return row.key === "sshkeys" ? keysInWords(value) : value;
+    return row.key === "sshkeys" ? summarizeKeys(value) : value;
   };
-  if (row.pending === undefined && !row.goes) return <span>{word(row.value)}</span>;
-  return <Waiting now={word(row.value)} then={word(row.goes ? undefined : row.pending)} />;
+  if (row.pending === undefined && !row.deleted) return <span>{format(row.value)}</span>;
+  return <PendingValue current={format(row.value)} next={format(row.deleted ? undefined : row.pending)} />;
 }
 
 interface EditProps {
@@ -92,21 +92,21 @@ interface EditProps {
 function EditDialog({ guest, name, settings, onClose }: EditProps) {
   const t = useText();
   const before = settings[name] ?? "";
-  const first = name === "sshkeys" ? readKeys(before) : name === "cipassword" ? "" : before;
-  const [value, setValue] = useState(first);
+  const initial = name === "sshkeys" ? readKeys(before) : name === "cipassword" ? "" : before;
+  const [value, setValue] = useState(initial);
   const { errors, attempt, ...state } = useAttempt(name);
   const text = name === "sshkeys" ? printKeys(value) : value;
   const submit = () =>
     attempt(async () => {
-      const gone = name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, { ...(text === "" ? gone : { [name]: text }), digest: settings.digest });
+      const deletion = name in settings ? { delete: name } : {};
+      await setOptions(guest.node, guest.vmid, { ...(text === "" ? deletion : { [name]: text }), digest: settings.digest });
       onClose();
     });
   const error = errors[name];
   const title = label(name, t);
   return (
     <Dialog title={t.options.editOf(title)} attempt={state} submit={t.hardware.save} onSubmit={() => void submit()} onClose={onClose}>
-      {field({ name, title, value, error, onChange: setValue }, t)}
+      {renderField({ name, title, value, error, onChange: setValue }, t)}
       <Edited settings={settings} names={[name]} say={name === "sshkeys" ? readKeys : undefined} />
     </Dialog>
   );
@@ -120,7 +120,7 @@ interface FieldProps {
   onChange: (value: string) => void;
 }
 
-function field({ name, title, value, error, onChange }: FieldProps, t: Dictionary): ReactNode {
+function renderField({ name, title, value, error, onChange }: FieldProps, t: Dictionary): ReactNode {
   const hint = (t.cloudinit.hints as Record<string, string>)[name];
   if (name.startsWith("ipconfig")) return <AddressFields value={value} error={error} onChange={onChange} />;
   if (name === "ciupgrade") {
@@ -140,41 +140,41 @@ function field({ name, title, value, error, onChange }: FieldProps, t: Dictionar
 
 function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "error" | "onChange">) {
   const t = useText();
-  const [wanted, setForm] = useState(readAddresses(value));
-  const set = (part: Partial<typeof wanted>) => {
-    const next = { ...wanted, ...part };
+  const [form, setForm] = useState(readAddresses(value));
+  const set = (changes: Partial<typeof form>) => {
+    const next = { ...form, ...changes };
     setForm(next);
     onChange(printAddresses(next));
   };
   const { ways } = t.cloudinit;
-  const options = (names: readonly (keyof typeof ways)[]) => names.map((way) => ({ value: way, label: ways[way] }));
+  const options = (names: readonly (keyof typeof ways)[]) => names.map((mode) => ({ value: mode, label: ways[mode] }));
   return (
     <>
       <SelectField
         id="how4"
         label="IPv4"
-        value={wanted.how4}
+        value={form.mode4}
         options={options(["none", "dhcp", "static"])}
-        onChange={(how) => set({ how4: how as typeof wanted.how4 })}
+        onChange={(mode) => set({ mode4: mode as typeof form.mode4 })}
         error={error}
       />
-      {wanted.how4 === "static" && (
+      {form.mode4 === "static" && (
         <div className="kv-pair">
-          <Field id="ip" label={t.network.cidr} value={wanted.ip} onChange={(ip) => set({ ip })} hint={t.network.cidrHint} />
-          <Field id="gw" label={t.network.gateway} value={wanted.gw} onChange={(gw) => set({ gw })} />
+          <Field id="ip" label={t.network.cidr} value={form.ip} onChange={(ip) => set({ ip })} hint={t.network.cidrHint} />
+          <Field id="gw" label={t.network.gateway} value={form.gw} onChange={(gw) => set({ gw })} />
         </div>
       )}
       <SelectField
         id="how6"
         label="IPv6"
-        value={wanted.how6}
+        value={form.mode6}
         options={options(["none", "dhcp", "auto", "static"])}
-        onChange={(how) => set({ how6: how as typeof wanted.how6 })}
+        onChange={(mode) => set({ mode6: mode as typeof form.mode6 })}
       />
-      {wanted.how6 === "static" && (
+      {form.mode6 === "static" && (
         <div className="kv-pair">
-          <Field id="ip6" label={t.network.cidr6} value={wanted.ip6} onChange={(ip6) => set({ ip6 })} />
-          <Field id="gw6" label={t.network.gateway6} value={wanted.gw6} onChange={(gw6) => set({ gw6 })} />
+          <Field id="ip6" label={t.network.cidr6} value={form.ip6} onChange={(ip6) => set({ ip6 })} />
+          <Field id="gw6" label={t.network.gateway6} value={form.gw6} onChange={(gw6) => set({ gw6 })} />
         </div>
       )}
     </>

@@ -8,21 +8,21 @@ import { Failure, useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
 
 /** How long to wait for the server to load the certificate, before the page is reloaded. */
-const TAKEN_UP_MS = 1500;
+const RELOAD_DELAY_MS = 1500;
 
 /** Renders nothing unless the page still uses the certificate from before the join. */
 export function Certificate({ node, boxed = false }: { node: string; boxed?: boolean }) {
   const t = useText();
-  const shown = usePageCertificate(node).data;
+  const certificate = usePageCertificate(node).data;
   const { failure, working, attempt } = useAttempt();
-  const [taken, setTaken] = useState(false);
-  if (taken) return <Alert isInline variant="success" title={t.certificate.taken} />;
-  if (shown?.shows !== "former") return null;
-  const take = () =>
+  const [switched, setSwitched] = useState(false);
+  if (switched) return <Alert isInline variant="success" title={t.certificate.taken} />;
+  if (certificate?.shows !== "former") return null;
+  const switchCertificate = () =>
     attempt(async () => {
       await takeCertificate(node);
-      setTaken(true);
-      setTimeout(() => location.reload(), TAKEN_UP_MS);
+      setSwitched(true);
+      setTimeout(() => location.reload(), RELOAD_DELAY_MS);
     });
   return (
     <section className={boxed ? "kv-panel kv-certificate" : "kv-certificate"} aria-label={t.certificate.title}>
@@ -31,13 +31,13 @@ export function Certificate({ node, boxed = false }: { node: string; boxed?: boo
       </Alert>
       <Facts
         facts={[
-          [t.certificate.present, <span className="kv-mono">{shown.fingerprint}</span>],
-          [t.certificate.clusters, <span className="kv-mono">{shown.cluster_fingerprint}</span>],
+          [t.certificate.present, <span className="kv-mono">{certificate.fingerprint}</span>],
+          [t.certificate.clusters, <span className="kv-mono">{certificate.cluster_fingerprint}</span>],
         ]}
       />
       <Failure text={failure} />
       <div>
-        <Button size="sm" isLoading={working} isDisabled={working} onClick={() => void take()}>
+        <Button size="sm" isLoading={working} isDisabled={working} onClick={() => void switchCertificate()}>
           {t.certificate.take}
         </Button>
       </div>

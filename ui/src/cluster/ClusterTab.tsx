@@ -19,51 +19,51 @@ import { MembersTable } from "./MembersTable";
 import { ExpectedDialog, LeaveDialog, RemoveDialog } from "./NodeDialogs";
 import { VotesDialog } from "./VotesDialog";
 
-type Open =
+type DialogState =
   | { dialog: "create" | "information" | "join" | "leave" | "expected" | "setup" | "remove-device" }
   | { dialog: "votes" | "remove"; member: Member };
 
 export function ClusterTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const session = useSession();
-  const [open, setOpen] = useState<Open>();
+  const [open, setOpen] = useState<DialogState>();
   const status = useClusterStatus().data ?? [];
   const configured = useConfiguredNodes().data ?? [];
   const quorum = readQuorum(status, configured, useQuorum().data ?? null);
   const members = readMembers(status, configured);
-  const header = status.find((row) => row.type === "cluster");
+  const clusterRow = status.find((row) => row.type === "cluster");
   const local = members.find((member) => member.local) ?? members[0];
-  const notRoot = session.state === "in" && session.user !== "root@pam" ? t.cluster.rootOnly : undefined;
-  const refused = notRoot ?? (cluster.quorate ? undefined : t.cluster.needsQuorum);
-  const show = (dialog: Exclude<Open, { member: Member }>["dialog"]) => () => setOpen({ dialog });
+  const rootRefusal = session.state === "in" && session.user !== "root@pam" ? t.cluster.rootOnly : undefined;
+  const refused = rootRefusal ?? (cluster.quorate ? undefined : t.cluster.needsQuorum);
+  const opener = (dialog: Exclude<DialogState, { member: Member }>["dialog"]) => () => setOpen({ dialog });
   const close = () => setOpen(undefined);
   return (
     <div className="kv-stack">
-      {header && local && <Certificate node={local.name} boxed />}
+      {clusterRow && local && <Certificate node={local.name} boxed />}
       <Panel
         title={t.cluster.title}
         aside={
           <div className="kv-actions" role="toolbar" aria-label={t.cluster.title}>
-            {header ? (
+            {clusterRow ? (
               <>
-                <Act name={t.information.open} primary onClick={show("information")} />
-                <Act name={t.leave.open} refused={refused} onClick={show("leave")} />
+                <Act name={t.information.open} primary onClick={opener("information")} />
+                <Act name={t.leave.open} refused={refused} onClick={opener("leave")} />
               </>
             ) : (
               <>
-                <Act name={t.create.open} primary refused={refused} onClick={show("create")} />
-                <Act name={t.join.open} refused={refused} onClick={show("join")} />
+                <Act name={t.create.open} primary refused={refused} onClick={opener("create")} />
+                <Act name={t.join.open} refused={refused} onClick={opener("join")} />
               </>
             )}
           </div>
         }
       >
-        {header ? (
+        {clusterRow ? (
           <Facts
             facts={[
-              [t.cluster.name, header.name],
-              [t.cluster.version, header.version],
-              [t.cluster.count, header.nodes],
+              [t.cluster.name, clusterRow.name],
+              [t.cluster.version, clusterRow.version],
+              [t.cluster.count, clusterRow.nodes],
             ]}
           />
         ) : (
@@ -73,7 +73,7 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
           </>
         )}
       </Panel>
-      {header && (
+      {clusterRow && (
         <>
           <Panel title={t.cluster.members}>
             <MembersTable
@@ -85,30 +85,30 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
           </Panel>
           <QuorumCard
             quorum={quorum}
-            all
+            showLosses
             action={
               !quorum.quorate &&
               quorum.present < quorum.needed && (
-                <Act name={t.expected.open} refused={notRoot} onClick={show("expected")} />
+                <Act name={t.expected.open} refused={rootRefusal} onClick={opener("expected")} />
               )
             }
           />
           <DevicePanel
             refused={refused}
-            lacking={cautions(quorum, t).includes(t.caution["two-nodes"]())}
-            odd={members.length % 2 === 1}
-            onSetup={show("setup")}
-            onRemove={show("remove-device")}
+            needsThirdVote={cautions(quorum, t).includes(t.caution["two-nodes"]())}
+            hasOddNodeCount={members.length % 2 === 1}
+            onSetup={opener("setup")}
+            onRemove={opener("remove-device")}
           />
         </>
       )}
-      {open && local && <OpenDialog open={open} local={local} cluster={cluster} quorum={quorum} refused={notRoot} onClose={close} />}
+      {open && local && <OpenDialog open={open} local={local} cluster={cluster} quorum={quorum} refused={rootRefusal} onClose={close} />}
     </div>
   );
 }
 
-interface OpenProps {
-  open: Open;
+interface OpenDialogProps {
+  open: DialogState;
   local: Member;
   cluster: Cluster;
   quorum: ReturnType<typeof readQuorum>;
@@ -116,7 +116,7 @@ interface OpenProps {
   onClose: () => void;
 }
 
-function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenProps) {
+function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenDialogProps) {
   const guestsOf = (node: string) => cluster.guests.filter((guest) => guest.node === node);
   switch (open.dialog) {
     case "create":
@@ -124,7 +124,7 @@ function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenProp
     case "information":
       return <InformationDialog refused={refused} onClose={onClose} />;
     case "join":
-      return <JoinDialog node={local.name} guests={guestsOf(local.name).length} onClose={onClose} />;
+      return <JoinDialog node={local.name} guestCount={guestsOf(local.name).length} onClose={onClose} />;
     case "leave":
       return <LeaveDialog node={local.name} onClose={onClose} />;
     case "expected":
@@ -143,34 +143,34 @@ function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenProp
 interface DeviceProps {
   refused: string | undefined;
   /** Whether the cluster has two nodes and lacks a third vote. */
-  lacking: boolean;
-  odd: boolean;
+  needsThirdVote: boolean;
+  hasOddNodeCount: boolean;
   onSetup: () => void;
   onRemove: () => void;
 }
 
-function DevicePanel({ refused, lacking, odd, onSetup, onRemove }: DeviceProps) {
+function DevicePanel({ refused, needsThirdVote, hasOddNodeCount, onSetup, onRemove }: DeviceProps) {
   const t = useText();
   const device = useDevice().data ?? {};
-  const there = Object.keys(device).length > 0;
-  const words = t.device.fact as Readonly<Record<string, string>>;
+  const hasDevice = Object.keys(device).length > 0;
+  const labels = t.device.fact as Readonly<Record<string, string>>;
   return (
     <Panel
       title={t.device.title}
       aside={
-        there ? (
+        hasDevice ? (
           <Act name={t.device.remove} refused={refused} onClick={onRemove} />
         ) : (
-          <Act name={t.device.setup} primary={lacking} refused={refused} onClick={onSetup} />
+          <Act name={t.device.setup} primary={needsThirdVote} refused={refused} onClick={onSetup} />
         )
       }
     >
-      {there ? (
-        <Facts facts={Object.entries(words).map(([label, word]) => [word, device[label]])} />
+      {hasDevice ? (
+        <Facts facts={Object.entries(labels).map(([key, title]) => [title, device[key]])} />
       ) : (
         <>
           <p>{t.device.none}</p>
-          <p className="kv-quiet">{odd ? t.device.notNeeded : t.device.text}</p>
+          <p className="kv-quiet">{hasOddNodeCount ? t.device.notNeeded : t.device.text}</p>
         </>
       )}
     </Panel>

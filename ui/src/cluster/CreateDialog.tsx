@@ -7,7 +7,7 @@ import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { Dialog } from "../shell/Dialog";
 import { LinkFields } from "./LinkFields";
-import { linkParameters, ownAddresses, type Link } from "./links";
+import { linkParameters, nodeAddresses, type Link } from "./links";
 
 const NAME = /^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$/;
 export const LINK_NAMES = Array.from({ length: 8 }, (_, number) => `link${number}`);
@@ -16,11 +16,11 @@ export const LINK_NAMES = Array.from({ length: 8 }, (_, number) => `link${number
 export function CreateDialog({ node, address, onClose }: { node: string; address: string; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const own = ownAddresses(useNetwork(node).data ?? []);
+  const addresses = nodeAddresses(useNetwork(node).data ?? []);
   const [name, setName] = useState("");
   const [links, setLinks] = useState<Link[]>([{ number: 0, address, priority: "" }]);
   const { errors, attempt, ...state } = useAttempt("clustername", ...LINK_NAMES);
-  const wrong = name !== "" && !(NAME.test(name) && name.length <= 15) ? t.create.nameHint : undefined;
+  const nameError = name !== "" && !(NAME.test(name) && name.length <= 15) ? t.create.nameHint : undefined;
   const submit = () =>
     attempt(async () => {
       follow(await createCluster(name, linkParameters(links)));
@@ -31,7 +31,7 @@ export function CreateDialog({ node, address, onClose }: { node: string; address
       title={t.create.title}
       attempt={state}
       submit={t.create.submit}
-      ready={name !== "" && wrong === undefined}
+      ready={name !== "" && nameError === undefined}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -42,9 +42,9 @@ export function CreateDialog({ node, address, onClose }: { node: string; address
         value={name}
         onChange={setName}
         hint={t.create.nameHint}
-        error={errors.clustername ?? wrong}
+        error={errors.clustername ?? nameError}
       />
-      <LinkFields links={links} own={own} errors={errors} onChange={setLinks} />
+      <LinkFields links={links} addresses={addresses} errors={errors} onChange={setLinks} />
     </Dialog>
   );
 }

@@ -14,7 +14,7 @@ import { Lines } from "../tasks/Lines";
 import { readUpid } from "../tasks/model";
 import { Dialog } from "../shell/Dialog";
 
-const ON_THE_HOST = "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
+const FINGERPRINT_COMMAND = "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
 
 export function SetupDialog({ onClose }: { onClose: () => void }) {
   const t = useText();
@@ -26,61 +26,61 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
   const [algorithm, setAlgorithm] = useState("");
   const [heuristics, setHeuristics] = useState("");
   const [hostkey, setHostkey] = useState<string>();
-  const [printed, setPrinted] = useState<string>();
+  const [commandsUpid, setCommandsUpid] = useState<string>();
   const [answer, setAnswer] = useState("");
   const { errors, attempt, ...state } = useAttempt("address", "password", "hostkey", "answer", "heuristics");
-  const decides = { algorithm, heuristics: heuristics.trim() };
+  const voteOptions = { algorithm, heuristics: heuristics.trim() };
 
-  const begin = (setup: Parameters<typeof setUpDevice>[0]) =>
+  const startSetup = (setup: Parameters<typeof setUpDevice>[0]) =>
     attempt(async () => {
       follow(await setUpDevice(setup));
       onClose();
     });
-  const compare = () => attempt(async () => setHostkey(await shownHostKey(address)));
-  const print = () =>
+  const fetchHostKey = () => attempt(async () => setHostkey(await shownHostKey(address)));
+  const fetchCommands = () =>
     attempt(async () => {
-      setPrinted(await setUpDevice({ address, manual: true }));
+      setCommandsUpid(await setUpDevice({ address, manual: true }));
     });
   const step = !bySsh
-    ? printed !== undefined
-      ? { word: t.device.finish, ready: answer.trim() !== "", act: () => begin({ address, answer: answer.trim(), install, ...decides }) }
-      : { word: t.device.commands, ready: address !== "", act: print }
+    ? commandsUpid !== undefined
+      ? { label: t.device.finish, ready: answer.trim() !== "", run: () => startSetup({ address, answer: answer.trim(), install, ...voteOptions }) }
+      : { label: t.device.commands, ready: address !== "", run: fetchCommands }
     : hostkey === undefined
-      ? { word: t.device.next, ready: address !== "" && password !== "", act: compare }
-      : { word: t.device.submit, ready: true, act: () => begin({ address, password, hostkey, install, ...decides }) };
+      ? { label: t.device.next, ready: address !== "" && password !== "", run: fetchHostKey }
+      : { label: t.device.submit, ready: true, run: () => startSetup({ address, password, hostkey, install, ...voteOptions }) };
   const back = () => {
     setHostkey(undefined);
-    setPrinted(undefined);
+    setCommandsUpid(undefined);
   };
-  const asked = hostkey !== undefined || printed !== undefined;
+  const isSecondStep = hostkey !== undefined || commandsUpid !== undefined;
   return (
     <Dialog
       title={t.device.setup}
       attempt={state}
-      submit={step.word}
+      submit={step.label}
       large
       ready={step.ready}
-      onSubmit={() => void step.act()}
+      onSubmit={() => void step.run()}
       onClose={onClose}
       more={
-        asked && (
+        isSecondStep && (
           <Button variant="secondary" onClick={back}>
             {t.device.back}
           </Button>
         )
       }
     >
-      {!asked && <p>{t.device.text}</p>}
+      {!isSecondStep && <p>{t.device.text}</p>}
       <Field
         id="address"
         label={t.device.address}
         value={address}
-        isDisabled={asked}
+        isDisabled={isSecondStep}
         onChange={(value) => setAddress(value.trim())}
         hint={t.device.addressHint}
         error={errors.address}
       />
-      {!asked && (
+      {!isSecondStep && (
         <FormGroup role="radiogroup" fieldId="way" label={t.device.way} isStack>
           <Radio id="way-ssh" name="way" label={t.device.ssh} isChecked={bySsh} onChange={() => setBySsh(true)} />
           <Radio
@@ -93,7 +93,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
           />
         </FormGroup>
       )}
-      {bySsh && !asked && (
+      {bySsh && !isSecondStep && (
         <Field
           id="device-password"
           label={t.device.password}
@@ -103,7 +103,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
           error={errors.password}
         />
       )}
-      {!asked && (
+      {!isSecondStep && (
         <FormGroup label={t.device.algorithm} fieldId="algorithm">
           <FormSelect id="algorithm" value={algorithm} onChange={(_, value) => setAlgorithm(value)}>
             <FormSelectOption value="" label={t.device.byCount} />
@@ -112,7 +112,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
           </FormSelect>
         </FormGroup>
       )}
-      {!asked && (
+      {!isSecondStep && (
         <Field
           id="heuristics"
           label={t.device.heuristics}
@@ -122,7 +122,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
           error={errors.heuristics}
         />
       )}
-      {!asked && (
+      {!isSecondStep && (
         <Checkbox id="install" label={t.device.install} isChecked={install} onChange={(_, on) => setInstall(on)} />
       )}
       {hostkey !== undefined && (
@@ -130,15 +130,15 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
           <Facts facts={[[t.device.hostKey, <span className="kv-mono">{hostkey}</span>]]} />
           <p>{t.device.compare}</p>
           <ClipboardCopy isReadOnly hoverTip={t.cluster.copy} clickTip={t.cluster.copied}>
-            {ON_THE_HOST}
+            {FINGERPRINT_COMMAND}
           </ClipboardCopy>
           <Help id="hostkey" error={errors.hostkey ?? errors.password ?? errors.heuristics} />
         </>
       )}
-      {printed !== undefined && (
+      {commandsUpid !== undefined && (
         <>
           <p>{t.device.commandsShown}</p>
-          <Commands upid={printed} />
+          <Commands upid={commandsUpid} />
           <FormGroup label={t.device.answer} fieldId="answer">
             <textarea
               id="answer"

@@ -20,15 +20,15 @@ interface Props {
 
 export function InformationDialog({ refused, onClose }: Props) {
   const t = useText();
-  const asked = useJoinAnswer();
+  const joinInfo = useJoinAnswer();
   return (
     <Dialog
       title={t.information.title}
-      attempt={{ failure: asked.error?.message, working: false }}
+      attempt={{ failure: joinInfo.error?.message, working: false }}
       large
       onClose={onClose}
     >
-      {asked.data && <Information answer={asked.data} />}
+      {joinInfo.data && <Information answer={joinInfo.data} />}
       {!refused && <Tokens />}
     </Dialog>
   );
@@ -36,14 +36,14 @@ export function InformationDialog({ refused, onClose }: Props) {
 
 function Information({ answer }: { answer: JoinAnswer }) {
   const t = useText();
-  const [over, setOver] = useState(answer.preferred_node);
-  const node = answer.nodelist.find(({ name }) => name === over);
-  const text = informationText({ ...answer, preferred_node: over });
+  const [peer, setPeer] = useState(answer.preferred_node);
+  const node = answer.nodelist.find(({ name }) => name === peer);
+  const text = informationText({ ...answer, preferred_node: peer });
   return (
     <>
       <p>{t.information.text}</p>
       <FormGroup label={t.information.over} fieldId="over">
-        <FormSelect id="over" value={over} onChange={(_, value) => setOver(value)}>
+        <FormSelect id="over" value={peer} onChange={(_, value) => setPeer(value)}>
           {answer.nodelist.map(({ name }) => (
             <FormSelectOption key={name} value={name} label={name} />
           ))}
@@ -57,13 +57,13 @@ function Information({ answer }: { answer: JoinAnswer }) {
       />
       <FormGroup label={t.information.coded} fieldId="information">
         <textarea id="information" className="kv-coded" readOnly rows={5} value={text} onFocus={(e) => e.target.select()} />
-        <CopyButton text={text} word={t.information.copy} />
+        <CopyButton text={text} label={t.information.copy} />
       </FormGroup>
     </>
   );
 }
 
-function CopyButton({ text, word }: { text: string; word: string }) {
+function CopyButton({ text, label }: { text: string; label: string }) {
   const t = useText();
   const [copied, setCopied] = useState(false);
   const copy = async () => {
@@ -79,7 +79,7 @@ function CopyButton({ text, word }: { text: string; word: string }) {
   };
   return (
     <Button variant="primary" size="sm" onClick={() => void copy()}>
-      {copied ? t.cluster.copied : word}
+      {copied ? t.cluster.copied : label}
     </Button>
   );
 }
@@ -89,23 +89,23 @@ function Tokens() {
   const tokens = useJoinTokens();
   const { failure, errors, working, attempt } = useAttempt("minutes");
   const [minutes, setMinutes] = useState("10");
-  const [made, setMade] = useState<NewJoinToken>();
+  const [newToken, setNewToken] = useState<NewJoinToken>();
   const now = new Date();
-  const open = (tokens.data ?? []).filter(({ state }) => state === "open");
+  const unused = (tokens.data ?? []).filter(({ state }) => state === "open");
   return (
     <section className="kv-links" aria-label={t.information.token}>
       <h3>{t.information.token}</h3>
       <p className="kv-quiet">{t.information.tokenText}</p>
       <Failure text={failure} />
-      {made && (
+      {newToken && (
         <>
-          <ShownOnce title={t.information.made} text={made.token} label={t.information.made} />
+          <ShownOnce title={t.information.made} text={newToken.token} label={t.information.made} />
           <div className="kv-scan">
-            <QrCode text={made.token} label={t.information.qr} />
+            <QrCode text={newToken.token} label={t.information.qr} />
             <div>
-              <p>{t.information.until(moment(made.expires, language, now))}</p>
+              <p>{t.information.until(moment(newToken.expires, language, now))}</p>
               <ClipboardCopy isReadOnly hoverTip={t.cluster.copy} clickTip={t.cluster.copied}>
-                {`pvecm add ${made.hostname} --token ${made.token}`}
+                {`pvecm add ${newToken.hostname} --token ${newToken.token}`}
               </ClipboardCopy>
             </div>
           </div>
@@ -124,12 +124,12 @@ function Tokens() {
           variant="secondary"
           isLoading={working}
           isDisabled={working || minutes === ""}
-          onClick={() => void attempt(async () => setMade(await makeToken(Number(minutes))))}
+          onClick={() => void attempt(async () => setNewToken(await makeToken(Number(minutes))))}
         >
           {t.information.make}
         </Button>
       </div>
-      {open.length > 0 && (
+      {unused.length > 0 && (
         <table className="kv-table" aria-label={t.information.open_}>
           <thead>
             <tr>
@@ -144,7 +144,7 @@ function Tokens() {
             </tr>
           </thead>
           <tbody>
-            {open.map(({ id, by, expires }) => (
+            {unused.map(({ id, by, expires }) => (
               <tr key={id}>
                 <th scope="row" className="kv-mono">
                   {id}

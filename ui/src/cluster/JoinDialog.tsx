@@ -13,26 +13,26 @@ import { Dialog } from "../shell/Dialog";
 import { readInvitation, type Invitation } from "./invitation";
 import { JoinProgress } from "./JoinProgress";
 import { LinkFields } from "./LinkFields";
-import { linkParameters, linksTo, ownAddresses, type Link } from "./links";
+import { linkParameters, linksTo, nodeAddresses, type Link } from "./links";
 
 interface Props {
   /** This node, and its number of guests. */
   node: string;
-  guests: number;
+  guestCount: number;
   onClose: () => void;
 }
 
-export function JoinDialog({ node, guests, onClose }: Props) {
+export function JoinDialog({ node, guestCount, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [upid, setUpid] = useState<string>();
-  const [joined, setJoined] = useState<string>();
+  const [clusterName, setClusterName] = useState<string>();
   if (upid === undefined) {
-    const begun = (task: string, cluster: string | undefined) => {
-      setJoined(cluster);
+    const onStarted = (task: string, cluster: string | undefined) => {
+      setClusterName(cluster);
       setUpid(task);
     };
-    return <JoinForm node={node} guests={guests} onBegun={begun} onClose={onClose} />;
+    return <JoinForm node={node} guestCount={guestCount} onStarted={onStarted} onClose={onClose} />;
   }
   const close = () => {
     follow(upid);
@@ -40,7 +40,7 @@ export function JoinDialog({ node, guests, onClose }: Props) {
   };
   return (
     <Modal isOpen variant="medium" aria-labelledby="join-title" onClose={close}>
-      <ModalHeader title={t.join.submit(joined)} labelId="join-title" />
+      <ModalHeader title={t.join.submit(clusterName)} labelId="join-title" />
       <ModalBody>
         <JoinProgress node={node} upid={upid} />
       </ModalBody>
@@ -54,39 +54,39 @@ export function JoinDialog({ node, guests, onClose }: Props) {
 }
 
 interface FormProps extends Props {
-  onBegun: (upid: string, cluster: string | undefined) => void;
+  onStarted: (upid: string, cluster: string | undefined) => void;
 }
 
-function JoinForm({ node, guests, onBegun, onClose }: FormProps) {
+function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
   const t = useText();
-  const own = ownAddresses(useNetwork(node).data ?? []);
+  const addresses = nodeAddresses(useNetwork(node).data ?? []);
   const [assisted, setAssisted] = useState(true);
   const [pasted, setPasted] = useState("");
-  const [byHand, setByHand] = useState({ address: "", fingerprint: "" });
+  const [manual, setManual] = useState({ address: "", fingerprint: "" });
   const [password, setPassword] = useState("");
   const [keepGuests, setKeepGuests] = useState(false);
-  const [chosen, setChosen] = useState<Link[]>();
+  const [editedLinks, setEditedLinks] = useState<Link[]>();
   const { errors, attempt, ...state } = useAttempt("hostname", "fingerprint", "password", "token", ...LINK_NAMES);
 
-  const told = assisted ? readInvitation(pasted) : invitationByHand(byHand.address, byHand.fingerprint);
-  const unreadable = assisted && pasted.trim() !== "" && !told ? t.join.unreadable : undefined;
-  const links = chosen ?? (told && assisted ? linksTo(told.links, own) : [{ number: 0, address: "", priority: "" }]);
-  const known = told !== undefined && told.address !== "";
-  const ready = known && (told.token !== undefined || password !== "");
+  const invitation = assisted ? readInvitation(pasted) : manualInvitation(manual.address, manual.fingerprint);
+  const unreadable = assisted && pasted.trim() !== "" && !invitation ? t.join.unreadable : undefined;
+  const links = editedLinks ?? (invitation && assisted ? linksTo(invitation.links, addresses) : [{ number: 0, address: "", priority: "" }]);
+  const hasAddress = invitation !== undefined && invitation.address !== "";
+  const ready = hasAddress && (invitation.token !== undefined || password !== "");
   const submit = () =>
     attempt(async () => {
-      if (!told) return;
+      if (!invitation) return;
       expectNewKeys();
-      const { address: hostname, fingerprint, token, cluster } = told;
+      const { address: hostname, fingerprint, token, cluster } = invitation;
       const secret = { token, password: token === undefined ? password : undefined };
       const upid = await joinCluster({ hostname, fingerprint, ...secret, keepGuests, links: linkParameters(links) });
-      onBegun(upid, cluster);
+      onStarted(upid, cluster);
     });
   return (
     <Dialog
       title={t.join.title}
       attempt={state}
-      submit={t.join.submit(told?.cluster)}
+      submit={t.join.submit(invitation?.cluster)}
       ready={ready}
       large
       onSubmit={() => void submit()}
@@ -98,7 +98,7 @@ function JoinForm({ node, guests, onBegun, onClose }: FormProps) {
         isChecked={assisted}
         onChange={(_, checked) => {
           setAssisted(checked);
-          setChosen(undefined);
+          setEditedLinks(undefined);
         }}
       />
       {assisted ? (
@@ -115,38 +115,38 @@ function JoinForm({ node, guests, onBegun, onClose }: FormProps) {
               aria-describedby="pasted-help"
               onChange={(event) => {
                 setPasted(event.target.value);
-                setChosen(undefined);
+                setEditedLinks(undefined);
               }}
             />
             <Help id="pasted" hint={t.join.pasteHint} error={errors.token ?? unreadable} />
           </FormGroup>
-          {told && <Told invitation={told} errors={errors} />}
+          {invitation && <InvitationFacts invitation={invitation} errors={errors} />}
         </>
       ) : (
-        <ByHand given={byHand} errors={errors} onChange={setByHand} />
+        <ManualFields peer={manual} errors={errors} onChange={setManual} />
       )}
-      {told?.token === undefined && (
+      {invitation?.token === undefined && (
         <Field
           id="join-password"
           label={t.join.password}
           value={password}
           onChange={setPassword}
           secret="off"
-          hint={told && t.join.passwordHint(told.address)}
+          hint={invitation && t.join.passwordHint(invitation.address)}
           error={errors.password}
         />
       )}
-      {told && (
+      {invitation && (
         <LinkFields
           links={links}
-          own={own}
+          addresses={addresses}
           errors={errors}
-          onChange={setChosen}
-          {...(assisted ? { peers: told.links } : {})}
+          onChange={setEditedLinks}
+          {...(assisted ? { peers: invitation.links } : {})}
         />
       )}
-      {guests > 0 && (
-        <Alert isInline variant="warning" title={t.join.guests(guests)}>
+      {guestCount > 0 && (
+        <Alert isInline variant="warning" title={t.join.guests(guestCount)}>
           <p>{t.join.guestsText}</p>
           <Checkbox
             id="keep-guests"
@@ -161,7 +161,7 @@ function JoinForm({ node, guests, onBegun, onClose }: FormProps) {
   );
 }
 
-function Told({ invitation, errors }: { invitation: Invitation; errors: Readonly<Record<string, string>> }) {
+function InvitationFacts({ invitation, errors }: { invitation: Invitation; errors: Readonly<Record<string, string>> }) {
   const t = useText();
   return (
     <div>
@@ -178,41 +178,41 @@ function Told({ invitation, errors }: { invitation: Invitation; errors: Readonly
   );
 }
 
-interface ByHandProps {
-  given: { address: string; fingerprint: string };
+interface ManualFieldsProps {
+  peer: { address: string; fingerprint: string };
   errors: Readonly<Record<string, string>>;
-  onChange: (given: { address: string; fingerprint: string }) => void;
+  onChange: (peer: { address: string; fingerprint: string }) => void;
 }
 
 /** The fields for a join without join information. The user enters a member's address and checks its fingerprint. */
-function ByHand({ given, errors, onChange }: ByHandProps) {
+function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
   const t = useText();
-  const asking = useAttempt();
-  const ask = () =>
-    asking.attempt(async () => onChange({ ...given, fingerprint: await shownFingerprint(given.address) }));
+  const request = useAttempt();
+  const fetchFingerprint = () =>
+    request.attempt(async () => onChange({ ...peer, fingerprint: await shownFingerprint(peer.address) }));
   return (
     <>
       <Field
         id="hostname"
         label={t.cluster.peer}
-        value={given.address}
-        onChange={(address) => onChange({ ...given, address: address.trim() })}
+        value={peer.address}
+        onChange={(address) => onChange({ ...peer, address: address.trim() })}
         error={errors.hostname}
       />
       <div className="kv-token-row">
         <Field
           id="fingerprint"
           label={t.cluster.fingerprint}
-          value={given.fingerprint}
-          onChange={(fingerprint) => onChange({ ...given, fingerprint: fingerprint.trim() })}
+          value={peer.fingerprint}
+          onChange={(fingerprint) => onChange({ ...peer, fingerprint: fingerprint.trim() })}
           hint={t.join.compare}
-          error={errors.fingerprint ?? asking.failure}
+          error={errors.fingerprint ?? request.failure}
         />
         <Button
           variant="secondary"
-          isDisabled={given.address === "" || asking.working}
-          isLoading={asking.working}
-          onClick={() => void ask()}
+          isDisabled={peer.address === "" || request.working}
+          isLoading={request.working}
+          onClick={() => void fetchFingerprint()}
         >
           {t.join.askFingerprint}
         </Button>
@@ -221,7 +221,7 @@ function ByHand({ given, errors, onChange }: ByHandProps) {
   );
 }
 
-function invitationByHand(address: string, fingerprint: string): Invitation | undefined {
+function manualInvitation(address: string, fingerprint: string): Invitation | undefined {
   if (address === "" || fingerprint === "") return undefined;
   return { address, fingerprint, links: new Map(), cluster: undefined, token: undefined };
 }

@@ -4,22 +4,22 @@ import { Button, FormSelect, FormSelectOption, TextInput } from "@patternfly/rea
 import TrashIcon from "@patternfly/react-icons/dist/esm/icons/trash-icon";
 import { useText } from "../i18n/text";
 import { Help } from "../shell/form";
-import { MOST_LINKS, withOneMore, type Link, type Own } from "./links";
+import { MAX_LINKS, addLink, type Link, type NodeAddress } from "./links";
 
 interface Props {
   links: Link[];
-  own: Own[];
+  addresses: NodeAddress[];
   /** Set for a join: a member's address on each link. The user then can't add or remove links, or set priorities. */
   peers?: ReadonlyMap<number, string>;
   errors: Readonly<Record<string, string>>;
   onChange: (links: Link[]) => void;
 }
 
-export function LinkFields({ links, own, peers, errors, onChange }: Props) {
+export function LinkFields({ links, addresses, peers, errors, onChange }: Props) {
   const t = useText();
-  const change = (number: number, part: Partial<Link>) =>
-    onChange(links.map((link) => (link.number === number ? { ...link, ...part } : link)));
-  const ranked = peers === undefined;
+  const change = (number: number, changes: Partial<Link>) =>
+    onChange(links.map((link) => (link.number === number ? { ...link, ...changes } : link)));
+  const hasPriorities = peers === undefined;
   return (
     <section className="kv-links" aria-label={t.links.title}>
       <h3>{t.links.title}</h3>
@@ -28,52 +28,52 @@ export function LinkFields({ links, own, peers, errors, onChange }: Props) {
         <LinkRow
           key={link.number}
           link={link}
-          own={own}
+          addresses={addresses}
           peer={peers?.get(link.number)}
-          ranked={ranked}
+          hasPriorities={hasPriorities}
           error={errors[`link${link.number}`]}
-          onChange={(part) => change(link.number, part)}
+          onChange={(changes) => change(link.number, changes)}
           onRemove={
-            ranked && link.number > 0 ? () => onChange(links.filter(({ number }) => number !== link.number)) : undefined
+            hasPriorities && link.number > 0 ? () => onChange(links.filter(({ number }) => number !== link.number)) : undefined
           }
         />
       ))}
-      {ranked && (
+      {hasPriorities && (
         <div>
           <Button
             size="sm"
             variant="secondary"
-            isDisabled={links.length >= MOST_LINKS}
-            onClick={() => onChange(withOneMore(links, own))}
+            isDisabled={links.length >= MAX_LINKS}
+            onClick={() => onChange(addLink(links, addresses))}
           >
             {t.links.add}
           </Button>
         </div>
       )}
-      {ranked && links.length > 1 && <p className="kv-quiet">{t.links.priorityHint}</p>}
+      {hasPriorities && links.length > 1 && <p className="kv-quiet">{t.links.priorityHint}</p>}
     </section>
   );
 }
 
 interface RowProps {
   link: Link;
-  own: Own[];
+  addresses: NodeAddress[];
   peer: string | undefined;
-  ranked: boolean;
+  hasPriorities: boolean;
   error: string | undefined;
-  onChange: (part: Partial<Link>) => void;
+  onChange: (changes: Partial<Link>) => void;
   onRemove: (() => void) | undefined;
 }
 
-function LinkRow({ link, own, peer, ranked, error, onChange, onRemove }: RowProps) {
+function LinkRow({ link, addresses, peer, hasPriorities, error, onChange, onRemove }: RowProps) {
   const t = useText();
   const id = `link${link.number}`;
-  const known = own.some(({ address }) => address === link.address);
-  const lost = peer !== undefined && link.address === "" ? t.links.noneFits : undefined;
+  const isListed = addresses.some(({ address }) => address === link.address);
+  const noMatchHint = peer !== undefined && link.address === "" ? t.links.noneFits : undefined;
   const hint = peer === undefined ? undefined : t.links.peers(peer);
   const validated = error === undefined ? "default" : "error";
   return (
-    <div className="kv-link-row" data-ranked={ranked}>
+    <div className="kv-link-row" data-ranked={hasPriorities}>
       <label htmlFor={id}>{t.cluster.link(link.number)}</label>
       <div>
         <FormSelect
@@ -83,14 +83,14 @@ function LinkRow({ link, own, peer, ranked, error, onChange, onRemove }: RowProp
           validated={validated}
           onChange={(_, address) => onChange({ address })}
         >
-          {!known && <FormSelectOption value={link.address} label={link.address || t.links.choose} />}
-          {own.map(({ address, iface }) => (
+          {!isListed && <FormSelectOption value={link.address} label={link.address || t.links.choose} />}
+          {addresses.map(({ address, iface }) => (
             <FormSelectOption key={address} value={address} label={`${address} (${iface})`} />
           ))}
         </FormSelect>
-        <Help id={id} hint={[hint, lost].filter(Boolean).join(". ")} error={error} />
+        <Help id={id} hint={[hint, noMatchHint].filter(Boolean).join(". ")} error={error} />
       </div>
-      {ranked && (
+      {hasPriorities && (
         <TextInput
           aria-label={t.links.priority(link.number)}
           placeholder={t.links.priorityShort}

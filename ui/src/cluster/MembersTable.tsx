@@ -22,9 +22,9 @@ interface Props {
 export function MembersTable({ members, refused, onVotes, onRemove }: Props) {
   const t = useText();
   const links = linkNumbers(members);
-  const told = useLinks().data ?? null;
+  const linkReports = useLinks().data ?? null;
   const local = members.find((member) => member.local)?.name ?? "";
-  const notRemoved = (member: Member): string | undefined => {
+  const removalRefusal = (member: Member): string | undefined => {
     if (member.local) return t.removal.isLocal;
     return refused ?? (member.state === "online" ? t.removal.isRunning(member.name) : undefined);
   };
@@ -62,17 +62,17 @@ export function MembersTable({ members, refused, onVotes, onRemove }: Props) {
           {links.map((link) => (
             <td key={link} className="kv-mono">
               {member.addresses.get(link)}
-              <LinkNote state={linkState(told, member.name, link)} />
+              <LinkNote state={linkState(linkReports, member.name, link)} />
             </td>
           ))}
           <td className="kv-number kv-wide">
-            <ClockNote ms={member.local ? undefined : clockAhead(told, local, member.name)} />
+            <ClockNote ms={member.local ? undefined : clockAhead(linkReports, local, member.name)} />
           </td>
           <td className="kv-number">
             <IconButton
               name={t.removal.open(member.name)}
               icon={<TrashIcon />}
-              refused={notRemoved(member)}
+              refused={removalRefusal(member)}
               onClick={() => onRemove(member)}
             />
           </td>
@@ -85,22 +85,22 @@ export function MembersTable({ members, refused, onVotes, onRemove }: Props) {
 function LinkNote({ state }: { state: LinkState | undefined }) {
   const { t, language } = useLanguage();
   if (state === undefined) return null;
-  const bad = state.down.length > 0 || state.lossPercent !== undefined;
-  const words = [
+  const isDegraded = state.down.length > 0 || state.lossPercent !== undefined;
+  const notes = [
     ...(state.down.length > 0 ? [t.cluster.down(state.down.join(", "))] : []),
     ...(state.lossPercent !== undefined ? [t.cluster.loss(Math.round(state.lossPercent))] : []),
     ...(state.latencyMs !== undefined ? [`${decimal(state.latencyMs, 1, language)} ms`] : []),
   ];
-  return <span className={bad ? "kv-note kv-bad" : "kv-note kv-quiet"}>{words.join(" · ")}</span>;
+  return <span className={isDegraded ? "kv-note kv-bad" : "kv-note kv-quiet"}>{notes.join(" · ")}</span>;
 }
 
 /** Shows a clock's offset. One second or more is highlighted, because tickets and certificates depend on the time. */
 function ClockNote({ ms }: { ms: number | undefined }) {
   const { language } = useLanguage();
   if (ms === undefined) return null;
-  const far = Math.abs(ms) >= 1000;
-  const text = far ? `${decimal(ms / 1000, 1, language)} s` : `${Math.round(ms)} ms`;
-  return <span className={far ? "kv-bad" : "kv-quiet"}>{ms > 0 ? `+${text}` : text}</span>;
+  const isLarge = Math.abs(ms) >= 1000;
+  const text = isLarge ? `${decimal(ms / 1000, 1, language)} s` : `${Math.round(ms)} ms`;
+  return <span className={isLarge ? "kv-bad" : "kv-quiet"}>{ms > 0 ? `+${text}` : text}</span>;
 }
 
 interface IconButtonProps {

@@ -77,10 +77,10 @@ export function LeaveDialog({ node, onClose }: { node: string; onClose: () => vo
 export function ExpectedDialog({ quorum, onClose }: { quorum: Quorum; onClose: () => void }) {
   const t = useText();
   const [text, setText] = useState(String(quorum.present));
-  const [sure, setSure] = useState(false);
+  const [confirmed, setConfirmed] = useState(false);
   const { errors, attempt, ...state } = useAttempt("expected");
-  const off = quorum.voters.filter(({ online }) => !online).map(({ name }) => name);
-  const missing = off.join(", ") || t.expected.others;
+  const offline = quorum.voters.filter(({ online }) => !online).map(({ name }) => name);
+  const missing = offline.join(", ") || t.expected.others;
   const submit = () =>
     attempt(async () => {
       await expectVotes(Number(text));
@@ -91,7 +91,7 @@ export function ExpectedDialog({ quorum, onClose }: { quorum: Quorum; onClose: (
       title={t.expected.title}
       attempt={state}
       submit={t.expected.submit}
-      ready={sure && Number(text) > 0}
+      ready={confirmed && Number(text) > 0}
       danger
       onSubmit={() => void submit()}
       onClose={onClose}
@@ -106,7 +106,7 @@ export function ExpectedDialog({ quorum, onClose }: { quorum: Quorum; onClose: (
         hint={t.expected.hint}
         error={errors.expected}
       />
-      <Checkbox id="sure" label={t.expected.sure(missing)} isChecked={sure} onChange={(_, checked) => setSure(checked)} />
+      <Checkbox id="sure" label={t.expected.sure(missing)} isChecked={confirmed} onChange={(_, checked) => setConfirmed(checked)} />
     </Dialog>
   );
 }

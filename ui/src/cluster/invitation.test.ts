@@ -15,7 +15,7 @@ const ANSWER = {
 const TOKEN =
   "kvorum-join-lQGrMTk4LjE4LjEwLjHEIKurq6urq6urq6urq6urq6urq6urq6urq6urq6urq6urggCrMTk4LjE4LjEwLjEBqzE5OC4xOC4xMS4xxBAAESIzRFVmd4iZqrvM3e7_";
 
-test("what is copied is the known base64 of JSON about the preferred node", () => {
+test("the join information is base64-encoded JSON about the preferred node", () => {
   expect(JSON.parse(atob(informationText(ANSWER)))).toEqual({
     ipAddress: "10.0.0.1",
     fingerprint: FINGERPRINT,
@@ -25,7 +25,7 @@ test("what is copied is the known base64 of JSON about the preferred node", () =
   });
 });
 
-test("what is copied here is read there, line breaks and all", () => {
+test("pasted join information may contain line breaks", () => {
   const pasted = informationText(ANSWER).replace(/.{40}/g, "$&\n ");
   expect(readInvitation(pasted)).toEqual({
     address: "10.0.0.1",
@@ -39,12 +39,12 @@ test("what is copied here is read there, line breaks and all", () => {
   });
 });
 
-test("information of before there were numbered links has a list of rings", () => {
+test("old join information has a list of rings instead of numbered links", () => {
   const old = { ipAddress: "10.0.0.1", fingerprint: FINGERPRINT, ring_addr: ["10.0.0.1"], totem: {} };
   expect(readInvitation(btoa(JSON.stringify(old)))?.links).toEqual(new Map([[0, "10.0.0.1"]]));
 });
 
-test("a join token tells the peer, its fingerprint and its links", () => {
+test("a join token contains the peer, its fingerprint and its links", () => {
   expect(readInvitation(`${TOKEN}\n`)).toEqual({
     address: "198.18.10.1",
     fingerprint: FINGERPRINT,
@@ -66,6 +66,6 @@ test.each([
   TOKEN.slice(0, -8),
   `${TOKEN}AAAA`,
   "kvorum-join-",
-])("%j is neither, or not all of it", (text) => {
+])("%j is rejected as invalid or incomplete", (text) => {
   expect(readInvitation(text)).toBeUndefined();
 });

@@ -16,7 +16,7 @@ export interface Invitation {
   token: string | undefined;
 }
 
-const TOKEN = "kvorum-join-";
+const TOKEN_PREFIX = "kvorum-join-";
 const RING = /^ring(\d)_addr$/;
 const FINGERPRINT = /^([0-9A-F]{2}:){31}[0-9A-F]{2}$/i;
 
@@ -25,14 +25,14 @@ export function informationText(answer: JoinAnswer): string {
   const node = answer.nodelist.find(({ name }) => name === answer.preferred_node);
   const links = linksOf(node ?? {});
   const { interface: interfaces, ...totem } = answer.totem;
-  const told = {
+  const information = {
     ipAddress: node?.pve_addr,
     fingerprint: node?.pve_fp,
     peerLinks: Object.fromEntries(links),
     ring_addr: [...links.values()],
     totem: { ...totem, interface: interfaces },
   };
-  return btoa(String.fromCharCode(...new TextEncoder().encode(JSON.stringify(told))));
+  return btoa(String.fromCharCode(...new TextEncoder().encode(JSON.stringify(information))));
 }
 
 /** Returns the addresses of a node by link. */
@@ -47,51 +47,51 @@ export function linksOf(node: Readonly<Record<string, unknown>>): Map<number, st
 
 /** Parses pasted join information or a join token. Returns undefined if the text is incomplete or is something else. */
 export function readInvitation(text: string): Invitation | undefined {
-  const coded = text.replace(/\s+/g, "");
+  const encoded = text.replace(/\s+/g, "");
   try {
-    return coded.startsWith(TOKEN) ? readToken(coded) : readInformation(coded);
+    return encoded.startsWith(TOKEN_PREFIX) ? readToken(encoded) : readInformation(encoded);
   } catch {
     return undefined;
   }
 }
 
-function readInformation(coded: string): Invitation | undefined {
-  const told: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytesIn(coded)));
-  if (!isRecord(told)) return undefined;
-  const { ipAddress: address, fingerprint, peerLinks, ring_addr: rings, totem } = told;
+function readInformation(encoded: string): Invitation | undefined {
+  const information: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(decodeBase64(encoded)));
+  if (!isRecord(information)) return undefined;
+  const { ipAddress: address, fingerprint, peerLinks, ring_addr: rings, totem } = information;
   if (typeof address !== "string" || typeof fingerprint !== "string" || !FINGERPRINT.test(fingerprint)) return undefined;
-  const listed = isRecord(peerLinks) ? Object.entries(peerLinks) : Array.isArray(rings) ? Object.entries(rings) : [];
+  const entries = isRecord(peerLinks) ? Object.entries(peerLinks) : Array.isArray(rings) ? Object.entries(rings) : [];
   const links = new Map<number, string>();
-  for (const [number, value] of listed) if (/^[0-7]$/.test(number)) links.set(Number(number), String(value));
+  for (const [number, value] of entries) if (/^[0-7]$/.test(number)) links.set(Number(number), String(value));
   const cluster = isRecord(totem) && typeof totem.cluster_name === "string" ? totem.cluster_name : undefined;
   return { address, fingerprint: fingerprint.toUpperCase(), links, cluster, token: undefined };
 }
 
 /** Parses a join token. It encodes the MessagePack array [1, address, certificate digest, {link: address}, secret]. */
-function readToken(coded: string): Invitation | undefined {
-  const reader = new Reader(bytesIn(coded.slice(TOKEN.length).replaceAll("-", "+").replaceAll("_", "/")));
+function readToken(encoded: string): Invitation | undefined {
+  const reader = new MessagePackReader(decodeBase64(encoded.slice(TOKEN_PREFIX.length).replaceAll("-", "+").replaceAll("_", "/")));
   const [version, address, digest, links, secret] = reader.list();
   if (version !== 1 || typeof address !== "string" || !(links instanceof Map)) return undefined;
   if (!(digest instanceof Uint8Array) || digest.length !== 32) return undefined;
   if (!(secret instanceof Uint8Array) || secret.length !== 16) return undefined;
   const fingerprint = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join(":").toUpperCase();
-  const told = new Map<number, string>();
+  const addresses = new Map<number, string>();
   for (const [number, value] of links) {
-    if (typeof number === "number" && typeof value === "string") told.set(number, value);
+    if (typeof number === "number" && typeof value === "string") addresses.set(number, value);
   }
-  return { address, fingerprint, links: told, cluster: undefined, token: coded };
+  return { address, fingerprint, links: addresses, cluster: undefined, token: encoded };
 }
 
 type Packed = number | string | Uint8Array | Map<Packed, Packed> | Packed[];
 
 /** Decodes the parts of MessagePack that tokens use. Throws on anything else. */
-class Reader {
-  private at = 0;
+class MessagePackReader {
+  private offset = 0;
   constructor(private readonly bytes: Uint8Array) {}
 
   list(): Packed[] {
     const value = this.value();
-    if (!Array.isArray(value) || this.at !== this.bytes.length) throw new Error("no list, or more than one");
+    if (!Array.isArray(value) || this.offset !== this.bytes.length) throw new Error("no list, or more than one");
     return value;
   }
 
@@ -116,13 +116,13 @@ class Reader {
   }
 
   private take(length: number): Uint8Array {
-    if (this.at + length > this.bytes.length) throw new Error("cut off");
-    this.at += length;
-    return this.bytes.slice(this.at - length, this.at);
+    if (this.offset + length > this.bytes.length) throw new Error("cut off");
+    this.offset += length;
+    return this.bytes.slice(this.offset - length, this.offset);
   }
 }
 
-function bytesIn(base64: string): Uint8Array {
+function decodeBase64(base64: string): Uint8Array {
   return Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 }
 

@@ -19,22 +19,22 @@ const answer: LinksAnswer = {
   silent: [],
 };
 
-test("a link is as bad as the worst of its two ends sees it", () => {
+test("a link shows the worst values that its two ends report", () => {
   expect(linkState(answer, "a", 0)).toEqual({ down: [], latencyMs: 0.45, lossPercent: 12.5 });
 });
 
-test("whom a link does not reach is named once, and what it reaches still counts", () => {
+test("an unreachable node is named once, and working connections still count", () => {
   expect(linkState(answer, "a", 1)).toEqual({ down: ["b"], latencyMs: undefined, lossPercent: undefined });
   expect(linkState(answer, "b", 1)).toEqual({ down: ["a"], latencyMs: 2, lossPercent: undefined });
 });
 
-test("what nobody tells is not known", () => {
+test("a link or clock without a report has no state", () => {
   expect(linkState(answer, "a", 2)).toBeUndefined();
   expect(linkState(null, "a", 0)).toBeUndefined();
   expect(clockAhead(null, "a", "b")).toBeUndefined();
 });
 
-test("of two measurements of a clock the one with the least doubt counts, from either side", () => {
+test("the more precise clock measurement counts, whichever node made it", () => {
   expect(clockAhead(answer, "a", "b")).toBe(42);
   expect(clockAhead(answer, "b", "a")).toBe(-42);
 });

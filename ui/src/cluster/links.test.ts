@@ -1,49 +1,49 @@
 import { expect, test } from "vitest";
-import { isWithin, linkParameters, linksTo, ownAddresses, withOneMore } from "./links";
+import { isInNetwork, linkParameters, linksTo, nodeAddresses, addLink } from "./links";
 
-const OWN = ownAddresses([
+const ADDRESSES = nodeAddresses([
   { iface: "eno1", active: 1, address: "10.0.0.2", cidr: "10.0.0.2/24", address6: "fd00::2", cidr6: "fd00::2/64" },
   { iface: "eno2", active: 1, address: "10.1.0.2", cidr: "10.1.0.2/24" },
   { iface: "eno3", active: 0, address: "10.2.0.2", cidr: "10.2.0.2/24" },
   { iface: "vmbr1", active: 1 },
 ]);
 
-test("an interface that is down, or has no address, is none to choose", () => {
-  expect(OWN.map(({ address, iface }) => `${iface} ${address}`)).toEqual([
+test("an interface that is down, or has no address, is not offered", () => {
+  expect(ADDRESSES.map(({ address, iface }) => `${iface} ${address}`)).toEqual([
     "eno1 10.0.0.2",
     "eno1 fd00::2",
     "eno2 10.1.0.2",
   ]);
 });
 
-test("each of the cluster's links gets the address in the peer's network, one for one", () => {
+test("each link gets an address in the peer's network, and no address is used twice", () => {
   const peers = new Map([
     [0, "10.1.0.1"],
     [1, "10.0.0.1"],
     [3, "192.0.2.1"],
   ]);
-  expect(linksTo(peers, OWN).map(({ number, address }) => [number, address])).toEqual([
+  expect(linksTo(peers, ADDRESSES).map(({ number, address }) => [number, address])).toEqual([
     [0, "10.1.0.2"],
     [1, "10.0.0.2"],
     [3, ""],
   ]);
-  expect(linksTo(new Map([[0, "10.0.0.1"], [1, "10.0.0.9"]]), OWN)[1]?.address).toBe("");
+  expect(linksTo(new Map([[0, "10.0.0.1"], [1, "10.0.0.9"]]), ADDRESSES)[1]?.address).toBe("");
 });
 
-test("one link more takes the lowest free number and an unused address, eight at most", () => {
-  let links = withOneMore([], OWN);
-  links = withOneMore(links, OWN);
+test("a new link gets the lowest free number and an unused address, up to eight links", () => {
+  let links = addLink([], ADDRESSES);
+  links = addLink(links, ADDRESSES);
   expect(links.map(({ number, address }) => [number, address])).toEqual([
     [0, "10.0.0.2"],
     [1, "fd00::2"],
   ]);
-  links = withOneMore(links.filter(({ number }) => number !== 0), OWN);
+  links = addLink(links.filter(({ number }) => number !== 0), ADDRESSES);
   expect(links.map(({ number }) => number)).toEqual([0, 1]);
-  for (let round = 0; round < 9; round++) links = withOneMore(links, OWN);
+  for (let round = 0; round < 9; round++) links = addLink(links, ADDRESSES);
   expect(links.length).toBe(8);
 });
 
-test("parameters have the priority where one is given, and no empty link", () => {
+test("parameters include the priorities and omit links without an address", () => {
   const links = [
     { number: 0, address: " 10.0.0.2", priority: "20" },
     { number: 1, address: "", priority: "5" },
@@ -61,5 +61,5 @@ test.each([
   ["fd00::2/64", "fd00:0:0:0:1::", true],
   ["fd00::2/64", "fd01::1", false],
 ])("%s contains %s: %s", (cidr, address, within) => {
-  expect(isWithin(cidr, address)).toBe(within);
+  expect(isInNetwork(cidr, address)).toBe(within);
 });

@@ -3,10 +3,10 @@
 import type { NetworkRow } from "../api/types";
 
 /** The largest number of links in Corosync. */
-export const MOST_LINKS = 8;
+export const MAX_LINKS = 8;
 
 /** An address of the node. */
-export interface Own {
+export interface NodeAddress {
   address: string;
   /** The address with its prefix length, such as 192.0.2.5/24. */
   cidr: string;
@@ -21,14 +21,14 @@ export interface Link {
 }
 
 /** Returns the addresses that links can use, in the order of their interfaces. */
-export function ownAddresses(rows: readonly NetworkRow[]): Own[] {
+export function nodeAddresses(rows: readonly NetworkRow[]): NodeAddress[] {
   return rows.flatMap(({ iface, active, address, cidr, address6, cidr6 }) => {
     if (!active) return [];
-    const both = [
+    const pairs = [
       [address, cidr],
       [address6, cidr6],
     ];
-    return both.flatMap(([own, network]) => (own && network ? [{ address: own, cidr: network, iface }] : []));
+    return pairs.flatMap(([ip, network]) => (ip && network ? [{ address: ip, cidr: network, iface }] : []));
   });
 }
 
@@ -36,30 +36,30 @@ export function ownAddresses(rows: readonly NetworkRow[]): Own[] {
  * Returns the links for a join. `peers` has a member's address on each link. Each link gets an address of this node in the same
  * subnet, or an empty one if none fits. No address is used twice.
  */
-export function linksTo(peers: ReadonlyMap<number, string>, own: readonly Own[]): Link[] {
-  const free = [...own];
+export function linksTo(peers: ReadonlyMap<number, string>, addresses: readonly NodeAddress[]): Link[] {
+  const free = [...addresses];
   return [...peers].map(([number, peer]) => {
-    const index = free.findIndex(({ cidr }) => isWithin(cidr, peer));
+    const index = free.findIndex(({ cidr }) => isInNetwork(cidr, peer));
     const address = index < 0 ? "" : (free.splice(index, 1)[0]?.address ?? "");
     return { number, address, priority: "" };
   });
 }
 
 /** Adds a link with the lowest free number, and an address that no other link uses. */
-export function withOneMore(links: readonly Link[], own: readonly Own[]): Link[] {
+export function addLink(links: readonly Link[], addresses: readonly NodeAddress[]): Link[] {
   const numbers = new Set(links.map(({ number }) => number));
   const used = new Set(links.map(({ address }) => address));
-  const number = Array.from({ length: MOST_LINKS }, (_, each) => each).find((each) => !numbers.has(each));
+  const number = Array.from({ length: MAX_LINKS }, (_, candidate) => candidate).find((candidate) => !numbers.has(candidate));
   if (number === undefined) return [...links];
-  const address = own.find((each) => !used.has(each.address))?.address ?? "";
+  const address = addresses.find((candidate) => !used.has(candidate.address))?.address ?? "";
   return [...links, { number, address, priority: "" }].sort((a, b) => a.number - b.number);
 }
 
 /** Returns the links as parameters of the API: link0=ADDRESS[,priority=N]. */
 export function linkParameters(links: readonly Link[]): Record<string, string> {
-  const given = links.filter(({ address }) => address.trim() !== "");
+  const filled = links.filter(({ address }) => address.trim() !== "");
   return Object.fromEntries(
-    given.map(({ number, address, priority }) => [
+    filled.map(({ number, address, priority }) => [
       `link${number}`,
       priority.trim() === "" ? address.trim() : `${address.trim()},priority=${priority.trim()}`,
     ]),
@@ -67,11 +67,11 @@ export function linkParameters(links: readonly Link[]): Record<string, string> {
 }
 
 /** Returns whether an address is within a CIDR's network. Returns false if one is IPv4 and the other IPv6. */
-export function isWithin(cidr: string, address: string): boolean {
+export function isInNetwork(cidr: string, address: string): boolean {
   const [network = "", length = ""] = cidr.split("/");
-  const [own, other] = [bitsOf(network), bitsOf(address)];
-  if (own === undefined || other === undefined || own.length !== other.length) return false;
-  return own.slice(0, Number(length)) === other.slice(0, Number(length));
+  const [networkBits, addressBits] = [bitsOf(network), bitsOf(address)];
+  if (networkBits === undefined || addressBits === undefined || networkBits.length !== addressBits.length) return false;
+  return networkBits.slice(0, Number(length)) === addressBits.slice(0, Number(length));
 }
 
 /** Returns an IP address as a string of bits, or undefined if it is invalid. */

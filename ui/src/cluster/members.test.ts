@@ -8,7 +8,7 @@ const status: ClusterStatusRow[] = [
   { type: "node", id: "node/a", name: "a", nodeid: 1, ip: "10.0.0.1", online: 1, local: 1 },
 ];
 
-test("members by id, with votes and the addresses of all links as configured", () => {
+test("members are sorted by id, with their configured votes and link addresses", () => {
   const configured: ConfiguredNode[] = [
     { node: "b", nodeid: "2", quorum_votes: "3", ring1_addr: "10.1.0.2", ring0_addr: "10.0.0.2" },
     { node: "a", nodeid: "1", quorum_votes: "1", ring0_addr: "10.0.0.1" },
@@ -28,7 +28,7 @@ test("members by id, with votes and the addresses of all links as configured", (
   expect(linkNumbers(members)).toEqual([0, 1]);
 });
 
-test("who is configured but not in the membership yet is offline; without a configuration the membership counts", () => {
+test("a node that is only configured is offline; without a configuration, addresses come from the status", () => {
   const [listed] = readMembers([], [{ node: "c", nodeid: 3 }]);
   expect(listed).toMatchObject({ name: "c", id: 3, votes: 1, state: "offline", local: false });
   expect(readMembers(status, []).map(({ addresses }) => addresses.get(0))).toEqual(["10.0.0.1", "10.0.0.2"]);

@@ -26,15 +26,15 @@ export function readMembers(status: ClusterStatusRow[], configured: ConfiguredNo
   }
   for (const node of configured) {
     const name = node.name ?? node.node;
-    const known = members.get(name);
+    const existing = members.get(name);
     const links = linksOf({ ...node });
     members.set(name, {
       name,
-      id: node.nodeid === undefined ? known?.id : Number(node.nodeid),
+      id: node.nodeid === undefined ? existing?.id : Number(node.nodeid),
       votes: Number(node.quorum_votes ?? 1),
-      addresses: links.size > 0 ? links : (known?.addresses ?? links),
-      state: known?.state ?? "offline",
-      local: known?.local ?? false,
+      addresses: links.size > 0 ? links : (existing?.addresses ?? links),
+      state: existing?.state ?? "offline",
+      local: existing?.local ?? false,
     });
   }
   return [...members.values()].sort((a, b) => (a.id ?? 0) - (b.id ?? 0) || a.name.localeCompare(b.name));

@@ -3,16 +3,16 @@
 import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { createGuest, nextId, type Settings } from "../api/guest";
-import { diskValue, firstDisk } from "../hardware/disk";
+import { diskValue, DEFAULT_DISK } from "../hardware/disk";
 import { cdValue } from "../hardware/drives";
-import { NO_NIC } from "../hardware/fields";
+import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
 import { Failure, isUnread, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
-import { lacks, settingsOf, stepOf, STEPS, type Draft, type Step } from "./model";
+import { stepProblem, settingsOf, stepOf, STEPS, type Draft, type Step } from "./model";
 import { StepFields } from "./StepFields";
 
 const PARAMETERS = [
@@ -25,46 +25,47 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
   const { follow } = useTaskFocus();
   const [step, setStep] = useState<Step>("general");
   const [start, setStart] = useState(false);
-  const [draft, setDraft] = useState<Draft>(() => first(node));
+  const [draft, setDraft] = useState<Draft>(() => initialDraft(node));
   const { errors, attempt, failure, working } = useAttempt(...PARAMETERS);
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
   }, []);
   // `next` is based on the last rendered draft. If the server has suggested a VM id since that render, keep the id.
   const change = (next: Draft) => setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
-  const wrong = Object.keys(errors)[0];
-  const [told, setTold] = useState<string>();
-  if (wrong !== told) {
-    setTold(wrong);
-    if (wrong !== undefined) setStep(stepOf(wrong));
+  // When the server rejects a different field than before, go to the step that contains that field.
+  const invalidField = Object.keys(errors)[0];
+  const [handledField, setHandledField] = useState<string>();
+  if (invalidField !== handledField) {
+    setHandledField(invalidField);
+    if (invalidField !== undefined) setStep(stepOf(invalidField));
   }
-  const at = STEPS.indexOf(step);
+  const stepIndex = STEPS.indexOf(step);
   const settings = settingsOf(draft, diskValue, cdValue);
-  const shown: Settings = { node: draft.node, ...settings };
-  const taken = cluster.guests.map(({ vmid }) => vmid);
-  const lacking = STEPS.find((each) => lacks(each, draft, taken) !== undefined);
+  const summary: Settings = { node: draft.node, ...settings };
+  const usedIds = cluster.guests.map(({ vmid }) => vmid);
+  const firstIncomplete = STEPS.find((listedStep) => stepProblem(listedStep, draft, usedIds) !== undefined);
   const create = () =>
     attempt(async () => {
       follow(await createGuest(draft.node, { ...settings, start: start ? 1 : undefined }));
       onClose();
       goTo({ view: "guest", vmid: Number(draft.vmid) });
     });
-  const next = () => (step === "confirm" ? void create() : setStep(STEPS[at + 1] ?? "confirm"));
+  const next = () => (step === "confirm" ? void create() : setStep(STEPS[stepIndex + 1] ?? "confirm"));
   return (
     <Modal isOpen variant="medium" aria-labelledby="create-title" onClose={onClose}>
       <ModalHeader title={t.wizard.title} labelId="create-title" />
       <ModalBody>
         <div className="kv-wizard">
           <ol className="kv-steps" aria-label={t.wizard.steps}>
-            {STEPS.map((each) => (
-              <li key={each} data-wrong={Object.keys(errors).some((name) => stepOf(name) === each)}>
+            {STEPS.map((listedStep) => (
+              <li key={listedStep} data-wrong={Object.keys(errors).some((name) => stepOf(name) === listedStep)}>
                 <button
                   type="button"
-                  aria-current={each === step ? "step" : undefined}
-                  disabled={lacking !== undefined && STEPS.indexOf(each) > STEPS.indexOf(lacking)}
-                  onClick={() => setStep(each)}
+                  aria-current={listedStep === step ? "step" : undefined}
+                  disabled={firstIncomplete !== undefined && STEPS.indexOf(listedStep) > STEPS.indexOf(firstIncomplete)}
+                  onClick={() => setStep(listedStep)}
                 >
-                  {t.wizard.names[each]}
+                  {t.wizard.names[listedStep]}
                 </button>
               </li>
             ))}
@@ -73,14 +74,14 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
             id="create-form"
             onSubmit={(event) => {
               event.preventDefault();
-              if (lacks(step, draft, taken) === undefined && !working && !isUnread(event.currentTarget)) next();
+              if (stepProblem(step, draft, usedIds) === undefined && !working && !isUnread(event.currentTarget)) next();
             }}
           >
             {step === "confirm" ? (
               <>
                 <table className="kv-table kv-config">
                   <tbody>
-                    {Object.entries(shown).map(
+                    {Object.entries(summary).map(
                       ([key, value]) =>
                         value !== undefined && (
                           <tr key={key}>
@@ -106,11 +107,11 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
           type="submit"
           form="create-form"
           isLoading={working}
-          isDisabled={working || lacks(step, draft, taken) !== undefined || (step === "confirm" && !cluster.quorate)}
+          isDisabled={working || stepProblem(step, draft, usedIds) !== undefined || (step === "confirm" && !cluster.quorate)}
         >
           {step === "confirm" ? t.wizard.create : t.wizard.next}
         </Button>
-        <Button variant="secondary" isDisabled={at === 0} onClick={() => setStep(STEPS[at - 1] ?? "general")}>
+        <Button variant="secondary" isDisabled={stepIndex === 0} onClick={() => setStep(STEPS[stepIndex - 1] ?? "general")}>
           {t.wizard.back}
         </Button>
         <Button variant="link" onClick={onClose}>
@@ -121,7 +122,7 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
   );
 }
 
-function first(node: string): Draft {
+function initialDraft(node: string): Draft {
   return {
     node,
     vmid: "",
@@ -132,10 +133,10 @@ function first(node: string): Draft {
     drivers: { storage: "", volume: "" },
     agent: true,
     serial: false,
-    disks: [firstDisk],
+    disks: [DEFAULT_DISK],
     cpu: { sockets: "1", cores: "2", type: "", limit: "" },
     memory: "2048",
     balloon: "",
-    nic: { ...NO_NIC, options: { bridge: "vmbr0" } },
+    nic: { ...DEFAULT_NIC, options: { bridge: "vmbr0" } },
   };
 }

@@ -1,15 +1,15 @@
 /** The fields of one step of the wizard. */
 
 import { Button } from "@patternfly/react-core";
-import { firstDisk, type DiskForm } from "../hardware/disk";
+import { DEFAULT_DISK, type DiskForm } from "../hardware/disk";
 import { CdFields, DiskFields, ImportField } from "../hardware/drives";
-import { CpuFields, MemoryFields, NicFields, NO_NIC } from "../hardware/fields";
+import { CpuFields, MemoryFields, NicFields, DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
 import { systemNames } from "../options/systems";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field } from "../shell/form";
 import type { Cluster } from "../tree/model";
-import { busOf, generalFaults, needsDrivers, WINDOWS_11, withDrivers, withSystem, type Draft, type Step } from "./model";
+import { busOf, generalProblems, needsDrivers, WINDOWS_11, withDrivers, withSystem, type Draft, type Step } from "./model";
 
 interface Props {
   step: Exclude<Step, "confirm">;
@@ -19,14 +19,14 @@ interface Props {
   onChange: (draft: Draft) => void;
 }
 
-const MOST_DISKS = 4;
+const MAX_DISKS = 4;
 const NO_CD = { storage: "", volume: "" };
 
 export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
   const t = useText();
-  const set = (part: Partial<Draft>) => onChange({ ...draft, ...part });
+  const set = (changes: Partial<Draft>) => onChange({ ...draft, ...changes });
   const { node } = draft;
-  const faults = generalFaults(draft, cluster.guests.map(({ vmid }) => vmid));
+  const problems = generalProblems(draft, cluster.guests.map(({ vmid }) => vmid));
   switch (step) {
     case "general":
       return (
@@ -38,8 +38,8 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
             options={plain(cluster.nodes.filter(({ state }) => state === "online").map(({ name }) => name))}
             onChange={(next) => set({ node: next, cd: NO_CD, drivers: NO_CD, disks: draft.disks.map((disk) => ({ ...disk, storage: "", image: "" })) })}
           />
-          <Field id="vmid" label={t.backup.vmid} holds="whole" value={draft.vmid} onChange={(vmid) => set({ vmid })} error={faults.vmid ? t.wizard.vmidFaults[faults.vmid] : errors.vmid} />
-          <Field id="name" label={t.options.names.name} value={draft.name} onChange={(name) => set({ name })} error={faults.name ? t.wizard.nameFault : errors.name} />
+          <Field id="vmid" label={t.backup.vmid} holds="whole" value={draft.vmid} onChange={(vmid) => set({ vmid })} error={problems.vmid ? t.wizard.vmidFaults[problems.vmid] : errors.vmid} />
+          <Field id="name" label={t.options.names.name} value={draft.name} onChange={(name) => set({ name })} error={problems.name ? t.wizard.nameFault : errors.name} />
           <CheckField id="onboot" label={t.options.names.onboot} checked={draft.onboot} onChange={(onboot) => set({ onboot })} />
         </>
       );
@@ -92,7 +92,7 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
             id="nonet"
             label={t.wizard.noNetwork}
             checked={draft.nic === undefined}
-            onChange={(none) => set({ nic: none ? undefined : NO_NIC })}
+            onChange={(none) => set({ nic: none ? undefined : DEFAULT_NIC })}
           />
           {draft.nic && <NicFields node={node} nic={draft.nic} onChange={(nic) => set({ nic })} error={errors.net0} />}
         </>
@@ -105,7 +105,7 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
   const { disks } = draft;
   const bus = busOf(draft);
   const change = (number: number, next: DiskForm) =>
-    onChange({ ...draft, disks: disks.map((each, index) => (index === number ? next : each)) });
+    onChange({ ...draft, disks: disks.map((disk, index) => (index === number ? next : disk)) });
   return (
     <>
       {disks.length === 0 && <p className="kv-quiet">{t.wizard.noDisk}</p>}
@@ -116,7 +116,7 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
             node={draft.node}
             prefix={`scsi${number}-`}
             label={t.wizard.source}
-            none={t.wizard.emptyDisk}
+            emptyLabel={t.wizard.emptyDisk}
             value={disk.image ?? ""}
             onChange={(image) => change(number, { ...disk, image })}
           />
@@ -134,8 +134,8 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
         <Button
           size="sm"
           variant="secondary"
-          isDisabled={disks.length >= MOST_DISKS}
-          onClick={() => onChange({ ...draft, disks: [...disks, { ...firstDisk, storage: disks.at(-1)?.storage ?? "", format: disks.at(-1)?.format ?? "" }] })}
+          isDisabled={disks.length >= MAX_DISKS}
+          onClick={() => onChange({ ...draft, disks: [...disks, { ...DEFAULT_DISK, storage: disks.at(-1)?.storage ?? "", format: disks.at(-1)?.format ?? "" }] })}
         >
           {t.wizard.addDisk}
         </Button>

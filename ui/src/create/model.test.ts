@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { diskValue } from "../hardware/disk";
-import { generalFaults, lacks, settingsOf, stepOf, withDrivers, withSystem, type Draft } from "./model";
+import { generalProblems, stepProblem, settingsOf, stepOf, withDrivers, withSystem, type Draft } from "./model";
 
 const DRAFT: Draft = {
   node: "pve",
@@ -18,15 +18,15 @@ const DRAFT: Draft = {
   balloon: "",
   nic: { model: "virtio", mac: "", options: { bridge: "vmbr0" } },
 };
-const made = (draft: Partial<Draft>) =>
+const parametersOf = (draft: Partial<Draft>) =>
   Object.fromEntries(
     Object.entries(settingsOf({ ...DRAFT, ...draft }, ({ storage, gib }) => `${storage}:${gib}`, ({ volume }) => `${volume},media=cdrom`)).filter(
       ([, value]) => value !== undefined,
     ),
   );
 
-test("what a draft becomes", () => {
-  expect(made({})).toEqual({
+test("a draft is converted to API parameters", () => {
+  expect(parametersOf({})).toEqual({
     vmid: "103",
     ostype: "l26",
     agent: 1,
@@ -43,7 +43,7 @@ test.each<[string, Partial<Draft>]>([
   ["an image", { cd: { storage: "local", volume: "local:iso/x.iso" } }],
   ["no disk", { disks: [] }],
   ["no disk and no card", { disks: [], nic: undefined }],
-])("the server chooses the boot order of a guest with %s", (_, draft) => expect(made(draft)).not.toHaveProperty("boot"));
+])("the server chooses the boot order of a guest with %s", (_, draft) => expect(parametersOf(draft)).not.toHaveProperty("boot"));
 
 const image = "local:import/a.qcow2";
 test.each<[string, Partial<Draft>, string]>([
@@ -51,29 +51,29 @@ test.each<[string, Partial<Draft>, string]>([
   ["no card", { nic: undefined }, "order=scsi1"],
 ])("a guest with %s boots from the imported disk behind an empty one", (_, draft, order) => {
   const disks = [...DRAFT.disks, ...DRAFT.disks.map((disk) => ({ ...disk, image }))];
-  expect(made({ ...draft, disks }).boot).toBe(order);
-  expect(made({ ...draft, disks: disks.reverse() })).not.toHaveProperty("boot");
+  expect(parametersOf({ ...draft, disks }).boot).toBe(order);
+  expect(parametersOf({ ...draft, disks: disks.reverse() })).not.toHaveProperty("boot");
 });
 
-test("Windows gets a disk and a card that it knows, until it gets the drivers of VirtIO", () => {
+test("Windows gets SATA and an E1000 card unless it has the VirtIO driver CD", () => {
   const draft = withSystem(DRAFT, "win10");
-  expect(made(draft)).toMatchObject({ sata0: "local:8", net0: "e1000,bridge=vmbr0" });
+  expect(parametersOf(draft)).toMatchObject({ sata0: "local:8", net0: "e1000,bridge=vmbr0" });
   const drivers = { storage: "local", volume: "local:iso/virtio-win.iso" };
-  const better = withDrivers(draft, drivers);
-  expect(made(better)).toMatchObject({ scsi0: "local:8", net0: "virtio,bridge=vmbr0", ide0: "local:iso/virtio-win.iso,media=cdrom" });
-  expect(made(withSystem(better, "l26"))).toEqual(made({}));
+  const withVirtio = withDrivers(draft, drivers);
+  expect(parametersOf(withVirtio)).toMatchObject({ scsi0: "local:8", net0: "virtio,bridge=vmbr0", ide0: "local:iso/virtio-win.iso,media=cdrom" });
+  expect(parametersOf(withSystem(withVirtio, "l26"))).toEqual(parametersOf({}));
 });
 
 test("a disk from an image may have any size", () => {
   const disk = { file: "", storage: "local", gib: "", format: "qcow2", image: "local:import/a.qcow2", options: {} };
   expect(diskValue(disk)).toBe("local:0,import-from=local:import/a.qcow2,format=qcow2");
-  expect(lacks("disks", { ...DRAFT, disks: [disk] })).toBeUndefined();
+  expect(stepProblem("disks", { ...DRAFT, disks: [disk] })).toBeUndefined();
 });
 
 test("Windows 11 gets what it needs to install", () => {
   const draft = { ...DRAFT, ...withSystem(DRAFT, "win11") };
   expect(draft.disks[0]?.gib).toBe("64");
-  expect(made(draft)).toMatchObject({
+  expect(parametersOf(draft)).toMatchObject({
     bios: "ovmf",
     machine: "q35",
     efidisk0: "local:1,efitype=4m,pre-enrolled-keys=1",
@@ -81,20 +81,20 @@ test("Windows 11 gets what it needs to install", () => {
     memory: "4096",
   });
   expect(withSystem({ ...DRAFT, memory: "8192" }, "win11").memory).toBe("8192");
-  expect(made({ ...draft, disks: [] })).not.toHaveProperty("efidisk0");
+  expect(parametersOf({ ...draft, disks: [] })).not.toHaveProperty("efidisk0");
 });
 
 test.each([["vmid", "general"], ["ide2", "system"], ["scsi1", "disks"], ["scsihw", "disks"], ["cores", "cpu"], ["balloon", "memory"], ["net0", "network"], ["args", "confirm"]])(
-  "%s is of the step %s",
+  "%s belongs to the step %s",
   (parameter, step) => expect(stepOf(parameter)).toBe(step),
 );
 
-test("what is missing is named", () => {
-  expect(lacks("general", { ...DRAFT, vmid: "" })).toBe("vmid");
-  expect(lacks("disks", { ...DRAFT, disks: [{ file: "", storage: "", gib: "8", format: "", options: {} }] })).toBe("storage");
-  expect(lacks("system", { ...DRAFT, cd: { storage: "local", volume: "" } })).toBe("image");
-  expect(lacks("memory", { ...DRAFT, memory: "much" })).toBe("memory");
-  expect(lacks("confirm", DRAFT)).toBeUndefined();
+test("each step reports its missing or invalid field", () => {
+  expect(stepProblem("general", { ...DRAFT, vmid: "" })).toBe("vmid");
+  expect(stepProblem("disks", { ...DRAFT, disks: [{ file: "", storage: "", gib: "8", format: "", options: {} }] })).toBe("storage");
+  expect(stepProblem("system", { ...DRAFT, cd: { storage: "local", volume: "" } })).toBe("image");
+  expect(stepProblem("memory", { ...DRAFT, memory: "much" })).toBe("memory");
+  expect(stepProblem("confirm", DRAFT)).toBeUndefined();
 });
 
 test.each([
@@ -106,13 +106,13 @@ test.each([
   ["a_b", { name: "form" }],
   ["a..b", { name: "form" }],
   ["-a", { name: "form" }],
-])("the name %s", (name, faults) => {
-  expect(generalFaults({ vmid: "103", name }, [])).toEqual(faults);
+])("the name %s", (name, problems) => {
+  expect(generalProblems({ vmid: "103", name }, [])).toEqual(problems);
 });
 
 test("an id that the server would refuse is named in the first step", () => {
-  expect(generalFaults({ vmid: "99", name: "" }, [])).toEqual({ vmid: "range" });
-  expect(generalFaults({ vmid: "103", name: "" }, [100, 103])).toEqual({ vmid: "taken" });
-  expect(lacks("general", DRAFT, [103])).toBe("vmid");
-  expect(lacks("general", { ...DRAFT, name: "a b" })).toBe("name");
+  expect(generalProblems({ vmid: "99", name: "" }, [])).toEqual({ vmid: "range" });
+  expect(generalProblems({ vmid: "103", name: "" }, [100, 103])).toEqual({ vmid: "taken" });
+  expect(stepProblem("general", DRAFT, [103])).toBe("vmid");
+  expect(stepProblem("general", { ...DRAFT, name: "a b" })).toBe("name");
 });

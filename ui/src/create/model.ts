@@ -67,12 +67,12 @@ export function settingsOf(draft: Draft, printDisk: (disk: DiskForm) => string, 
     memory: draft.memory,
     balloon: draft.balloon === "" ? undefined : draft.balloon,
     net0: draft.nic && printNic(draft.nic),
-    ...(draft.ostype === WINDOWS_11 ? uefi(draft.disks[0]) : {}),
+    ...(draft.ostype === WINDOWS_11 ? uefiSettings(draft.disks[0]) : {}),
   };
 }
 
 /** Returns the settings for UEFI with Secure Boot keys and for a TPM. Their volumes go on the same storage as `disk`. */
-function uefi(disk: DiskForm | undefined): Settings {
+function uefiSettings(disk: DiskForm | undefined): Settings {
   const format = disk?.format ? `,format=${disk.format}` : "";
   return {
     bios: "ovmf",
@@ -87,18 +87,18 @@ function uefi(disk: DiskForm | undefined): Settings {
  * network card is changed to a supported model.
  */
 export function withSystem(draft: Draft, ostype: string): Draft {
-  const next = withCard({ ...draft, ostype });
+  const next = withSupportedNic({ ...draft, ostype });
   if (ostype !== WINDOWS_11) return next;
   const disks = draft.disks.map((disk, number) => (number === 0 && Number(disk.gib) < 64 ? { ...disk, gib: "64" } : disk));
   return { ...next, disks, memory: Number(draft.memory) < 4096 ? "4096" : draft.memory };
 }
 
 /** Returns the draft with a different driver CD, and with a network card that suits it. */
-export const withDrivers = (draft: Draft, drivers: CdForm): Draft => withCard({ ...draft, drivers });
+export const withDrivers = (draft: Draft, drivers: CdForm): Draft => withSupportedNic({ ...draft, drivers });
 
-function withCard(draft: Draft): Draft {
-  const [present, fitting] = busOf(draft) === "sata" ? ["virtio", "e1000"] : ["e1000", "virtio"];
-  return draft.nic?.model === present ? { ...draft, nic: { ...draft.nic, model: fitting } } : draft;
+function withSupportedNic(draft: Draft): Draft {
+  const [unsuitable, suitable] = busOf(draft) === "sata" ? ["virtio", "e1000"] : ["e1000", "virtio"];
+  return draft.nic?.model === unsuitable ? { ...draft, nic: { ...draft.nic, model: suitable } } : draft;
 }
 
 /** Returns the wizard step that contains the field for an API parameter. */
@@ -114,22 +114,22 @@ export function stepOf(parameter: string): Step {
 /** The server requires names in the form of a DNS name. */
 const NAME = /^(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$/i;
 
-/** Checks the id and the name as the server would, so that the first step can show errors. `taken` lists the ids in use. */
-export function generalFaults({ vmid, name }: Pick<Draft, "vmid" | "name">, taken: readonly number[]): { vmid?: "range" | "taken"; name?: "form" } {
+/** Checks the id and the name as the server would, so that the first step can show errors. `usedIds` lists the ids in use. */
+export function generalProblems({ vmid, name }: Pick<Draft, "vmid" | "name">, usedIds: readonly number[]): { vmid?: "range" | "taken"; name?: "form" } {
   const id = Number(vmid);
-  const outside = /^\d+$/.test(vmid) && (id < 100 || id > 999_999_999);
+  const outOfRange = /^\d+$/.test(vmid) && (id < 100 || id > 999_999_999);
   return {
-    ...(outside ? { vmid: "range" } : taken.includes(id) ? { vmid: "taken" } : {}),
+    ...(outOfRange ? { vmid: "range" } : usedIds.includes(id) ? { vmid: "taken" } : {}),
     ...(name !== "" && !NAME.test(name) ? { name: "form" } : {}),
   };
 }
 
 /** Returns what is missing or invalid in a step, or undefined if the user may go on. */
-export function lacks(step: Step, draft: Draft, taken: readonly number[] = []): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
+export function stepProblem(step: Step, draft: Draft, usedIds: readonly number[] = []): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
   if (step === "general" && !/^\d+$/.test(draft.vmid)) return "vmid";
   if (step === "general") {
-    const faults = generalFaults(draft, taken);
-    return faults.vmid ? "vmid" : faults.name && "name";
+    const problems = generalProblems(draft, usedIds);
+    return problems.vmid ? "vmid" : problems.name && "name";
   }
   if (step === "system" && [draft.cd, draft.drivers].some(({ storage, volume }) => storage !== "" && volume === "")) return "image";
   if (step === "disks" && draft.disks.some(({ storage, gib, image }) => storage === "" || (!image && !(Number(gib) > 0)))) return "storage";

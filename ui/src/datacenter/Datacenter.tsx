@@ -21,27 +21,27 @@ const NotificationsTab = laterView(async () => (await import("../notifications/N
 
 export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab?: Tab<"datacenter"> }) {
   const t = useText();
-  const all = useRights()("/", "Sys.Audit");
-  const guests = () => (
+  const canAudit = useRights()("/", "Sys.Audit");
+  const guestsPanel = () => (
     <Panel title={t.guests}>
       {cluster.guests.length > 0 ? <GuestsTable guests={cluster.guests} placed /> : <p className="kv-quiet">{t.noGuests}</p>}
     </Panel>
   );
   const views: Record<Tab<"datacenter">, () => ReactNode> = {
-    summary: () => (all ? <Summary cluster={cluster} /> : guests()),
+    summary: () => (canAudit ? <Summary cluster={cluster} /> : guestsPanel()),
     cluster: () => <ClusterTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,
     ha: () => <HaTab cluster={cluster} />,
     notifications: () => <NotificationsTab />,
     realms: () => <RealmsTab />,
-    guests,
+    guests: guestsPanel,
   };
   return (
     <>
       <header className="kv-head">
         <h1>{t.datacenter}</h1>
-        {all && <span className="kv-quiet">{cluster.name ?? t.standalone}</span>}
+        {canAudit && <span className="kv-quiet">{cluster.name ?? t.standalone}</span>}
       </header>
       <PlaceTabs route={{ view: "datacenter", tab }} />
       {views[tab]()}

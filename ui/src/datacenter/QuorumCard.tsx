@@ -6,20 +6,20 @@ import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/excl
 import { useText } from "../i18n/text";
 import { Panel } from "../shell/parts";
 import type { ReactNode } from "react";
-import { explain, losses, refusedEdits, standing, type Quorum } from "./quorum";
+import { explainQuorum, lossesText, refusedEdits, quorumHealth, type Quorum } from "./quorum";
 
 interface Props {
   quorum: Quorum;
   /** Also shows each set of nodes whose failure ends quorum. */
-  all?: boolean;
+  showLosses?: boolean;
   action?: ReactNode;
 }
 
-export function QuorumCard({ quorum, all = false, action }: Props) {
+export function QuorumCard({ quorum, showLosses = false, action }: Props) {
   const t = useText();
-  const lost = all ? losses(quorum, t) : undefined;
-  const [first, ...others] = explain(quorum, t);
-  const rest = [...(lost ? [lost] : []), ...others, ...refusedEdits(quorum, t)];
+  const lossText = showLosses ? lossesText(quorum, t) : undefined;
+  const [first, ...others] = explainQuorum(quorum, t);
+  const rest = [...(lossText ? [lossText] : []), ...others, ...refusedEdits(quorum, t)];
   return (
     <Panel
       title={t.quorum.title}
@@ -66,7 +66,7 @@ export function QuorumCard({ quorum, all = false, action }: Props) {
 /** The quorum's state. It is green if all is well, amber if one more failure could end quorum, and red without quorum. */
 function Verdict({ quorum }: { quorum: Quorum }) {
   const t = useText();
-  const state = standing(quorum);
+  const state = quorumHealth(quorum);
   const [icon, text] = {
     fine: [<CheckCircleIcon />, t.quorum.quorate],
     some: [<ExclamationTriangleIcon />, t.quorum.fragile.some],

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, ConfiguredNode } from "../api/types";
 import { de } from "../i18n/de";
 import { en } from "../i18n/en";
-import { bringBack, explain, losses, mayFailAtOnce, readQuorum, refusedEdits, standing } from "./quorum";
+import { recoveryOptions, explainQuorum, lossesText, toleratedFailures, readQuorum, refusedEdits, quorumHealth } from "./quorum";
 
 /** Builds a cluster from a text such as "a:1 b:2 -c:1". Each word is a node with its votes, and a dash marks it as offline. */
 function cluster(text: string, quorate: boolean) {
@@ -30,19 +30,19 @@ describe("votes", () => {
     expect(cluster(text, true).needed).toBe(needed);
   });
 
-  test("the server's own count, which knows the QDevice, goes before ours", () => {
+  test("the server's count takes precedence, because it includes the QDevice", () => {
     const status: ClusterStatusRow[] = [
       { type: "cluster", id: "cluster", name: "c", version: 1, nodes: 2, quorate: 1 },
       { type: "node", id: "node/a", name: "a", nodeid: 1, online: 1 },
       { type: "node", id: "node/b", name: "b", nodeid: 2, online: 1 },
     ];
     const quorum = readQuorum(status, [], { total: 3, present: 3, needed: 2 });
-    expect(mayFailAtOnce(quorum)).toBe(1);
-    expect(explain(quorum, en)).toEqual([en.quorum.anyMayFail(1)]);
+    expect(toleratedFailures(quorum)).toBe(1);
+    expect(explainQuorum(quorum, en)).toEqual([en.quorum.anyMayFail(1)]);
   });
 });
 
-describe("what may fail", () => {
+describe("tolerated failures", () => {
   test.each([
     ["a b", 0],
     ["a b c", 1],
@@ -51,22 +51,22 @@ describe("what may fail", () => {
     ["a b -c", 0],
     ["a:2 b:1", 0],
   ])("%s: any %i at once", (text, count) => {
-    expect(mayFailAtOnce(cluster(text, true))).toBe(count);
+    expect(toleratedFailures(cluster(text, true))).toBe(count);
   });
 
-  test("with uneven votes the sentence says which may and which may not", () => {
-    expect(explain(cluster("a:2 b:1", true), en)[0]).toBe(
+  test("with uneven votes the text says which nodes may fail", () => {
+    expect(explainQuorum(cluster("a:2 b:1", true), en)[0]).toBe(
       "You can lose b. If a fails, nothing can be changed any more.",
     );
   });
 
-  test("two nodes with a vote each are told about a third vote, and who is offline is named", () => {
-    expect(explain(cluster("a b", true), en)).toEqual([en.quorum.noneMayFail, en.quorum.twoNodes]);
-    expect(explain(cluster("a b -c", true), de)).toEqual([de.quorum.noneMayFail, "Offline: c."]);
+  test("two nodes with one vote each get a hint about a third vote, and offline nodes are named", () => {
+    expect(explainQuorum(cluster("a b", true), en)).toEqual([en.quorum.noneMayFail, en.quorum.twoNodes]);
+    expect(explainQuorum(cluster("a b -c", true), de)).toEqual([de.quorum.noneMayFail, "Offline: c."]);
   });
 });
 
-describe("how it stands", () => {
+describe("quorum health", () => {
   test.each([
     ["a b c", true, "fine"],
     ["a b -c", true, "none"],
@@ -77,28 +77,28 @@ describe("how it stands", () => {
     ["a", true, "fine"],
     ["a -b -c", false, "lost"],
   ] as const)("%s: %s is %s", (text, quorate, expected) => {
-    expect(standing(cluster(text, quorate))).toBe(expected);
+    expect(quorumHealth(cluster(text, quorate))).toBe(expected);
   });
 });
 
-describe("what brings it back", () => {
+describe("recovery options", () => {
   test("each node that has enough votes alone", () => {
     const quorum = cluster("a -b -c", false);
-    expect(bringBack(quorum).map((way) => way.map((voter) => voter.name))).toEqual([["b"], ["c"]]);
-    expect(explain(quorum, en)).toEqual([
+    expect(recoveryOptions(quorum).map((option) => option.map((voter) => voter.name))).toEqual([["b"], ["c"]]);
+    expect(explainQuorum(quorum, en)).toEqual([
       "1 of 3 votes are present, 2 are needed.",
       "1 more vote brings it back. Switch on: b or c.",
     ]);
   });
 
-  test("several together where none is enough, the heaviest first", () => {
-    expect(bringBack(cluster("a -b -c -d -e", false))).toHaveLength(1);
-    expect(explain(cluster("a -b -c -d -e", false), en)[1]).toContain("b + c");
+  test("a group if no single node is enough, with the most votes first", () => {
+    expect(recoveryOptions(cluster("a -b -c -d -e", false))).toHaveLength(1);
+    expect(explainQuorum(cluster("a -b -c -d -e", false), en)[1]).toContain("b + c");
   });
 
-  test("nothing, when the votes that are missing belong to nobody who is off", () => {
+  test("none if the missing votes don't belong to offline nodes", () => {
     const quorum = { ...cluster("a b", false), present: 1, needed: 2 };
-    expect(explain(quorum, en)[1]).toBe(en.quorum.impossible);
+    expect(explainQuorum(quorum, en)[1]).toBe(en.quorum.impossible);
   });
 });
 
@@ -109,7 +109,7 @@ test("a node without a cluster needs nobody's vote", () => {
     null,
   );
   expect(quorum.quorate).toBe(true);
-  expect(explain(quorum, en)).toEqual([en.quorum.standalone]);
+  expect(explainQuorum(quorum, en)).toEqual([en.quorum.standalone]);
 });
 
 test("a QDevice whose vote is missing is among those that would bring quorum back", () => {
@@ -119,7 +119,7 @@ test("a QDevice whose vote is missing is among those that would bring quorum bac
     { type: "node", id: "node/b", name: "b", nodeid: 2, online: 0 },
   ];
   const quorum = readQuorum(status, [], { total: 3, present: 1, needed: 2, missing: ["b", "Qdevice"] });
-  expect(explain(quorum, en)[1]).toContain("b or Qdevice");
+  expect(explainQuorum(quorum, en)[1]).toContain("b or Qdevice");
 });
 
 describe("what the server adds", () => {
@@ -136,36 +136,36 @@ describe("what the server adds", () => {
   const votes: ConfiguredNode[] = [{ node: "a", quorum_votes: 3 }, { node: "b" }, { node: "c" }];
   const count = { total: 5, present: 5, needed: 3 };
 
-  test("a caution is said in the reader's language, an unknown one in the server's words", () => {
+  test("a known warning is translated, and an unknown one keeps the server's text", () => {
     const cautions = [
       { kind: "heavy-node", sentence: "a has 3 of 5 votes: …", node: "a" },
       { kind: "toString", sentence: "Something new." },
     ];
     const quorum = readQuorum(status, votes, { ...count, cautions });
-    expect(explain(quorum, de)).toEqual([
+    expect(explainQuorum(quorum, de)).toEqual([
       de.quorum.someMayFail("b oder c", "a"),
       "Fällt a aus, sind die anderen Knoten schreibgeschützt: Er hat 3 von 5 Stimmen. Das passt, wenn die anderen Knoten oft aus sind.",
       "Something new.",
     ]);
   });
 
-  test("the sets whose loss costs quorum are named where one has several, eight at most", () => {
+  test("up to eight sets whose loss ends quorum are listed, if any set has several voters", () => {
     const set = { count: 2, of: ["a", "b", "c"] };
     const three = readQuorum(status, [], { total: 3, present: 3, needed: 2, losses: [[set]] });
-    expect(losses(three, en)).toBe("Quorum is lost if these fail at once: any 2 of a, b, c.");
+    expect(lossesText(three, en)).toBe("Quorum is lost if these fail at once: any 2 of a, b, c.");
     const mixed = [[{ count: 1, of: ["a"] }], [{ count: 1, of: ["b", "c"] }, { count: 2, of: ["d", "e"] }]];
-    expect(losses({ ...three, answer: { losses: mixed } }, en)).toContain("a; b or c and d and e.");
-    expect(losses({ ...three, answer: { losses: [[{ count: 1, of: ["a"] }]] } }, en)).toBeUndefined();
-    expect(losses({ ...three, answer: { losses: Array(9).fill([set]) } }, en)).toMatch(/; …\.$/);
+    expect(lossesText({ ...three, answer: { losses: mixed } }, en)).toContain("a; b or c and d and e.");
+    expect(lossesText({ ...three, answer: { losses: [[{ count: 1, of: ["a"] }]] } }, en)).toBeUndefined();
+    expect(lossesText({ ...three, answer: { losses: Array(9).fill([set]) } }, en)).toMatch(/; …\.$/);
   });
 
-  test("votes that suffice while nothing can be changed are told with the store's reason", () => {
-    const held = [{ ...status[0], quorate: 0 } as ClusterStatusRow, ...status.slice(1)];
-    const quorum = readQuorum(held, [], { total: 3, present: 3, needed: 2, reason: "waiting for b" });
-    expect(explain(quorum, en)[1]).toBe(en.quorum.held("waiting for b"));
+  test("a read-only cluster with enough votes shows the store's reason", () => {
+    const readOnly = [{ ...status[0], quorate: 0 } as ClusterStatusRow, ...status.slice(1)];
+    const quorum = readQuorum(readOnly, [], { total: 3, present: 3, needed: 2, reason: "waiting for b" });
+    expect(explainQuorum(quorum, en)[1]).toBe(en.quorum.held("waiting for b"));
   });
 
-  test("edits that were refused are told with their node", () => {
+  test("refused edits are shown with their node", () => {
     const quorum = readQuorum(status, [], { ...count, refused: { b: "config_version did not grow" } });
     expect(refusedEdits(quorum, en)).toEqual([en.quorum.refusedEdit("b", "config_version did not grow")]);
   });

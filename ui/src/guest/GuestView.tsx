@@ -6,7 +6,7 @@ import { useHistory, type Whose } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
-import { stateWord } from "../ha/model";
+import { stateLabel } from "../ha/model";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { laterView } from "../shell/later";
@@ -151,7 +151,7 @@ function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | un
       facts={[
         [t.fact.state, [t.state[guest.state], odd && `(${odd})`].filter(Boolean).join(" ")],
         [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
-        [t.fact.ha, status?.ha?.managed ? stateWord(status.ha.state ?? "-", t) : undefined],
+        [t.fact.ha, status?.ha?.managed ? stateLabel(status.ha.state ?? "-", t) : undefined],
         [t.fact.lock, guest.lock],
         [
           t.fact.cpu,

@@ -9,7 +9,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
-import { NOW } from "../snapshots/model";
+import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 
@@ -71,7 +71,7 @@ export function CloneDialog({ guest, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
   const template = guest.state === "template";
-  const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== NOW);
+  const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
   const [newid, setNewid] = useState("");
   const [name, setName] = useState("");
   const [chosen, setFull] = useState<boolean>();
@@ -137,7 +137,7 @@ export function CloneDialog({ guest, onClose }: Props) {
           node={guest.node}
           content="images"
           value={storage}
-          optional={t.guest.sameStorage}
+          emptyLabel={t.guest.sameStorage}
           onChange={setStorage}
           error={errors.storage}
         />

@@ -1,7 +1,7 @@
 /** Explains why an action on a guest is not allowed: the cluster has no quorum, or the user lacks a privilege. */
 
 import { useRights } from "../api/rights";
-import type { Kind } from "../hardware/model";
+import type { DeviceKind } from "../hardware/model";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 
@@ -19,7 +19,7 @@ export function useRefusal(vmid: number, cluster: Cluster): Refusal {
 }
 
 /** The privilege that is needed to change each kind of device. */
-const OF_KIND: Partial<Record<Kind, string>> = {
+const OF_KIND: Partial<Record<DeviceKind, string>> = {
   memory: "VM.Config.Memory",
   cpu: "VM.Config.CPU",
   cd: "VM.Config.CDROM",
@@ -29,7 +29,7 @@ const OF_KIND: Partial<Record<Kind, string>> = {
   cloudinit: "VM.Config.Cloudinit",
 };
 
-export function rightFor(kind: Kind): string {
+export function rightFor(kind: DeviceKind): string {
   return OF_KIND[kind] ?? "VM.Config.HWType";
 }
 

@@ -10,54 +10,54 @@ import { hrefOf } from "../shell/route";
 import { Table, wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
-import { OffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
-import { missingDaemons, nameOf, readHa, riskOf, stateWord, vmidOf, waitsFor, awaitsConfirmation, type Ha, type Managed } from "./model";
+import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
+import { missingDaemons, nameOf, readHa, riskOf, stateLabel, vmidOf, waitReason, awaitsConfirmation, type HaStatus, type ManagedGuest } from "./model";
 import { Rules } from "./Rules";
 
-const ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm";
+const ENABLE_COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm";
 
-type Open = { does: "add" } | { does: "edit" | "remove" | "confirm"; managed: Managed };
+type DialogState = { action: "add" } | { action: "edit" | "remove" | "confirm"; managed: ManagedGuest };
 
 export function HaTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const status = useHaStatus();
-  const may = useRights();
-  const [open, setOpen] = useState<Open>();
+  const hasRight = useRights();
+  const [dialog, setDialog] = useState<DialogState>();
   if (!status.data) {
     return status.error ? <Alert isInline variant="warning" title={status.error.message} /> : <Spinner aria-label={t.loading} />;
   }
   const ha = readHa(status.data, cluster.nodes);
-  const taken = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
-  const free = cluster.guests.filter(({ vmid, state }) => state !== "template" && !taken.has(`vm:${vmid}`));
-  const lacks = may("/", "Sys.Console") ? undefined : t.rights.lacks("Sys.Console");
-  const refused = cluster.quorate ? lacks : t.cluster.needsQuorum;
-  const close = () => setOpen(undefined);
+  const managedIds = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
+  const unmanaged = cluster.guests.filter(({ vmid, state }) => state !== "template" && !managedIds.has(`vm:${vmid}`));
+  const rightsRefusal = hasRight("/", "Sys.Console") ? undefined : t.rights.lacks("Sys.Console");
+  const refused = cluster.quorate ? rightsRefusal : t.cluster.needsQuorum;
+  const close = () => setDialog(undefined);
   return (
     <div className="kv-stack">
       <Daemons ha={ha} />
       <Panel
         title={t.ha.resources}
         aside={
-          <Act name={t.ha.add} primary refused={refused ?? (free.length === 0 ? t.ha.allManaged : undefined)} onClick={() => setOpen({ does: "add" })} />
+          <Act name={t.ha.add} primary refused={refused ?? (unmanaged.length === 0 ? t.ha.allManaged : undefined)} onClick={() => setDialog({ action: "add" })} />
         }
       >
         {ha.managed.length > 0 ? (
-          <Resources ha={ha} since={status.dataUpdatedAt} guests={cluster.guests} refused={refused} onOpen={setOpen} />
+          <Resources ha={ha} receivedAt={status.dataUpdatedAt} guests={cluster.guests} refused={refused} onOpen={setDialog} />
         ) : (
           <p className="kv-quiet">{t.ha.none}</p>
         )}
       </Panel>
       <Rules cluster={cluster} refused={refused} />
-      {open?.does === "add" && <ResourceDialog guests={free} onClose={close} />}
-      {open?.does === "edit" && <ResourceDialog guests={cluster.guests} managed={open.managed} onClose={close} />}
-      {open?.does === "confirm" && <OffDialog node={open.managed.node} onClose={close} />}
-      {open?.does === "remove" && <RemoveDialog sid={open.managed.sid} name={nameOf(open.managed.sid, cluster.guests)} onClose={close} />}
+      {dialog?.action === "add" && <ResourceDialog guests={unmanaged} onClose={close} />}
+      {dialog?.action === "edit" && <ResourceDialog guests={cluster.guests} managed={dialog.managed} onClose={close} />}
+      {dialog?.action === "confirm" && <ConfirmOffDialog node={dialog.managed.node} onClose={close} />}
+      {dialog?.action === "remove" && <RemoveDialog sid={dialog.managed.sid} name={nameOf(dialog.managed.sid, cluster.guests)} onClose={close} />}
     </div>
   );
 }
 
 /** Shows the quorum, the HA master and each node's agent. If a daemon is not running, shows the command that enables it. */
-function Daemons({ ha }: { ha: Ha }) {
+function Daemons({ ha }: { ha: HaStatus }) {
   const t = useText();
   const missing = missingDaemons(ha, t);
   const { master } = ha;
@@ -67,7 +67,7 @@ function Daemons({ ha }: { ha: Ha }) {
         <Alert isInline variant="warning" title={missing}>
           <p>{t.ha.enable}</p>
           <ClipboardCopy isReadOnly hoverTip={t.cluster.copy} clickTip={t.cluster.copied} textAriaLabel={t.ha.enable}>
-            {ENABLE}
+            {ENABLE_COMMAND}
           </ClipboardCopy>
         </Alert>
       )}
@@ -83,29 +83,29 @@ function Daemons({ ha }: { ha: Ha }) {
   );
 }
 
-/** Returns the seconds that have passed since `since` (in ms). The value is updated every second while `counts` is true. */
-function usePassed(since: number, counts: boolean): number {
+/** Returns the seconds that have passed since the time `since` (in ms). The value is updated every second while `ticking` is true. */
+function useElapsedSeconds(since: number, ticking: boolean): number {
   const [now, setNow] = useState(since);
   useEffect(() => {
-    if (!counts) return;
-    const ticking = setInterval(() => setNow(Date.now()), 1000);
-    return () => clearInterval(ticking);
-  }, [counts]);
+    if (!ticking) return;
+    const timer = setInterval(() => setNow(Date.now()), 1000);
+    return () => clearInterval(timer);
+  }, [ticking]);
   return Math.max(0, Math.floor((now - since) / 1000));
 }
 
 interface ResourcesProps {
-  ha: Ha;
+  ha: HaStatus;
   /** When `ha` was received from the server, in milliseconds. */
-  since: number;
+  receivedAt: number;
   guests: readonly Guest[];
   refused: string | undefined;
-  onOpen: (open: Open) => void;
+  onOpen: (dialog: DialogState) => void;
 }
 
-function Resources({ ha, since, guests, refused, onOpen }: ResourcesProps) {
+function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) {
   const t = useText();
-  const passed = usePassed(since, ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined));
+  const elapsed = useElapsedSeconds(receivedAt, ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined));
   return (
     <Table columns={[t.column.name, t.column.state, wide(t.column.node), t.ha.waitsFor, wide(t.ha.comment)]}>
       {ha.managed.map((managed) => {
@@ -116,19 +116,19 @@ function Resources({ ha, since, guests, refused, onOpen }: ResourcesProps) {
               <a href={hrefOf({ view: "guest", vmid: vmidOf(managed.sid) })}>{name}</a>
             </th>
             <td>
-              <StateText state={MOODS[managed.state] ?? managed.state} text={stateWord(managed.state, t)} />
+              <StateText state={COLOUR_STATES[managed.state] ?? managed.state} text={stateLabel(managed.state, t)} />
             </td>
             <td className="kv-wide">{managed.node}</td>
-            <td>{waitsFor(managed, ha, t, passed) ?? <span className="kv-bad">{riskOf(managed, t)}</span>}</td>
+            <td>{waitReason(managed, ha, t, elapsed) ?? <span className="kv-bad">{riskOf(managed, t)}</span>}</td>
             <td className="kv-wide">{managed.comment}</td>
             <td className="kv-acts">
               {managed.request !== undefined && (
                 <span>
                   {awaitsConfirmation(managed, ha) && (
-                    <Act name={t.ha.isOff(managed.node)} refused={refused} onClick={() => onOpen({ does: "confirm", managed })} />
+                    <Act name={t.ha.isOff(managed.node)} refused={refused} onClick={() => onOpen({ action: "confirm", managed })} />
                   )}
-                  <Act name={t.ha.edit} label={t.ha.editThis(name)} refused={refused} onClick={() => onOpen({ does: "edit", managed })} />
-                  <Act name={t.account.remove} label={t.ha.removeThis(name)} refused={refused} onClick={() => onOpen({ does: "remove", managed })} />
+                  <Act name={t.ha.edit} label={t.ha.editThis(name)} refused={refused} onClick={() => onOpen({ action: "edit", managed })} />
+                  <Act name={t.account.remove} label={t.ha.removeThis(name)} refused={refused} onClick={() => onOpen({ action: "remove", managed })} />
                 </span>
               )}
             </td>
@@ -140,4 +140,4 @@ function Resources({ ha, since, guests, refused, onOpen }: ResourcesProps) {
 }
 
 /** Maps HA states to the guest and node states whose colours they use. */
-const MOODS: Readonly<Record<string, string>> = { started: "running", error: "offline", fence: "offline", recovery: "unknown", freeze: "unknown" };
+const COLOUR_STATES: Readonly<Record<string, string>> = { started: "running", error: "offline", fence: "offline", recovery: "unknown", freeze: "unknown" };

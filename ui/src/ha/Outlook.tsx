@@ -5,7 +5,7 @@ import { useText } from "../i18n/text";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import type { Guest } from "../tree/model";
-import { fateText, nameOf } from "./model";
+import { outcomeText, nameOf } from "./model";
 
 /** A table with a row for each node. Renders nothing if there is only one node. */
 export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
@@ -30,11 +30,11 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
                   <a href={hrefOf({ view: "node", node: row.node })}>{row.node}</a>
                 </th>
                 <td>
-                  <Fates fates={row.guests.filter(({ target }) => target !== undefined)} guests={guests} />
+                  <OutcomeList outcomes={row.guests.filter(({ target }) => target !== undefined)} guests={guests} />
                 </td>
                 <td>
                   {!row.quorate && <div className="kv-bad">{t.ha.outlook.noMajority}</div>}
-                  <Fates fates={row.guests.filter(({ target }) => target === undefined)} guests={guests} />
+                  <OutcomeList outcomes={row.guests.filter(({ target }) => target === undefined)} guests={guests} />
                 </td>
               </tr>
             ))}
@@ -45,30 +45,30 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
   );
 }
 
-const SHOWN = 5;
+const MAX_LISTED = 5;
 
 /** Lists what would happen to the first few guests, and says how many more there are. */
-function Fates({ fates, guests }: { fates: readonly GuestFate[]; guests: readonly Guest[] }) {
+function OutcomeList({ outcomes, guests }: { outcomes: readonly GuestFate[]; guests: readonly Guest[] }) {
   const t = useText();
-  const more = fates.length - SHOWN;
+  const more = outcomes.length - MAX_LISTED;
   return (
     <>
-      {fates.slice(0, SHOWN).map((fate) => (
-        <div key={fate.vmid}>
-          {nameOf(`vm:${fate.vmid}`, guests)} <span className="kv-quiet">{fateText(fate, t)}</span>
+      {outcomes.slice(0, MAX_LISTED).map((outcome) => (
+        <div key={outcome.vmid}>
+          {nameOf(`vm:${outcome.vmid}`, guests)} <span className="kv-quiet">{outcomeText(outcome, t)}</span>
         </div>
       ))}
       {more > 0 && <div className="kv-quiet">{t.ha.outlook.more(more)}</div>}
-      {fates.length === 0 && <span className="kv-quiet">{t.ha.outlook.nobody}</span>}
+      {outcomes.length === 0 && <span className="kv-quiet">{t.ha.outlook.nobody}</span>}
     </>
   );
 }
 
 /** Shows what would happen to each guest if this node failed, and what a shutdown or reboot does to its HA guests. */
-export function OutlookOf({ node, guests }: { node: string; guests: readonly Guest[] }) {
+export function NodeOutlookPanel({ node, guests }: { node: string; guests: readonly Guest[] }) {
   const t = useText();
   const rows = useOutlook().data ?? [];
-  const row = rows.find((each) => each.node === node);
+  const row = rows.find((outlook) => outlook.node === node);
   if (rows.length < 2 || row === undefined) return null;
   return (
     <Panel title={t.ha.outlook.of(node)}>
@@ -81,7 +81,7 @@ export function OutlookOf({ node, guests }: { node: string; guests: readonly Gue
 function factsOf(row: NodeOutlook, guests: readonly Guest[], t: ReturnType<typeof useText>) {
   const { then, shutdown, reboot } = t.ha.outlook;
   return [
-    ...row.guests.map((fate) => [nameOf(`vm:${fate.vmid}`, guests), fateText(fate, t)] as const),
+    ...row.guests.map((outcome) => [nameOf(`vm:${outcome.vmid}`, guests), outcomeText(outcome, t)] as const),
     [shutdown, then[row.shutdown]] as const,
     [reboot, then[row.reboot]] as const,
   ];

@@ -12,23 +12,23 @@ import { Act, Panel } from "../shell/parts";
 import { Table } from "../shell/Table";
 import type { Cluster } from "../tree/model";
 import { nameOf, ruleText } from "./model";
-import { isAboutNodes, isComplete, kindsLike, NEW_RULE, printRule, readRule, RULE_KINDS, type RuleForm, type RuleKind } from "./ruleForm";
+import { isNodeRule, isComplete, compatibleKinds, NEW_RULE, printRule, readRule, RULE_KINDS, type RuleForm, type RuleKind } from "./ruleForm";
 
-type Open = { does: "add" } | { does: "edit" | "remove"; rule: HaRule };
+type DialogState = { action: "add" } | { action: "edit" | "remove"; rule: HaRule };
 
 export function Rules({ cluster, refused }: { cluster: Cluster; refused: string | undefined }) {
   const t = useText();
-  const [open, setOpen] = useState<Open>();
+  const [dialog, setDialog] = useState<DialogState>();
   const rules = useHaRules();
   const resources = useHaResources();
   const error = rules.error ?? resources.error;
   const sids = (resources.data ?? []).map(({ sid }) => sid);
-  const close = () => setOpen(undefined);
+  const close = () => setDialog(undefined);
   return (
     <Panel
       title={t.ha.rules}
       aside={
-        <Act name={t.ha.add} label={t.ha.ruleAdd} refused={refused ?? (sids.length === 0 ? t.ha.ruleNoVms : undefined)} onClick={() => setOpen({ does: "add" })} />
+        <Act name={t.ha.add} label={t.ha.ruleAdd} refused={refused ?? (sids.length === 0 ? t.ha.ruleNoVms : undefined)} onClick={() => setDialog({ action: "add" })} />
       }
     >
       {error && <Alert isInline variant="warning" title={error.message} />}
@@ -48,8 +48,8 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
               <td className="kv-acts">
                 {rule["kvorum-group"] === undefined && (
                   <span>
-                    <Act name={t.ha.edit} label={t.ha.ruleEdit(rule.rule)} refused={refused} onClick={() => setOpen({ does: "edit", rule })} />
-                    <Act name={t.account.remove} label={t.ha.ruleRemove(rule.rule)} refused={refused} onClick={() => setOpen({ does: "remove", rule })} />
+                    <Act name={t.ha.edit} label={t.ha.ruleEdit(rule.rule)} refused={refused} onClick={() => setDialog({ action: "edit", rule })} />
+                    <Act name={t.account.remove} label={t.ha.ruleRemove(rule.rule)} refused={refused} onClick={() => setDialog({ action: "remove", rule })} />
                   </span>
                 )}
               </td>
@@ -57,9 +57,9 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
           ))}
         </Table>
       )}
-      {open?.does === "add" && <RuleDialog cluster={cluster} managed={sids} onClose={close} />}
-      {open?.does === "edit" && <RuleDialog cluster={cluster} managed={sids} rule={open.rule} onClose={close} />}
-      {open?.does === "remove" && <RemoveDialog name={open.rule.rule} onClose={close} />}
+      {dialog?.action === "add" && <RuleDialog cluster={cluster} managed={sids} onClose={close} />}
+      {dialog?.action === "edit" && <RuleDialog cluster={cluster} managed={sids} rule={dialog.rule} onClose={close} />}
+      {dialog?.action === "remove" && <RemoveDialog name={dialog.rule.rule} onClose={close} />}
     </Panel>
   );
 }
@@ -79,18 +79,18 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
   const [before] = useState(rule && readRule(rule));
   const [form, setForm] = useState(before ?? NEW_RULE);
   const { errors, attempt, ...state } = useAttempt("rule", "resources", "nodes", "comment");
-  const guarded = useDigest(before && rulePath(before.name));
+  const withDigest = useDigest(before && rulePath(before.name));
   const set = (change: Partial<RuleForm>) => setForm({ ...form, ...change });
   const submit = () =>
     attempt(async () => {
-      const wanted = printRule(form, before);
-      if (!before) await addRule(form.name, wanted);
-      else if (Object.keys(wanted).length > 1) {
-        await guarded((digest) => changeRule(form.name, { ...wanted, digest }));
+      const parameters = printRule(form, before);
+      if (!before) await addRule(form.name, parameters);
+      else if (Object.keys(parameters).length > 1) {
+        await withDigest((digest) => changeRule(form.name, { ...parameters, digest }));
       }
       onClose();
     });
-  const kinds = before ? kindsLike(before.kind) : RULE_KINDS;
+  const kinds = before ? compatibleKinds(before.kind) : RULE_KINDS;
   const resources = [...new Set([...managed, ...form.resources])];
   return (
     <Dialog
@@ -116,13 +116,13 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
             id={sid}
             label={nameOf(sid, cluster.guests)}
             checked={form.resources.includes(sid)}
-            onChange={(on) => set({ resources: on ? [...form.resources, sid] : form.resources.filter((each) => each !== sid) })}
+            onChange={(on) => set({ resources: on ? [...form.resources, sid] : form.resources.filter((other) => other !== sid) })}
           />
         ))}
         <Help id="resources" error={errors.resources} />
       </FormGroup>
-      {isAboutNodes(form.kind) && (
-        <Nodes names={cluster.nodes.map(({ name }) => name)} chosen={form.nodes} error={errors.nodes} onChange={(nodes) => set({ nodes })} />
+      {isNodeRule(form.kind) && (
+        <NodeFields names={cluster.nodes.map(({ name }) => name)} priorities={form.nodes} error={errors.nodes} onChange={(nodes) => set({ nodes })} />
       )}
       <CheckField id="active" label={t.ha.ruleActive} checked={form.active} onChange={(active) => set({ active })} />
       <Field id="comment" label={t.ha.comment} value={form.comment} onChange={(comment) => set({ comment })} error={errors.comment} />
@@ -130,24 +130,24 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
   );
 }
 
-interface NodesProps {
+interface NodeFieldsProps {
   names: readonly string[];
-  chosen: RuleForm["nodes"];
+  priorities: RuleForm["nodes"];
   error: string | undefined;
-  onChange: (chosen: RuleForm["nodes"]) => void;
+  onChange: (priorities: RuleForm["nodes"]) => void;
 }
 
 /** The checkboxes for a rule's nodes, with a priority field for each selected node. */
-function Nodes({ names, chosen, error, onChange }: NodesProps) {
+function NodeFields({ names, priorities, error, onChange }: NodeFieldsProps) {
   const t = useText();
-  const all = [...new Set([...names, ...Object.keys(chosen)])];
-  const without = (name: string) => Object.fromEntries(Object.entries(chosen).filter(([node]) => node !== name));
+  const nodes = [...new Set([...names, ...Object.keys(priorities)])];
+  const without = (name: string) => Object.fromEntries(Object.entries(priorities).filter(([node]) => node !== name));
   return (
     <FormGroup role="group" label={t.ha.ruleNodes} fieldId="nodes">
-      {all.map((name) => (
+      {nodes.map((name) => (
         <div key={name} className="kv-chosen">
-          <CheckField id={`node-${name}`} label={name} checked={name in chosen} onChange={(on) => onChange(on ? { ...chosen, [name]: "0" } : without(name))} />
-          {name in chosen && (
+          <CheckField id={`node-${name}`} label={name} checked={name in priorities} onChange={(on) => onChange(on ? { ...priorities, [name]: "0" } : without(name))} />
+          {name in priorities && (
             <label>
               {t.ha.rulePriority}
               <input
@@ -155,8 +155,8 @@ function Nodes({ names, chosen, error, onChange }: NodesProps) {
                 min={0}
                 max={1000}
                 aria-label={t.ha.rulePriorityOf(name)}
-                value={chosen[name]}
-                onChange={(event) => onChange({ ...chosen, [name]: event.target.value })}
+                value={priorities[name]}
+                onChange={(event) => onChange({ ...priorities, [name]: event.target.value })}
               />
             </label>
           )}

@@ -10,13 +10,13 @@ import { SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { nameOf, readSettings, REQUESTS, stateWord, type Request, type Settings } from "./model";
+import { nameOf, readSettings, REQUESTS, stateLabel, type Request, type Settings } from "./model";
 
 /** The HA dialog of one guest. It edits the guest's HA settings, or adds the guest if HA does not manage it yet. */
 export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const resources = useHaResources();
-  const [removes, setRemoves] = useState(false);
+  const [removing, setRemoving] = useState(false);
   const sid = `vm:${guest.vmid}`;
   const name = nameOf(sid, [guest]);
   if (!resources.data) {
@@ -26,10 +26,10 @@ export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => v
       </Dialog>
     );
   }
-  const row = resources.data.find((each) => each.sid === sid);
+  const row = resources.data.find((resource) => resource.sid === sid);
   const managed = row && readSettings(row, row.state);
-  if (managed && removes) return <RemoveDialog sid={sid} name={name} onClose={onClose} />;
-  return <ResourceDialog guests={[guest]} managed={managed} onRemove={() => setRemoves(true)} onClose={onClose} />;
+  if (managed && removing) return <RemoveDialog sid={sid} name={name} onClose={onClose} />;
+  return <ResourceDialog guests={[guest]} managed={managed} onRemove={() => setRemoving(true)} onClose={onClose} />;
 }
 
 interface ResourceProps {
@@ -41,10 +41,10 @@ interface ResourceProps {
   onClose: () => void;
 }
 
-export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) {
+export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
   const t = useText();
   // Keep the values from when the dialog opened. Only the differences from them are sent.
-  const [{ guests, managed }] = useState(opened);
+  const [{ guests, managed }] = useState(props);
   const [sid, setSid] = useState(managed?.sid ?? `vm:${guests[0]?.vmid ?? ""}`);
   const [request, setRequest] = useState(managed?.request ?? "started");
   const [maxRestart, setMaxRestart] = useState(String(managed?.maxRestart ?? 1));
@@ -53,24 +53,24 @@ export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) 
   const [warnings, setWarnings] = useState<readonly string[]>([]);
   const { errors, attempt, ...state } = useAttempt("sid", "state", "max_restart", "max_relocate", "comment");
   const name = nameOf(sid, guests);
-  const guarded = useDigest(managed && resourcePath(managed.sid));
+  const withDigest = useDigest(managed && resourcePath(managed.sid));
   const submit = () =>
     attempt(async () => {
-      const wanted = {
+      const parameters = {
         state: request === managed?.request ? undefined : request,
         max_restart: maxRestart === String(managed?.maxRestart) ? undefined : maxRestart,
         max_relocate: maxRelocate === String(managed?.maxRelocate) ? undefined : maxRelocate,
         comment: comment === (managed?.comment ?? "") ? undefined : comment,
       };
       if (managed) {
-        if (Object.values(wanted).some((value) => value !== undefined)) {
-          await guarded((digest) => changeResource(sid, { ...wanted, digest }));
+        if (Object.values(parameters).some((value) => value !== undefined)) {
+          await withDigest((digest) => changeResource(sid, { ...parameters, digest }));
         }
         onClose();
       } else {
-        const told = await addResource(sid, wanted);
-        if (told.length === 0) onClose();
-        setWarnings(told);
+        const messages = await addResource(sid, parameters);
+        if (messages.length === 0) onClose();
+        setWarnings(messages);
       }
     });
   if (warnings.length > 0) {
@@ -106,7 +106,7 @@ export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) 
         id="state"
         label={t.ha.request}
         value={request}
-        options={REQUESTS.map((value) => ({ value, label: stateWord(value, t) }))}
+        options={REQUESTS.map((value) => ({ value, label: stateLabel(value, t) }))}
         onChange={setRequest}
         hint={t.ha.requests[request as Request]}
         error={errors.state}
@@ -118,7 +118,7 @@ export function ResourceDialog({ onRemove, onClose, ...opened }: ResourceProps) 
   );
 }
 
-export function OffDialog({ node, onClose }: { node: string; onClose: () => void }) {
+export function ConfirmOffDialog({ node, onClose }: { node: string; onClose: () => void }) {
   const t = useText();
   const { attempt, failure, working } = useAttempt();
   const submit = () =>

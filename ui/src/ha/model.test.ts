@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import type { HaRow, HaRule } from "../api/ha";
 import { en } from "../i18n/en";
 import type { Guest } from "../tree/model";
-import { byPriority, fateText, missingDaemons, readHa, readSettings, riskOf, ruleText, stateWord, waitsFor, awaitsConfirmation } from "./model";
+import { byPriority, outcomeText, missingDaemons, readHa, readSettings, riskOf, ruleText, stateLabel, waitReason, awaitsConfirmation } from "./model";
 
 const NODES = [
   { name: "n1", state: "online" },
@@ -31,14 +31,14 @@ const guest = (vmid: number, name: string): Guest => ({
 });
 const GUESTS = [guest(100, "web"), guest(101, "database")];
 
-test("each node's agent has a state, also where none reports", () => {
+test("each node's agent has a state, even if the agent does not report", () => {
   const states = (rows: HaRow[]) => readHa(rows, NODES).agents.map(({ state }) => state);
   expect(states(ALL)).toEqual(["active", "idle", "offline"]);
   expect(states([QUORUM, MASTER, agent("n1", "maintenance mode"), silent("n2")])).toEqual(["maintenance", "missing", "offline"]);
 });
 
 test.each<[string, HaRow[], string | undefined]>([
-  ["nothing when all nodes that are on have them", ALL, undefined],
+  ["none if they run on all online nodes", ALL, undefined],
   ["all of them", [QUORUM], en.ha.noDaemon],
   ["those of a node", [QUORUM, MASTER, agent("n1", "active"), silent("n2")], en.ha.noAgent("n2")],
   ["the master", [QUORUM, DEAD, agent("n1", "active"), agent("n2", "idle")], en.ha.noMaster],
@@ -65,7 +65,7 @@ describe("what a guest waits for", () => {
     ["error", "n1", ALL, waits.error],
   ])("%s on %s", (state, node, rows, sentence) => {
     const ha = readHa([...rows, { type: "service", sid: "vm:100", node, state, status: "" }], NODES);
-    expect(ha.managed.map((managed) => waitsFor(managed, ha, en))).toEqual([sentence]);
+    expect(ha.managed.map((managed) => waitReason(managed, ha, en))).toEqual([sentence]);
   });
 
   test.each([
@@ -76,7 +76,7 @@ describe("what a guest waits for", () => {
   ])("a lost node: %j", (fencing, sentence) => {
     const row: HaRow = { type: "service", sid: "vm:100", node: "n3", state: "fence", status: "", "kvorum-fencing": fencing };
     const ha = readHa([...ALL, row], NODES);
-    expect(ha.managed.map((managed) => waitsFor(managed, ha, en, 2))).toEqual([sentence]);
+    expect(ha.managed.map((managed) => waitReason(managed, ha, en, 2))).toEqual([sentence]);
   });
 
   test.each([
@@ -87,12 +87,12 @@ describe("what a guest waits for", () => {
     ["recovery", { cause: "one of a later version" }, en.ha.waits.recovery],
     ["freeze", { cause: "agent" }, en.ha.waits.agent("n3")],
     ["error", { cause: "error" }, en.ha.waits.error],
-  ])("%s, as the master says: %j", (state, told, sentence) => {
-    const row: HaRow = { type: "service", sid: "vm:100", node: "n3", state, status: "", "kvorum-waits": told };
+  ])("%s, as the master says: %j", (state, reported, sentence) => {
+    const row: HaRow = { type: "service", sid: "vm:100", node: "n3", state, status: "", "kvorum-waits": reported };
     const ha = readHa([...ALL, row], NODES);
-    expect(ha.managed.map((managed) => waitsFor(managed, ha, en, 2))).toEqual([sentence]);
-    const alone = ha.managed.map((managed) => waitsFor(managed, { ...ha, quorate: false }, en));
-    expect(alone).not.toContain(en.ha.waits.causes.replica);
+    expect(ha.managed.map((managed) => waitReason(managed, ha, en, 2))).toEqual([sentence]);
+    const withoutQuorum = ha.managed.map((managed) => waitReason(managed, { ...ha, quorate: false }, en));
+    expect(withoutQuorum).not.toContain(en.ha.waits.causes.replica);
   });
 });
 
@@ -101,8 +101,8 @@ test.each<[string, string, Partial<HaRow>, boolean]>([
   ["frozen", "n1", {}, false],
   ["lost", "n3", { "kvorum-fencing": { silent: 3 } }, false],
   ["lost", "n3", { "kvorum-fencing": { silent: 3, unprotected: 1 } }, true],
-])("whether a guest that is %s on %s waits for a confirmation: %j", (what, node, more, expected) => {
-  const row: HaRow = { type: "service", sid: "vm:100", node, state: what === "frozen" ? "freeze" : "fence", status: "", ...more };
+])("whether a guest that is %s on %s waits for a confirmation: %j", (condition, node, fields, expected) => {
+  const row: HaRow = { type: "service", sid: "vm:100", node, state: condition === "frozen" ? "freeze" : "fence", status: "", ...fields };
   const ha = readHa([...ALL, row], NODES);
   expect(ha.managed.map((managed) => awaitsConfirmation(managed, ha))).toEqual([expected]);
 });
@@ -112,8 +112,8 @@ test.each<[string, Partial<HaRow>, string | undefined]>([
   ["no room", { "kvorum-lacks": "memory" }, en.ha.risks.room],
   ["no replica", { "kvorum-lacks": "replica" }, en.ha.risks.replica],
   ["a failover", { "kvorum-lacks": "replica", "kvorum-failover": { node: "n3", point: 1, lost: 12.4 } }, en.ha.risks.failover("n3", "12s")],
-])("what threatens a guest: %s", (_, told, sentence) => {
-  const ha = readHa([...ALL, { type: "service", sid: "vm:100", node: "n1", state: "started", status: "", ...told }], NODES);
+])("what threatens a guest: %s", (_, reported, sentence) => {
+  const ha = readHa([...ALL, { type: "service", sid: "vm:100", node: "n1", state: "started", status: "", ...reported }], NODES);
   expect(ha.managed.map((managed) => riskOf(managed, en))).toEqual([sentence]);
 });
 
@@ -136,13 +136,13 @@ test("settings that are not configured have the server's defaults", () => {
   expect(readSettings(row, row.state)).toEqual({ sid: "vm:100", request: "started", maxRestart: 1, maxRelocate: 1, comment: "" });
 });
 
-test("a state without a word of its own is shown as it is", () => {
-  expect(stateWord("freeze", en)).toBe("frozen");
-  expect(stateWord("toString", en)).toBe("toString");
+test("a state without a translation is shown unchanged", () => {
+  expect(stateLabel("freeze", en)).toBe("frozen");
+  expect(stateLabel("toString", en)).toBe("toString");
 });
 
-test("what happens to a guest is told with its cause", () => {
-  expect(fateText({ vmid: 100, target: "n2" }, en)).toBe("starts on n2");
-  expect(fateText({ vmid: 100, target: "n2", cause: "memory" }, en)).toBe("starts on n2: no other node has enough free memory");
-  expect(fateText({ vmid: 100, cause: "news" }, en)).toBe("stays off: news");
+test("a guest's outcome is shown with its cause", () => {
+  expect(outcomeText({ vmid: 100, target: "n2" }, en)).toBe("starts on n2");
+  expect(outcomeText({ vmid: 100, target: "n2", cause: "memory" }, en)).toBe("starts on n2: no other node has enough free memory");
+  expect(outcomeText({ vmid: 100, cause: "news" }, en)).toBe("stays off: news");
 });

@@ -26,44 +26,44 @@ export interface Settings {
 }
 
 /** A guest under HA, with its settings and its current state. */
-export interface Managed extends Settings {
+export interface ManagedGuest extends Settings {
   node: string;
   state: string;
   /** What the guest would lack on the other nodes if its own node failed, such as memory or a replica. */
-  lacks: string | undefined;
+  shortage: string | undefined;
   failover: Failover | undefined;
   fencing: Fencing | undefined;
   waits: HaRow["kvorum-waits"];
 }
 
-export interface Ha {
+export interface HaStatus {
   quorate: boolean;
   /** The node that runs the active cluster resource manager (CRM), and whether that daemon is reporting. */
   master: { node: string; alive: boolean } | undefined;
   disarmed: boolean;
   agents: Agent[];
-  managed: Managed[];
+  managed: ManagedGuest[];
 }
 
 const AGENT = /\((active|idle|maintenance|restart|shutdown)\b/;
 
-export function readHa(rows: readonly HaRow[], nodes: readonly Pick<Node, "name" | "state">[]): Ha {
+export function readHa(rows: readonly HaRow[], nodes: readonly Pick<Node, "name" | "state">[]): HaStatus {
   const master = rows.find(({ type }) => type === "master");
   return {
     quorate: Boolean(rows.find(({ type }) => type === "quorum")?.quorate),
     master: master && { node: master.node ?? "", alive: master.status.includes("(active") },
     disarmed: rows.some((row) => row["armed-state"]?.startsWith("disarm")),
     agents: nodes.map(({ name, state }) => {
-      const told = rows.find((row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined);
+      const report = rows.find((row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined);
       if (state === "offline") return { node: name, state };
-      return { node: name, state: told ? ((AGENT.exec(told.status)?.[1] ?? "idle") as Agent["state"]) : "missing" };
+      return { node: name, state: report ? ((AGENT.exec(report.status)?.[1] ?? "idle") as Agent["state"]) : "missing" };
     }),
     managed: rows.filter(({ type }) => type === "service").map(readManaged),
   };
 }
 
-function readManaged(row: HaRow): Managed {
-  return { ...readSettings(row, row.request_state), node: row.node ?? "", state: row.state ?? "", lacks: row["kvorum-lacks"], failover: row["kvorum-failover"], fencing: row["kvorum-fencing"], waits: row["kvorum-waits"] };
+function readManaged(row: HaRow): ManagedGuest {
+  return { ...readSettings(row, row.request_state), node: row.node ?? "", state: row.state ?? "", shortage: row["kvorum-lacks"], failover: row["kvorum-failover"], fencing: row["kvorum-fencing"], waits: row["kvorum-waits"] };
 }
 
 /** Returns the HA settings in a row. The requested state `enabled` is an older name for `started`. */
@@ -78,34 +78,34 @@ export function readSettings(row: HaRow | HaResource, request: string | undefine
 }
 
 /** Returns a warning if the guest lacks what it needs for a failover, or has just failed over to a replica. */
-export function riskOf({ lacks, failover }: Managed, t: Dictionary): string | undefined {
+export function riskOf({ shortage, failover }: ManagedGuest, t: Dictionary): string | undefined {
   const { risks } = t.ha;
   if (failover) return risks.failover(failover.node, duration(failover.lost));
-  if (lacks === undefined) return undefined;
-  return lacks === "replica" ? risks.replica : risks.room;
+  if (shortage === undefined) return undefined;
+  return shortage === "replica" ? risks.replica : risks.room;
 }
 
-const runs = ({ state }: Agent): boolean => state !== "missing" && state !== "offline";
+const isRunning = ({ state }: Agent): boolean => state !== "missing" && state !== "offline";
 
 /** Returns a sentence that names the missing HA daemons, or undefined if all are running. */
-export function missingDaemons(ha: Ha, t: Dictionary): string | undefined {
-  if (!ha.agents.some(runs) && !ha.master?.alive) return t.ha.noDaemon;
-  const without = ha.agents.filter(({ state }) => state === "missing").map(({ node }) => node);
-  if (without.length > 0) return t.ha.noAgent(without.join(", "));
+export function missingDaemons(ha: HaStatus, t: Dictionary): string | undefined {
+  if (!ha.agents.some(isRunning) && !ha.master?.alive) return t.ha.noDaemon;
+  const nodes = ha.agents.filter(({ state }) => state === "missing").map(({ node }) => node);
+  if (nodes.length > 0) return t.ha.noAgent(nodes.join(", "));
   return ha.master?.alive ? undefined : t.ha.noMaster;
 }
 
 const SETTLED = new Set(["started", "stopped", "disabled", "ignored"]);
 
 /**
- * Returns what a guest is waiting for, or undefined if it has reached its requested state. `passed` is the age of the server's
+ * Returns what a guest is waiting for, or undefined if it has reached its requested state. `elapsed` is the age of the server's
  * answer in seconds.
  */
-export function waitsFor(managed: Managed, ha: Ha, t: Dictionary, passed = 0): string | undefined {
+export function waitReason(managed: ManagedGuest, ha: HaStatus, t: Dictionary, elapsed = 0): string | undefined {
   const { state, node, fencing } = managed;
   const { waits } = t.ha;
-  const told = ha.quorate && ha.master?.alive ? toldWait(managed, t, passed) : undefined;
-  if (told !== undefined) return told;
+  const reason = ha.quorate && ha.master?.alive ? masterWaitReason(managed, t, elapsed) : undefined;
+  if (reason !== undefined) return reason;
   if (SETTLED.has(state)) return undefined;
   if (state === "error") return waits.error;
   if (!ha.quorate) return waits.quorum;
@@ -114,43 +114,43 @@ export function waitsFor(managed: Managed, ha: Ha, t: Dictionary, passed = 0): s
   if (state === "fence") {
     if (!fencing) return waits.fence(node);
     if (fencing.unprotected) return waits.unprotected(node);
-    const left = fencing.left === undefined ? undefined : duration(fencing.left - passed);
-    return waits.fencing(node, duration(fencing.silent + passed), left);
+    const remaining = fencing.left === undefined ? undefined : duration(fencing.left - elapsed);
+    return waits.fencing(node, duration(fencing.silent + elapsed), remaining);
   }
   if (state === "recovery") return waits.recovery;
   if (state === "queued" || state === "deleting") return waits.turn;
-  const agent = ha.agents.find((each) => each.node === node);
-  if (state === "freeze" || (agent && !runs(agent))) return waits.agent(node);
+  const agent = ha.agents.find((candidate) => candidate.node === node);
+  if (state === "freeze" || (agent && !isRunning(agent))) return waits.agent(node);
   return waits.task;
 }
 
 /** Returns the HA master's explanation of why a guest is waiting, if it gives one. */
-function toldWait({ node, waits }: Managed, t: Dictionary, passed: number): string | undefined {
+function masterWaitReason({ node, waits }: ManagedGuest, t: Dictionary, elapsed: number): string | undefined {
   const { away, retry, causes } = t.ha.waits;
   if (waits?.cause === "away") return away(node);
-  if (waits?.cause === "retry") return retry(duration((waits.left ?? 0) - passed));
-  const words: Readonly<Record<string, string>> = causes;
-  return waits && Object.hasOwn(words, waits.cause) ? words[waits.cause] : undefined;
+  if (waits?.cause === "retry") return retry(duration((waits.left ?? 0) - elapsed));
+  const labels: Readonly<Record<string, string>> = causes;
+  return waits && Object.hasOwn(labels, waits.cause) ? labels[waits.cause] : undefined;
 }
 
 /** Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is off. */
-export function awaitsConfirmation({ state, node, fencing }: Managed, ha: Ha): boolean {
+export function awaitsConfirmation({ state, node, fencing }: ManagedGuest, ha: HaStatus): boolean {
   const isOffline = ha.agents.some((agent) => agent.node === node && agent.state === "offline");
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
 }
 
 /** Returns a text that says what would happen to a guest if its node failed. */
-export function fateText({ target, cause = "" }: GuestFate, t: Dictionary): string {
+export function outcomeText({ target, cause = "" }: GuestFate, t: Dictionary): string {
   const causes: Readonly<Record<string, string>> = t.ha.outlook.causes;
-  const why = Object.hasOwn(causes, cause) ? causes[cause] : cause;
-  const where = target === undefined ? t.ha.outlook.staysOff : t.ha.outlook.startsOn(target);
-  return why ? `${where}: ${why}` : where;
+  const reason = Object.hasOwn(causes, cause) ? causes[cause] : cause;
+  const placement = target === undefined ? t.ha.outlook.staysOff : t.ha.outlook.startsOn(target);
+  return reason ? `${placement}: ${reason}` : placement;
 }
 
 /** Returns the translation of an HA state, or the state itself if there is none. */
-export function stateWord(state: string, t: Dictionary): string {
-  const words: Readonly<Record<string, string>> = t.ha.states;
-  return Object.hasOwn(words, state) ? (words[state] ?? state) : state;
+export function stateLabel(state: string, t: Dictionary): string {
+  const labels: Readonly<Record<string, string>> = t.ha.states;
+  return Object.hasOwn(labels, state) ? (labels[state] ?? state) : state;
 }
 
 /** Returns the VM id in a resource id, such as 100 for `vm:100`. */
@@ -164,22 +164,22 @@ export function nameOf(sid: string, guests: readonly Guest[]): string {
 
 /** Returns a sentence that describes a rule. */
 export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary): string {
-  const who = words(rule.resources).map((sid) => nameOf(sid, guests)).join(", ");
-  if (rule.type === "resource-affinity") return rule.affinity === "negative" ? t.ha.apart(who) : t.ha.together(who);
-  const where = byPriority(rule.nodes)
+  const guestNames = splitList(rule.resources).map((sid) => nameOf(sid, guests)).join(", ");
+  if (rule.type === "resource-affinity") return rule.affinity === "negative" ? t.ha.apart(guestNames) : t.ha.together(guestNames);
+  const placement = byPriority(rule.nodes)
     .map((names) => names.join(` ${t.quorum.or} `))
     .join(`, ${t.ha.otherwise} `);
-  return rule.strict ? t.ha.only(who, where) : t.ha.preferred(who, where);
+  return rule.strict ? t.ha.only(guestNames, placement) : t.ha.preferred(guestNames, placement);
 }
 
 /** Groups a list of nodes by priority, the highest first. For example, `n1:2,n2:2,n3` becomes `[[n1, n2], [n3]]`. */
 export function byPriority(nodes: string | undefined): string[][] {
   const groups = new Map<number, string[]>();
-  for (const word of words(nodes)) {
-    const [name = "", priority = "0"] = word.split(":");
+  for (const entry of splitList(nodes)) {
+    const [name = "", priority = "0"] = entry.split(":");
     groups.set(Number(priority), [...(groups.get(Number(priority)) ?? []), name]);
   }
   return [...groups].sort(([a], [b]) => b - a).map(([, names]) => names);
 }
 
-export const words = (list = ""): string[] => list.split(/[\s,;]+/).filter(Boolean);
+export const splitList = (list = ""): string[] => list.split(/[\s,;]+/).filter(Boolean);

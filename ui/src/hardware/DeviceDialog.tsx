@@ -10,119 +10,119 @@ import { plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
-import { drive } from "./describe";
-import { diskValue, firstDisk, readDisk } from "./disk";
-import { BUSES, CdFields, cdValue, DiskFields, firstCd } from "./drives";
-import { CpuFields, cpuSettings, MemoryFields, memorySettings, NicFields, NO_NIC, SimpleField } from "./fields";
+import { driveFile } from "./describe";
+import { diskValue, DEFAULT_DISK, readDisk } from "./disk";
+import { BUSES, CdFields, cdValue, DiskFields, readCd } from "./drives";
+import { CpuFields, cpuSettings, MemoryFields, memorySettings, NicFields, DEFAULT_NIC, ChoiceField } from "./fields";
 import { printNic, readNic } from "../guest/properties";
-import { settingsThen, takenKeys, type Kind, type Part, type Values } from "./model";
+import { nextSettingsOf, usedKeysOf, type DeviceKind, type Device, type Values } from "./model";
 
 /** The dialog to open, for an existing device or a new one. */
-export type Wanted = { does: "add"; kind: Kind } | { does: "edit" | "grow" | "attach" | "remove"; kind: Kind; part: Part };
+export type DeviceRequest = { action: "add"; kind: DeviceKind } | { action: "edit" | "grow" | "attach" | "remove"; kind: DeviceKind; device: Device };
 
 interface Props {
   guest: Guest;
   rows: readonly PendingRow[];
-  wanted: Wanted;
+  request: DeviceRequest;
   onClose: () => void;
 }
 
-export function DeviceDialog({ guest, rows, wanted, onClose }: Props) {
-  const { kind } = wanted;
-  const then = settingsThen(rows);
-  const taken = takenKeys(rows);
-  const common = { guest, now: then, onClose };
-  if (wanted.does === "remove") return <Remove {...common} part={wanted.part} />;
-  if (wanted.does === "grow") return <Grow {...common} disk={wanted.part.key} />;
-  if (wanted.does === "attach") return <Attach {...common} part={wanted.part} taken={taken} />;
-  const part = wanted.does === "edit" ? wanted.part : undefined;
-  if (kind === "disk") return <Disk {...common} part={part} taken={taken} />;
-  if (kind === "cd") return <Cd {...common} part={part} taken={taken} />;
-  if (kind === "nic") return <Card {...common} part={part} taken={taken} />;
-  if (kind === "serial") return <Serial {...common} taken={taken} />;
-  if (kind === "memory") return <Memory {...common} settings={then} />;
-  if (kind === "cpu") return <Cpu {...common} settings={then} />;
-  return <Simple {...common} name={wanted.kind} settings={then} />;
+export function DeviceDialog({ guest, rows, request, onClose }: Props) {
+  const { kind } = request;
+  const nextSettings = nextSettingsOf(rows);
+  const usedKeys = usedKeysOf(rows);
+  const common = { guest, config: nextSettings, onClose };
+  if (request.action === "remove") return <RemoveDialog {...common} device={request.device} />;
+  if (request.action === "grow") return <GrowDialog {...common} disk={request.device.key} />;
+  if (request.action === "attach") return <AttachDialog {...common} device={request.device} usedKeys={usedKeys} />;
+  const device = request.action === "edit" ? request.device : undefined;
+  if (kind === "disk") return <DiskDialog {...common} device={device} usedKeys={usedKeys} />;
+  if (kind === "cd") return <CdDialog {...common} device={device} usedKeys={usedKeys} />;
+  if (kind === "nic") return <NicDialog {...common} device={device} usedKeys={usedKeys} />;
+  if (kind === "serial") return <SerialDialog {...common} usedKeys={usedKeys} />;
+  if (kind === "memory") return <MemoryDialog {...common} settings={nextSettings} />;
+  if (kind === "cpu") return <CpuDialog {...common} settings={nextSettings} />;
+  return <ChoiceDialog {...common} name={request.kind} settings={nextSettings} />;
 }
 
-interface OfGuest {
+interface GuestProps {
   guest: Guest;
   /** The guest's settings, with pending changes applied. */
-  now: Values;
+  config: Values;
   onClose: () => void;
 }
 
 /**
- * The props of a dialog that changes settings. Set `task` if the change creates volumes, so that it runs as a task with a log.
+ * The props of a dialog that changes settings. Set `asTask` if the change creates volumes, so that it runs as a task with a log.
  */
-interface FormProps extends OfGuest {
+interface FormProps extends GuestProps {
   title: string;
-  settings: () => Settings;
-  task?: boolean;
+  getChanges: () => Settings;
+  asTask?: boolean;
   ready?: boolean;
   fields: string[];
   children: (errors: Readonly<Record<string, string>>) => ReactNode;
 }
 
-function SettingsDialog({ guest, now, onClose, title, settings, task = false, ready = true, fields, children }: FormProps) {
+function SettingsDialog({ guest, config, onClose, title, getChanges, asTask = false, ready = true, fields, children }: FormProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { errors, attempt, ...state } = useAttempt(...fields);
   const submit = () =>
     attempt(async () => {
-      const changes = { ...settings(), digest: now.digest };
-      if (task) follow(await setDevices(guest.node, guest.vmid, changes));
+      const changes = { ...getChanges(), digest: config.digest };
+      if (asTask) follow(await setDevices(guest.node, guest.vmid, changes));
       else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined)) await setOptions(guest.node, guest.vmid, changes);
       onClose();
     });
   return (
     <Dialog title={title} attempt={state} submit={t.hardware.save} ready={ready} onSubmit={() => void submit()} onClose={onClose}>
       {children(errors)}
-      <Edited settings={now} names={fields} />
+      <Edited settings={config} names={fields} />
     </Dialog>
   );
 }
 
-function Disk({ guest, now, onClose, part, taken }: OfGuest & { part: Part | undefined; taken: string[] }) {
+function DiskDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
-  const text = part?.then?.[part.key];
+  const text = device?.next?.[device.key];
   const [bus, setBus] = useState("scsi");
-  const [disk, setDisk] = useState(text === undefined ? firstDisk : readDisk(text));
-  const key = part?.key ?? freeKey(bus, taken);
+  const [disk, setDisk] = useState(text === undefined ? DEFAULT_DISK : readDisk(text));
+  const key = device?.key ?? freeKey(bus, usedKeys);
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
-      title={part ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.disk)}
-      settings={() => ({ [key]: diskValue(disk) })}
-      task={part === undefined}
-      ready={part !== undefined || (disk.storage !== "" && disk.gib !== "")}
+      title={device ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.disk)}
+      getChanges={() => ({ [key]: diskValue(disk) })}
+      asTask={device === undefined}
+      ready={device !== undefined || (disk.storage !== "" && disk.gib !== "")}
       fields={[key]}
     >
       {(errors) => (
         <>
-          {part === undefined && (
+          {device === undefined && (
             <SelectField id="bus" label={t.hardware.bus} value={bus} options={BUSES} onChange={setBus} hint={key} />
           )}
-          <DiskFields node={guest.node} disk={disk} onChange={setDisk} isNew={part === undefined} error={errors[key]} />
+          <DiskFields node={guest.node} disk={disk} onChange={setDisk} isNew={device === undefined} error={errors[key]} />
         </>
       )}
     </SettingsDialog>
   );
 }
 
-function Cd({ guest, now, onClose, part, taken }: OfGuest & { part: Part | undefined; taken: string[] }) {
+function CdDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
-  const key = part?.key ?? (taken.includes("ide2") ? freeKey("ide", taken) : "ide2");
-  const [cd, setCd] = useState(firstCd(drive(part?.then?.[key] ?? "none")));
+  const key = device?.key ?? (usedKeys.includes("ide2") ? freeKey("ide", usedKeys) : "ide2");
+  const [cd, setCd] = useState(readCd(driveFile(device?.next?.[key] ?? "none")));
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
-      title={part ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.cd)}
-      settings={() => ({ [key]: cdValue(cd) })}
+      title={device ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.cd)}
+      getChanges={() => ({ [key]: cdValue(cd) })}
       fields={[key]}
     >
       {(errors) => <CdFields node={guest.node} cd={cd} onChange={setCd} error={errors[key]} />}
@@ -130,18 +130,18 @@ function Cd({ guest, now, onClose, part, taken }: OfGuest & { part: Part | undef
   );
 }
 
-function Card({ guest, now, onClose, part, taken }: OfGuest & { part: Part | undefined; taken: string[] }) {
+function NicDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
-  const key = part?.key ?? freeKey("net", taken);
-  const text = part?.then?.[key];
-  const [nic, setNic] = useState(text === undefined ? NO_NIC : readNic(text));
+  const key = device?.key ?? freeKey("net", usedKeys);
+  const text = device?.next?.[key];
+  const [nic, setNic] = useState(text === undefined ? DEFAULT_NIC : readNic(text));
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
-      title={part ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.nic)}
-      settings={() => ({ [key]: printNic(nic) })}
+      title={device ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.nic)}
+      getChanges={() => ({ [key]: printNic(nic) })}
       fields={[key]}
     >
       {(errors) => <NicFields node={guest.node} nic={nic} onChange={setNic} error={errors[key]} />}
@@ -149,16 +149,16 @@ function Card({ guest, now, onClose, part, taken }: OfGuest & { part: Part | und
   );
 }
 
-function Serial({ guest, now, onClose, taken }: OfGuest & { taken: string[] }) {
+function SerialDialog({ guest, config, onClose, usedKeys }: GuestProps & { usedKeys: string[] }) {
   const t = useText();
-  const key = freeKey("serial", taken);
+  const key = freeKey("serial", usedKeys);
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
       title={t.hardware.addOf(t.hardware.kinds.serial)}
-      settings={() => ({ [key]: "socket" })}
+      getChanges={() => ({ [key]: "socket" })}
       fields={[]}
     >
       {() => <p>{t.hardware.serialText(key)}</p>}
@@ -166,17 +166,17 @@ function Serial({ guest, now, onClose, taken }: OfGuest & { taken: string[] }) {
   );
 }
 
-function Memory({ guest, now, onClose, settings }: OfGuest & { settings: Values }) {
+function MemoryDialog({ guest, config, onClose, settings }: GuestProps & { settings: Values }) {
   const t = useText();
   const [memory, setMemory] = useState(settings.memory ?? "512");
   const [balloon, setBalloon] = useState(settings.balloon ?? "");
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
       title={t.hardware.editOf(t.hardware.kinds.memory)}
-      settings={() => memorySettings(memory, balloon, settings)}
+      getChanges={() => memorySettings(memory, balloon, settings)}
       ready={memory !== ""}
       fields={["memory", "balloon"]}
     >
@@ -185,7 +185,7 @@ function Memory({ guest, now, onClose, settings }: OfGuest & { settings: Values 
   );
 }
 
-function Cpu({ guest, now, onClose, settings }: OfGuest & { settings: Values }) {
+function CpuDialog({ guest, config, onClose, settings }: GuestProps & { settings: Values }) {
   const t = useText();
   const [cpu, setCpu] = useState({
     sockets: settings.sockets ?? "1",
@@ -196,10 +196,10 @@ function Cpu({ guest, now, onClose, settings }: OfGuest & { settings: Values }) 
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
       title={t.hardware.editOf(t.hardware.kinds.cpu)}
-      settings={() => cpuSettings(cpu, settings)}
+      getChanges={() => cpuSettings(cpu, settings)}
       fields={["sockets", "cores", "cpu", "cpulimit"]}
     >
       {(errors) => <CpuFields node={guest.node} cpu={cpu} onChange={setCpu} errors={errors} />}
@@ -207,31 +207,31 @@ function Cpu({ guest, now, onClose, settings }: OfGuest & { settings: Values }) 
   );
 }
 
-function Simple({ guest, now, onClose, name, settings }: OfGuest & { name: Kind; settings: Values }) {
+function ChoiceDialog({ guest, config, onClose, name, settings }: GuestProps & { name: DeviceKind; settings: Values }) {
   const t = useText();
   const [value, setValue] = useState(settings[name] ?? "");
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
       title={t.hardware.editOf(t.hardware.kinds[name])}
-      settings={() => (value === "" ? (name in settings ? { delete: name } : {}) : { [name]: value })}
+      getChanges={() => (value === "" ? (name in settings ? { delete: name } : {}) : { [name]: value })}
       fields={[name]}
     >
-      {(errors) => <SimpleField node={guest.node} name={name} value={value} onChange={setValue} error={errors[name]} />}
+      {(errors) => <ChoiceField node={guest.node} name={name} value={value} onChange={setValue} error={errors[name]} />}
     </SettingsDialog>
   );
 }
 
-function Grow({ guest, now, onClose, disk }: OfGuest & { disk: string }) {
+function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk: string }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [gib, setGib] = useState("");
   const { errors, attempt, ...state } = useAttempt("size");
   const submit = () =>
     attempt(async () => {
-      follow(await growDisk(guest.node, guest.vmid, disk, `+${gib}G`, now.digest));
+      follow(await growDisk(guest.node, guest.vmid, disk, `+${gib}G`, config.digest));
       onClose();
     });
   return (
@@ -244,22 +244,22 @@ function Grow({ guest, now, onClose, disk }: OfGuest & { disk: string }) {
       onClose={onClose}
     >
       <Field id="size" label={t.hardware.growBy} holds="GiB" value={gib} onChange={setGib} hint={t.hardware.growText} error={errors.size} />
-      <Edited settings={now} names={[disk]} />
+      <Edited settings={config} names={[disk]} />
     </Dialog>
   );
 }
 
-function Attach({ guest, now, onClose, part, taken }: OfGuest & { part: Part; taken: string[] }) {
+function AttachDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device; usedKeys: string[] }) {
   const t = useText();
   const [bus, setBus] = useState("scsi");
-  const key = freeKey(bus, taken);
+  const key = freeKey(bus, usedKeys);
   return (
     <SettingsDialog
       guest={guest}
-      now={now}
+      config={config}
       onClose={onClose}
-      title={t.hardware.attachOf(part.key)}
-      settings={() => ({ [key]: part.then?.[part.key] ?? "" })}
+      title={t.hardware.attachOf(device.key)}
+      getChanges={() => ({ [key]: device.next?.[device.key] ?? "" })}
       fields={[key]}
     >
       {(errors) => (
@@ -269,27 +269,27 @@ function Attach({ guest, now, onClose, part, taken }: OfGuest & { part: Part; ta
   );
 }
 
-function Remove({ guest, now, onClose, part }: OfGuest & { part: Part }) {
+function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device: Device }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
-  const destroys = part.kind === "unused";
-  const [title, text, word] =
-    part.kind === "disk"
-      ? [t.hardware.detachOf(part.key), t.hardware.detachText, t.hardware.detach]
+  const destroys = device.kind === "unused";
+  const [title, text, submitLabel] =
+    device.kind === "disk"
+      ? [t.hardware.detachOf(device.key), t.hardware.detachText, t.hardware.detach]
       : destroys
-        ? [t.hardware.destroyOf(drive(part.then?.[part.key] ?? "")), t.hardware.destroyText, t.hardware.destroy]
-        : [t.hardware.removeOf(part.key), t.hardware.removeText, t.hardware.remove];
+        ? [t.hardware.destroyOf(driveFile(device.next?.[device.key] ?? "")), t.hardware.destroyText, t.hardware.destroy]
+        : [t.hardware.removeOf(device.key), t.hardware.removeText, t.hardware.remove];
   const submit = () =>
     attempt(async () => {
-      const upid = await setDevices(guest.node, guest.vmid, { delete: part.key, digest: now.digest });
+      const upid = await setDevices(guest.node, guest.vmid, { delete: device.key, digest: config.digest });
       if (destroys) follow(upid);
       onClose();
     });
   return (
-    <Dialog title={title} attempt={{ failure, working }} submit={word} danger={destroys} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog title={title} attempt={{ failure, working }} submit={submitLabel} danger={destroys} onSubmit={() => void submit()} onClose={onClose}>
       <p>{text}</p>
-      <Edited settings={now} names={[part.key]} />
+      <Edited settings={config} names={[device.key]} />
     </Dialog>
   );
 }

@@ -10,14 +10,14 @@ import { Menu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import { describe, nameOf } from "./describe";
-import { DeviceDialog, type Wanted } from "./DeviceDialog";
-import { MakeDialog, type Made } from "./MakeDialog";
-import { hasCloudInit, hasDialog, movable, partsOf, settingsThen, takenKeys, waits, type Kind, type Part } from "./model";
+import { DeviceDialog, type DeviceRequest } from "./DeviceDialog";
+import { MakeDialog, type SpecialKind } from "./MakeDialog";
+import { hasCloudInit, hasDialog, isMovable, devicesOf, nextSettingsOf, usedKeysOf, hasPendingChanges, type DeviceKind, type Device } from "./model";
 import { MoveDialog } from "./MoveDialog";
 
-const ADDED: readonly Kind[] = ["disk", "cd", "nic", "serial"];
+const COMMON_KINDS: readonly DeviceKind[] = ["disk", "cd", "nic", "serial"];
 /** The devices that a guest can have only once, each with the key of its setting. */
-const SINGLE: readonly (readonly [Made, string])[] = [
+const SINGLE_DEVICES: readonly (readonly [SpecialKind, string])[] = [
   ["efi", "efidisk0"],
   ["tpm", "tpmstate0"],
   ["rng", "rng0"],
@@ -26,78 +26,78 @@ const SINGLE: readonly (readonly [Made, string])[] = [
 export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal: Refusal }) {
   const t = useText();
   const pending = usePending(guest.node, guest.vmid);
-  const [wanted, setWanted] = useState<Wanted>();
-  const [making, setMaking] = useState<Made>();
-  const [moved, setMoved] = useState<{ disk: string; away: boolean }>();
+  const [request, setRequest] = useState<DeviceRequest>();
+  const [specialKind, setSpecialKind] = useState<SpecialKind>();
+  const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
   const [failure, setFailure] = useState<string>();
   if (pending.data === undefined) return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
   const rows: PendingRow[] = pending.data;
-  const parts = partsOf(rows);
-  const fixed = guest.state === "template";
-  const revert = async (part: Part) => {
+  const devices = devicesOf(rows);
+  const readOnly = guest.state === "template";
+  const revert = async (device: Device) => {
     setFailure(undefined);
     try {
-      await setOptions(guest.node, guest.vmid, { revert: part.waiting.join(","), digest: settingsThen(rows).digest });
+      await setOptions(guest.node, guest.vmid, { revert: device.pendingKeys.join(","), digest: nextSettingsOf(rows).digest });
     } catch (error) {
       setFailure((error as Error).message);
     }
   };
-  const taken = takenKeys(rows);
-  const made: Made[] = ["import", ...SINGLE.filter(([, key]) => !taken.includes(key)).map(([each]) => each)];
-  if (!hasCloudInit(rows)) made.push("cloudinit");
+  const usedKeys = usedKeysOf(rows);
+  const specialKinds: SpecialKind[] = ["import", ...SINGLE_DEVICES.filter(([, key]) => !usedKeys.includes(key)).map(([kind]) => kind)];
+  if (!hasCloudInit(rows)) specialKinds.push("cloudinit");
   return (
     <Panel
       title={t.tab.hardware}
       aside={
-        !fixed && (
-          <Add refusal={refusal} made={made} onAdd={(kind) => setWanted({ does: "add", kind })} onMake={setMaking} />
+        !readOnly && (
+          <AddMenu refusal={refusal} specialKinds={specialKinds} onAdd={(kind) => setRequest({ action: "add", kind })} onAddSpecial={setSpecialKind} />
         )
       }
     >
       {failure && <Alert className="kv-failure" isInline variant="danger" role="alert" title={failure} />}
-      {parts.some(waits) && <Alert isInline isPlain variant="info" title={t.hardware.waiting} />}
+      {devices.some(hasPendingChanges) && <Alert isInline isPlain variant="info" title={t.hardware.waiting} />}
       <Settings>
-        {parts.map((part) => (
+        {devices.map((device) => (
           <Row
-            key={part.key}
-            part={part}
-            refused={refusal(rightFor(part.kind))}
-            fixed={fixed}
-            onAsk={setWanted}
-            onMove={(away) => setMoved({ disk: part.key, away })}
-            onRevert={() => void revert(part)}
+            key={device.key}
+            device={device}
+            refused={refusal(rightFor(device.kind))}
+            readOnly={readOnly}
+            onRequest={setRequest}
+            onMove={(toGuest) => setMove({ disk: device.key, toGuest })}
+            onRevert={() => void revert(device)}
           />
         ))}
       </Settings>
-      {making && <MakeDialog guest={guest} rows={rows} what={making} onClose={() => setMaking(undefined)} />}
-      {moved && <MoveDialog guest={guest} {...moved} onClose={() => setMoved(undefined)} />}
-      {wanted && <DeviceDialog guest={guest} rows={rows} wanted={wanted} onClose={() => setWanted(undefined)} />}
+      {specialKind && <MakeDialog guest={guest} rows={rows} kind={specialKind} onClose={() => setSpecialKind(undefined)} />}
+      {move && <MoveDialog guest={guest} {...move} onClose={() => setMove(undefined)} />}
+      {request && <DeviceDialog guest={guest} rows={rows} request={request} onClose={() => setRequest(undefined)} />}
     </Panel>
   );
 }
 
 interface RowProps {
-  part: Part;
+  device: Device;
   refused: string | undefined;
   /** Whether nothing can be changed, as for a template. */
-  fixed: boolean;
-  onAsk: (wanted: Wanted) => void;
-  /** Opens the dialog that moves the disk to another storage or, if `away` is true, to another guest. */
-  onMove: (away: boolean) => void;
+  readOnly: boolean;
+  onRequest: (request: DeviceRequest) => void;
+  /** Opens the dialog that moves the disk to another storage or, if `toGuest` is true, to another guest. */
+  onMove: (toGuest: boolean) => void;
   onRevert: () => void;
 }
 
-function Row({ part, refused, fixed, onAsk, onMove, onRevert }: RowProps) {
+function Row({ device, refused, readOnly, onRequest, onMove, onRevert }: RowProps) {
   const t = useText();
-  const { kind, key, now, then } = part;
-  const name = nameOf(part, t);
-  const single = !(now && key in now) && !(then && key in then) ? "" : key;
-  const before = now && describe(kind, key, now, t);
-  const after = then && describe(kind, key, then, t);
+  const { kind, key, current, next } = device;
+  const name = nameOf(device, t);
+  const shownKey = !(current && key in current) && !(next && key in next) ? "" : key;
+  const before = current && describe(kind, key, current, t);
+  const after = next && describe(kind, key, next, t);
   return (
-    <tr data-waits={waits(part)}>
+    <tr data-waits={hasPendingChanges(device)}>
       <th scope="row">
-        {name} {DEVICES.has(kind) && <span className="kv-vmid">{single}</span>}
+        {name} {REMOVABLE_KINDS.has(kind) && <span className="kv-vmid">{shownKey}</span>}
       </th>
       <td>
         {before !== undefined && <span className={after === before ? undefined : "kv-before"}>{before}</span>}
@@ -105,71 +105,71 @@ function Row({ part, refused, fixed, onAsk, onMove, onRevert }: RowProps) {
       </td>
       <td className="kv-acts">
         <span>
-          {waits(part) && (
+          {hasPendingChanges(device) && (
             <Button variant="link" isInline isDisabled={refused !== undefined} onClick={onRevert}>
               {t.hardware.revert}
             </Button>
           )}
-          {!fixed && <Acts part={part} refused={refused} label={`${name} ${single}`.trim()} onAsk={onAsk} onMove={onMove} />}
+          {!readOnly && <DeviceMenu device={device} refused={refused} label={`${name} ${shownKey}`.trim()} onRequest={onRequest} onMove={onMove} />}
         </span>
       </td>
     </tr>
   );
 }
 
-const DEVICES: ReadonlySet<Kind> = new Set(["cd", "cloudinit", "disk", "nic", "serial", "unused", "other"]);
+const REMOVABLE_KINDS: ReadonlySet<DeviceKind> = new Set(["cd", "cloudinit", "disk", "nic", "serial", "unused", "other"]);
 
-interface ActsProps {
-  part: Part;
+interface DeviceMenuProps {
+  device: Device;
   refused: string | undefined;
   label: string;
-  onAsk: (wanted: Wanted) => void;
-  onMove: (away: boolean) => void;
+  onRequest: (request: DeviceRequest) => void;
+  onMove: (toGuest: boolean) => void;
 }
 
-function Acts({ part, refused, label, onAsk, onMove }: ActsProps) {
+function DeviceMenu({ device, refused, label, onRequest, onMove }: DeviceMenuProps) {
   const t = useText();
-  const { kind, then } = part;
-  if (then === undefined) return null;
-  const items: [Wanted["does"], string][] = [];
+  const { kind, next } = device;
+  if (next === undefined) return null;
+  const items: [DeviceRequest["action"], string][] = [];
   if (hasDialog(kind)) items.push(["edit", t.hardware.edit]);
   if (kind === "disk") items.push(["grow", t.hardware.grow], ["remove", t.hardware.detach]);
   else if (kind === "unused") items.push(["attach", t.hardware.attach], ["remove", t.hardware.destroy]);
-  else if (DEVICES.has(kind)) items.push(["remove", t.hardware.remove]);
+  else if (REMOVABLE_KINDS.has(kind)) items.push(["remove", t.hardware.remove]);
   return (
     <Menu look="dots" label={t.guest.actionsOf(label)} isDisabled={refused !== undefined}>
-      {items.map(([does, word]) => (
-        <DropdownItem key={does} onClick={() => onAsk({ does, kind, part })} isDanger={does === "remove" && kind === "unused"}>
-          {word}
+      {items.map(([action, text]) => (
+        <DropdownItem key={action} onClick={() => onRequest({ action, kind, device })} isDanger={action === "remove" && kind === "unused"}>
+          {text}
         </DropdownItem>
       ))}
-      {(movable(part) || kind === "unused") && <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>}
+      {(isMovable(device) || kind === "unused") && <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>}
       {(kind === "disk" || kind === "unused") && <DropdownItem onClick={() => onMove(true)}>{t.parts.give}</DropdownItem>}
     </Menu>
   );
 }
 
-interface AddProps {
+interface AddMenuProps {
   refusal: Refusal;
-  made: readonly Made[];
-  onAdd: (kind: Kind) => void;
-  onMake: (what: Made) => void;
+  specialKinds: readonly SpecialKind[];
+  onAdd: (kind: DeviceKind) => void;
+  onAddSpecial: (kind: SpecialKind) => void;
 }
 
-function Add({ refusal, made, onAdd, onMake }: AddProps) {
+function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial }: AddMenuProps) {
   const t = useText();
-  const refused = (kind: Kind) => refusal(rightFor(kind)) !== undefined;
-  const makes = (what: Made) => refused(what === "import" || what === "cloudinit" ? "disk" : "other");
+  const isRefused = (kind: DeviceKind) => refusal(rightFor(kind)) !== undefined;
+  const isSpecialRefused = (kind: SpecialKind) => isRefused(kind === "import" || kind === "cloudinit" ? "disk" : "other");
   return (
-    <Menu look="secondary" label={t.hardware.add} isDisabled={ADDED.every(refused) && made.every(makes)}>
-      {ADDED.map((kind) => (
-        <DropdownItem key={kind} isDisabled={refused(kind)} onClick={() => onAdd(kind)}>
+    <Menu look="secondary" label={t.hardware.add} isDisabled={COMMON_KINDS.every(isRefused) && specialKinds.every(isSpecialRefused)}>
+      {COMMON_KINDS.map((kind) => (
+        <DropdownItem key={kind} isDisabled={isRefused(kind)} onClick={() => onAdd(kind)}>
           {t.hardware.kinds[kind]}
         </DropdownItem>
       ))}
-      {made.map((what) => (
-        <DropdownItem key={what} isDisabled={makes(what)} onClick={() => onMake(what)}>
-          {t.parts.kinds[what]}
+      {specialKinds.map((kind) => (
+        <DropdownItem key={kind} isDisabled={isSpecialRefused(kind)} onClick={() => onAddSpecial(kind)}>
+          {t.parts.kinds[kind]}
         </DropdownItem>
       ))}
     </Menu>

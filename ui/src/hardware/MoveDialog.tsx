@@ -15,27 +15,27 @@ interface Props {
   guest: Guest;
   disk: string;
   /** Whether the disk goes to another guest. */
-  away: boolean;
+  toGuest: boolean;
   onClose: () => void;
 }
 
-export function MoveDialog({ away, ...props }: Props) {
-  return away ? <Give {...props} /> : <Move {...props} />;
+export function MoveDialog({ toGuest, ...props }: Props) {
+  return toGuest ? <MoveToGuest {...props} /> : <MoveToStorage {...props} />;
 }
 
-type Of = Omit<Props, "away">;
+type DiskProps = Omit<Props, "toGuest">;
 
-function Move({ guest, disk, onClose }: Of) {
+function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState("");
   const [format, setFormat] = useState("");
-  const [goes, setGoes] = useState(false);
+  const [deleteSource, setDeleteSource] = useState(false);
   const { errors, attempt, ...state } = useAttempt("storage", "format");
   const submit = () =>
     attempt(async () => {
-      const wanted = { storage, format: format === "" ? undefined : format, delete: goes ? 1 : undefined };
-      follow(await moveDisk(guest.node, guest.vmid, disk, wanted));
+      const parameters = { storage, format: format === "" ? undefined : format, delete: deleteSource ? 1 : undefined };
+      follow(await moveDisk(guest.node, guest.vmid, disk, parameters));
       onClose();
     });
   return (
@@ -57,12 +57,12 @@ function Move({ guest, disk, onClose }: Of) {
         onChange={setFormat}
         error={errors.format}
       />
-      <CheckField id="delete" label={t.parts.goes} description={t.parts.goesText} checked={goes} onChange={setGoes} />
+      <CheckField id="delete" label={t.parts.goes} description={t.parts.goesText} checked={deleteSource} onChange={setDeleteSource} />
     </Dialog>
   );
 }
 
-function Give({ guest, disk, onClose }: Of) {
+function MoveToGuest({ guest, disk, onClose }: DiskProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const guests = (useResources().data ?? []).filter((row) => row.type === "qemu" && row.node === guest.node && row.vmid !== guest.vmid);

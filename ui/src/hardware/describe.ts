@@ -2,85 +2,85 @@
 
 import { readNic, readProperties } from "../guest/properties";
 import type { Dictionary } from "../i18n/en";
-import type { Kind, Part, Values } from "./model";
+import type { DeviceKind, Device, Values } from "./model";
 
 /** Returns the description of a device for the list. `settings` are those of the device. */
-export function describe(kind: Kind, key: string, settings: Values, t: Dictionary): string {
+export function describe(kind: DeviceKind, key: string, settings: Values, t: Dictionary): string {
   const value = settings[key] ?? "";
   switch (kind) {
     case "memory":
-      return memory(settings, t);
+      return describeMemory(settings, t);
     case "cpu":
-      return processors(settings, t);
+      return describeCpu(settings, t);
     case "bios":
-      return value === "ovmf" ? "OVMF (UEFI)" : `SeaBIOS${standard(value, t)}`;
+      return value === "ovmf" ? "OVMF (UEFI)" : `SeaBIOS${defaultSuffix(value, t)}`;
     case "vga":
-      return value === "" ? `std${standard(value, t)}` : value;
+      return value === "" ? `std${defaultSuffix(value, t)}` : value;
     case "machine":
-      return value === "" ? `pc${standard(value, t)}` : value;
+      return value === "" ? `pc${defaultSuffix(value, t)}` : value;
     case "scsihw":
-      return value === "" ? `lsi${standard(value, t)}` : value;
+      return value === "" ? `lsi${defaultSuffix(value, t)}` : value;
     case "cd":
     case "cloudinit":
-      return drive(value) === "none" ? t.hardware.emptyDrive : drive(value);
+      return driveFile(value) === "none" ? t.hardware.emptyDrive : driveFile(value);
     case "disk":
-      return disk(value);
+      return describeDisk(value);
     case "nic":
-      return card(value, t);
+      return describeNic(value, t);
     default:
       return value;
   }
 }
 
 /** Returns the name of a device's kind, without its number. */
-export function nameOf({ kind, key }: Pick<Part, "kind" | "key">, t: Dictionary): string {
-  const others = t.hardware.others as Readonly<Record<string, string>>;
-  return (kind === "other" && others[key.replace(/\d+$/, "")]) || t.hardware.kinds[kind];
+export function nameOf({ kind, key }: Pick<Device, "kind" | "key">, t: Dictionary): string {
+  const otherNames = t.hardware.others as Readonly<Record<string, string>>;
+  return (kind === "other" && otherNames[key.replace(/\d+$/, "")]) || t.hardware.kinds[kind];
 }
 
 /** Returns the file of a drive: the name of a volume, or `none`. */
-export function drive(value: string): string {
+export function driveFile(value: string): string {
   return readProperties(value, "file").file ?? value;
 }
 
-function standard(value: string, t: Dictionary): string {
+function defaultSuffix(value: string, t: Dictionary): string {
   return value === "" ? ` (${t.hardware.standard})` : "";
 }
 
-function memory(settings: Values, t: Dictionary): string {
-  const whole = mib(readProperties(settings.memory ?? "512", "current").current ?? "512");
-  if (settings.balloon === "0") return `${whole}, ${t.hardware.noBalloon}`;
-  return settings.balloon === undefined ? whole : t.hardware.from(mib(settings.balloon), whole);
+function describeMemory(settings: Values, t: Dictionary): string {
+  const total = formatMib(readProperties(settings.memory ?? "512", "current").current ?? "512");
+  if (settings.balloon === "0") return `${total}, ${t.hardware.noBalloon}`;
+  return settings.balloon === undefined ? total : t.hardware.from(formatMib(settings.balloon), total);
 }
 
-function mib(text: string): string {
+function formatMib(text: string): string {
   const number = Number(text);
   return number >= 1024 && number % 256 === 0 ? `${number / 1024} GiB` : `${text} MiB`;
 }
 
-function processors(settings: Values, t: Dictionary): string {
+function describeCpu(settings: Values, t: Dictionary): string {
   const [cores, sockets] = [Number(settings.cores ?? 1), Number(settings.sockets ?? 1)];
   const model = readProperties(settings.cpu ?? "", "cputype").cputype;
-  const more = ["vcpus", "cpulimit", "cpuunits", "affinity"].flatMap((key) => {
+  const extras = ["vcpus", "cpulimit", "cpuunits", "affinity"].flatMap((key) => {
     const value = settings[key];
     return value === undefined ? [] : [`${key} ${value}`];
   });
-  return [t.hardware.cpus(cores * sockets, sockets, cores), model, ...more].filter(Boolean).join(", ");
+  return [t.hardware.cpus(cores * sockets, sockets, cores), model, ...extras].filter(Boolean).join(", ");
 }
 
-function disk(value: string): string {
+function describeDisk(value: string): string {
   const { file = "", size, ...options } = readProperties(value, "file");
-  const rest = Object.entries(options).filter(([key]) => key !== "media").map(([key, each]) => (each === "1" || each === "on" ? key : `${key} ${each}`));
-  return [file, size && sizeInWords(size), ...rest].filter(Boolean).join(", ");
+  const rest = Object.entries(options).filter(([key]) => key !== "media").map(([key, option]) => (option === "1" || option === "on" ? key : `${key} ${option}`));
+  return [file, size && formatSize(size), ...rest].filter(Boolean).join(", ");
 }
 
 /** Converts `8G` to `8 GiB`. */
-function sizeInWords(size: string): string {
-  const parts = /^([\d.]+)([KMGT]?)$/.exec(size);
-  return parts ? `${parts[1] ?? ""} ${parts[2] ?? ""}${parts[2] ? "iB" : "B"}` : size;
+function formatSize(size: string): string {
+  const match = /^([\d.]+)([KMGT]?)$/.exec(size);
+  return match ? `${match[1] ?? ""} ${match[2] ?? ""}${match[2] ? "iB" : "B"}` : size;
 }
 
-function card(value: string, t: Dictionary): string {
+function describeNic(value: string, t: Dictionary): string {
   const { model, mac, options } = readNic(value);
   const { bridge, link_down, tag, rate, ...rest } = options;
   return [
@@ -89,7 +89,7 @@ function card(value: string, t: Dictionary): string {
     bridge === undefined ? t.hardware.nat : t.hardware.onBridge(bridge),
     tag && `VLAN ${tag}`,
     rate && `${rate} MB/s`,
-    ...Object.entries(rest).map(([key, each]) => `${key} ${each}`),
+    ...Object.entries(rest).map(([key, option]) => `${key} ${option}`),
     link_down === "1" && t.hardware.unplugged,
   ]
     .filter(Boolean)

@@ -4,12 +4,12 @@ import type { StorageRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
 /** The storage types that keep disks as files. On these storages, only qcow2 disks support snapshots. */
-const OF_FILES: ReadonlySet<string> = new Set(["dir", "nfs", "cifs", "cephfs", "glusterfs"]);
+const FILE_STORAGE_TYPES: ReadonlySet<string> = new Set(["dir", "nfs", "cifs", "cephfs", "glusterfs"]);
 
 /** Returns the default format of a new disk: qcow2 on file storages, and "" (the storage's own format) on all others. */
-export function formatOn(storage: string, rows: readonly StorageRow[] | undefined): string {
+export function defaultFormatOn(storage: string, rows: readonly StorageRow[] | undefined): string {
   const type = rows?.find((row) => row.storage === storage)?.type;
-  return type !== undefined && OF_FILES.has(type) ? "qcow2" : "";
+  return type !== undefined && FILE_STORAGE_TYPES.has(type) ? "qcow2" : "";
 }
 
 export interface DiskForm {
@@ -23,7 +23,7 @@ export interface DiskForm {
   options: Record<string, string | undefined>;
 }
 
-export const firstDisk: DiskForm = { file: "", storage: "", gib: "32", format: "", options: { discard: "on", ssd: "1" } };
+export const DEFAULT_DISK: DiskForm = { file: "", storage: "", gib: "32", format: "", options: { discard: "on", ssd: "1" } };
 
 export function readDisk(text: string): DiskForm {
   const { file = "", ...options } = readProperties(text, "file");
@@ -32,11 +32,11 @@ export function readDisk(text: string): DiskForm {
 
 /** Returns the setting of a disk. For a new one, it is `STORAGE:GIB,…`. */
 export function diskValue({ file, storage, gib, image, format, options }: DiskForm): string {
-  const made = image ? { file: `${storage}:0`, "import-from": image } : { file: `${storage}:${gib}` };
-  return printProperties({ ...(file === "" ? made : { file }), format, ...options }, "file");
+  const newVolume = image ? { file: `${storage}:0`, "import-from": image } : { file: `${storage}:${gib}` };
+  return printProperties({ ...(file === "" ? newVolume : { file }), format, ...options }, "file");
 }
 
 /** Returns the storages of a node that accept this content. */
-export function holding(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
+export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
   return (rows ?? []).filter((row) => row.active !== 0 && row.active !== false && row.content.split(",").includes(content));
 }

@@ -6,7 +6,7 @@ import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
-import { formatOn, holding, type DiskForm } from "./disk";
+import { defaultFormatOn, storagesFor, type DiskForm } from "./disk";
 
 export const BUSES: readonly Option[] = [
   { value: "scsi", label: "SCSI" },
@@ -31,16 +31,16 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
   const { t } = useLanguage();
   const storages = useStorages(node).data;
   const set = (options: Record<string, string | undefined>) => onChange({ ...disk, options: { ...disk.options, ...options } });
-  const choose = (storage: string) => onChange({ ...disk, storage, format: formatOn(storage, storages) });
-  const first = isNew && disk.storage === "" ? holding(storages, "images")[0]?.storage : undefined;
+  const selectStorage = (storage: string) => onChange({ ...disk, storage, format: defaultFormatOn(storage, storages) });
+  const defaultStorage = isNew && disk.storage === "" ? storagesFor(storages, "images")[0]?.storage : undefined;
   useEffect(() => {
-    if (first !== undefined) choose(first);
+    if (defaultStorage !== undefined) selectStorage(defaultStorage);
   });
   return (
     <>
       {isNew && (
         <>
-          <StorageField id={`${prefix}storage`} node={node} content="images" value={disk.storage} onChange={choose} />
+          <StorageField id={`${prefix}storage`} node={node} content="images" value={disk.storage} onChange={selectStorage} />
           <div className="kv-pair">
             {!disk.image && (
               <Field id={`${prefix}gib`} label={t.hardware.gib} holds="GiB" value={disk.gib} onChange={(gib) => onChange({ ...disk, gib })} error={error} />
@@ -94,17 +94,17 @@ interface StorageProps {
   content: string;
   value: string;
   onChange: (storage: string) => void;
-  optional?: string;
+  emptyLabel?: string;
   label?: string | undefined;
   hint?: string | undefined;
   error?: string | undefined;
 }
 
 /** Selects a storage of the node that accepts this content. Shows the free space of each. */
-export function StorageField({ id, node, content, value, onChange, optional, label, hint, error }: StorageProps) {
+export function StorageField({ id, node, content, value, onChange, emptyLabel, label, hint, error }: StorageProps) {
   const { t, language } = useLanguage();
   const storages = useStorages(node);
-  const rows = holding(storages.data, content);
+  const rows = storagesFor(storages.data, content);
   const options = rows.map(({ storage, avail }) => ({
     value: storage,
     label: avail === undefined ? storage : t.hardware.withRoom(storage, bytes(avail, language)),
@@ -115,7 +115,7 @@ export function StorageField({ id, node, content, value, onChange, optional, lab
       label={label ?? t.hardware.storage}
       hint={hint}
       value={value}
-      options={[{ value: "", label: optional ?? t.hardware.choose }, ...options]}
+      options={[{ value: "", label: emptyLabel ?? t.hardware.choose }, ...options]}
       onChange={onChange}
       error={error ?? storages.error?.message ?? (storages.data && rows.length === 0 ? t.hardware.noStorage(node) : undefined)}
     />
@@ -127,7 +127,7 @@ export interface CdForm {
   volume: string;
 }
 
-export function firstCd(file: string): CdForm {
+export function readCd(file: string): CdForm {
   const [storage = "", name] = file.split(":");
   return name === undefined ? { storage: "", volume: "" } : { storage, volume: file };
 }
@@ -158,15 +158,15 @@ export function CdFields({ node, prefix = "", label, hint, cd, onChange, error }
         hint={hint}
         content="iso"
         value={cd.storage}
-        optional={t.hardware.emptyDrive}
+        emptyLabel={t.hardware.emptyDrive}
         onChange={(storage) => onChange({ storage, volume: "" })}
       />
-      {cd.storage !== "" && <Images node={node} prefix={prefix} cd={cd} onChange={onChange} error={error} />}
+      {cd.storage !== "" && <IsoField node={node} prefix={prefix} cd={cd} onChange={onChange} error={error} />}
     </>
   );
 }
 
-function Images({ node, prefix = "", cd, onChange, error }: CdProps) {
+function IsoField({ node, prefix = "", cd, onChange, error }: CdProps) {
   const { t, language } = useLanguage();
   const volumes = useVolumes(node, cd.storage, "iso");
   const options = (volumes.data ?? []).map(({ volid, size }) => ({
@@ -191,26 +191,26 @@ interface ImportProps {
   prefix?: string;
   label?: string;
   /** The label of the option that selects no image. */
-  none?: string;
+  emptyLabel?: string;
   value: string;
   onChange: (volume: string) => void;
   isDisabled?: boolean;
 }
 
 /** Selects a disk image to import from the node's storages. */
-export function ImportField({ node, prefix = "", label, none, value, onChange, isDisabled }: ImportProps) {
+export function ImportField({ node, prefix = "", label, emptyLabel, value, onChange, isDisabled }: ImportProps) {
   const { t, language } = useLanguage();
-  const storages = holding(useStorages(node).data, "import");
+  const storages = storagesFor(useStorages(node).data, "import");
   const [storage, setStorage] = useState("");
-  const chosen = storage === "" ? (storages[0]?.storage ?? "") : storage;
-  const images = (useVolumes(node, chosen || "local", "import").data ?? []).filter(({ volid }) => /\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid));
+  const selected = storage === "" ? (storages[0]?.storage ?? "") : storage;
+  const images = (useVolumes(node, selected || "local", "import").data ?? []).filter(({ volid }) => /\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid));
   return (
     <>
       {storages.length > 1 && (
         <SelectField
           id={`${prefix}import-storage`}
           label={t.parts.importStorage}
-          value={chosen}
+          value={selected}
           options={storages.map((row) => ({ value: row.storage, label: row.storage }))}
           onChange={setStorage}
         />
@@ -221,7 +221,7 @@ export function ImportField({ node, prefix = "", label, none, value, onChange, i
         value={value}
         isDisabled={isDisabled ?? false}
         options={[
-          { value: "", label: none ?? (images.length === 0 ? t.parts.noImport : t.hardware.choose) },
+          { value: "", label: emptyLabel ?? (images.length === 0 ? t.parts.noImport : t.hardware.choose) },
           ...images.map(({ volid, size }) => ({ value: volid, label: [volid, size !== undefined && bytes(size, language)].filter(Boolean).join(", ") })),
         ]}
         onChange={onChange}

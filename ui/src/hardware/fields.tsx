@@ -58,7 +58,7 @@ interface CpuProps {
 export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
   const t = useText();
   const models = useCpuModels(node).data ?? [];
-  const set = (part: Partial<CpuForm>) => onChange({ ...cpu, ...part });
+  const set = (changes: Partial<CpuForm>) => onChange({ ...cpu, ...changes });
   return (
     <>
       <div className="kv-pair">
@@ -86,17 +86,17 @@ export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
   );
 }
 
-const STANDARD: Readonly<Record<string, string>> = { sockets: "1", cores: "1" };
+const CPU_DEFAULTS: Readonly<Record<string, string>> = { sockets: "1", cores: "1" };
 
 /** Returns the parameters for the CPU settings that differ from `settings`. An emptied field deletes its setting. */
 export function cpuSettings({ sockets, cores, type, limit }: CpuForm, settings: Values): Settings {
-  const given = { sockets, cores, cpu: type, cpulimit: limit };
-  const kept = Object.entries(given).filter(([key, value]) => value !== "" && value !== (settings[key] ?? STANDARD[key]));
-  const gone = Object.entries(given).flatMap(([key, value]) => (value === "" && key in settings ? [key] : []));
-  return { ...Object.fromEntries(kept), delete: gone.length > 0 ? gone.join(",") : undefined };
+  const values = { sockets, cores, cpu: type, cpulimit: limit };
+  const changed = Object.entries(values).filter(([key, value]) => value !== "" && value !== (settings[key] ?? CPU_DEFAULTS[key]));
+  const deleted = Object.entries(values).flatMap(([key, value]) => (value === "" && key in settings ? [key] : []));
+  return { ...Object.fromEntries(changed), delete: deleted.length > 0 ? deleted.join(",") : undefined };
 }
 
-export const NO_NIC: Nic = { model: "virtio", mac: "", options: {} };
+export const DEFAULT_NIC: Nic = { model: "virtio", mac: "", options: {} };
 const MODELS: readonly Option[] = [
   { value: "virtio", label: "VirtIO" },
   { value: "e1000", label: "Intel E1000" },
@@ -115,9 +115,9 @@ interface NicProps {
 export function NicFields({ node, nic, onChange, error }: NicProps) {
   const t = useText();
   const bridges = useBridges(node);
-  const names = (bridges.data ?? []).filter(({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"));
+  const bridgeRows = (bridges.data ?? []).filter(({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"));
   const set = (key: string, value: string | undefined) => {
-    const options = Object.fromEntries(Object.entries({ ...nic.options, [key]: value }).filter(([, each]) => each)) as Record<string, string>;
+    const options = Object.fromEntries(Object.entries({ ...nic.options, [key]: value }).filter(([, option]) => option)) as Record<string, string>;
     onChange({ ...nic, options });
   };
   return (
@@ -126,7 +126,7 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         id="bridge"
         label={t.hardware.bridge}
         value={nic.options.bridge ?? ""}
-        options={[{ value: "", label: t.hardware.nat }, ...plain(names.map(({ iface }) => iface))]}
+        options={[{ value: "", label: t.hardware.nat }, ...plain(bridgeRows.map(({ iface }) => iface))]}
         onChange={(bridge) => set("bridge", bridge)}
         error={error}
       />
@@ -152,7 +152,7 @@ const CHOICES: Readonly<Record<string, readonly string[]>> = {
   scsihw: ["virtio-scsi-single", "virtio-scsi-pci", "lsi", "lsi53c810", "megasas", "pvscsi"],
 };
 
-interface SimpleProps {
+interface ChoiceProps {
   node: string;
   name: string;
   value: string;
@@ -161,16 +161,16 @@ interface SimpleProps {
 }
 
 /** A dropdown for a setting with a fixed list of values, such as `bios` or `vga`. */
-export function SimpleField({ node, name, value, onChange, error }: SimpleProps) {
+export function ChoiceField({ node, name, value, onChange, error }: ChoiceProps) {
   const t = useText();
   const machines = useMachines(node).data ?? [];
-  const words = name === "machine" ? ["pc", "q35", ...machines.map(({ id }) => id)] : (CHOICES[name] ?? []);
+  const choices = name === "machine" ? ["pc", "q35", ...machines.map(({ id }) => id)] : (CHOICES[name] ?? []);
   return (
     <SelectField
       id={name}
       label={t.hardware.kinds[name as "bios"]}
       value={value}
-      options={[{ value: "", label: t.hardware.standard }, ...plain([...new Set(words)])]}
+      options={[{ value: "", label: t.hardware.standard }, ...plain([...new Set(choices)])]}
       onChange={onChange}
       error={error}
     />

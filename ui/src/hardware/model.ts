@@ -2,7 +2,7 @@
 
 import type { PendingRow } from "../api/guest";
 
-export type Kind =
+export type DeviceKind =
   | "memory"
   | "cpu"
   | "bios"
@@ -20,20 +20,20 @@ export type Kind =
 /** The settings by key, as texts. */
 export type Values = Readonly<Record<string, string>>;
 
-export interface Part {
-  kind: Kind;
+export interface Device {
+  kind: DeviceKind;
   /** The setting that identifies the device, such as `scsi0` or `memory`. */
   key: string;
-  /** Its present settings; undefined if it will be added at the next start. */
-  now: Values | undefined;
-  /** Its settings after the next start; undefined if it will be removed. */
-  then: Values | undefined;
+  /** The current settings; undefined if the device will be added at the next start. */
+  current: Values | undefined;
+  /** The settings after the next start; undefined if the device will be removed. */
+  next: Values | undefined;
   /** The settings that will change at the next start. */
-  waiting: string[];
+  pendingKeys: string[];
 }
 
-/** The parts that every guest has, and the settings of each. */
-export const FIXED: readonly (readonly [kind: Kind, ...keys: string[]])[] = [
+/** The devices that every guest has, and the settings of each. */
+export const BUILT_IN: readonly (readonly [kind: DeviceKind, ...keys: string[]])[] = [
   ["memory", "memory", "balloon", "shares"],
   ["cpu", "cores", "sockets", "cpu", "vcpus", "cpulimit", "cpuunits", "affinity", "numa"],
   ["bios", "bios"],
@@ -45,44 +45,44 @@ export const FIXED: readonly (readonly [kind: Kind, ...keys: string[]])[] = [
 const DRIVE = /^(ide|sata|scsi|virtio)\d+$/;
 const CLOUD_INIT = /cloudinit/;
 const OTHER = /^(efidisk|tpmstate|usb|hostpci|rng|audio|virtiofs|parallel|numa)\d+$/;
-const ORDER: readonly Kind[] = ["cd", "cloudinit", "disk", "nic", "serial", "other", "unused"];
+const ORDER: readonly DeviceKind[] = ["cd", "cloudinit", "disk", "nic", "serial", "other", "unused"];
 
 /** Returns the rows of the hardware table in display order. */
-export function partsOf(rows: readonly PendingRow[]): Part[] {
-  const fixed = FIXED.map(([kind, ...keys]) => {
-    const own = rows.filter(({ key }) => keys.includes(key));
-    return { kind, key: keys[0] ?? "", now: values(own, "now"), then: values(own, "then"), waiting: waiting(own) };
+export function devicesOf(rows: readonly PendingRow[]): Device[] {
+  const builtIn = BUILT_IN.map(([kind, ...keys]) => {
+    const deviceRows = rows.filter(({ key }) => keys.includes(key));
+    return { kind, key: keys[0] ?? "", current: valuesOf(deviceRows, "current"), next: valuesOf(deviceRows, "next"), pendingKeys: pendingKeysOf(deviceRows) };
   });
-  const devices = rows.flatMap((row): Part[] => {
+  const devices = rows.flatMap((row): Device[] => {
     const kind = kindOf(row);
     if (kind === undefined) return [];
-    const [now, then] = [values([row], "now"), values([row], "then")];
-    const here = (found: Values) => (row.key in found ? found : undefined);
-    return [{ kind, key: row.key, now: here(now), then: here(then), waiting: waiting([row]) }];
+    const [current, next] = [valuesOf([row], "current"), valuesOf([row], "next")];
+    const ifPresent = (settings: Values) => (row.key in settings ? settings : undefined);
+    return [{ kind, key: row.key, current: ifPresent(current), next: ifPresent(next), pendingKeys: pendingKeysOf([row]) }];
   });
-  const rank = ({ kind }: Part) => ORDER.indexOf(kind);
+  const rank = ({ kind }: Device) => ORDER.indexOf(kind);
   devices.sort((a, b) => rank(a) - rank(b) || a.key.localeCompare(b.key, "en", { numeric: true }));
-  return [...fixed, ...devices];
+  return [...builtIn, ...devices];
 }
 
 /** Returns all settings as they will be after the next start. */
-export function settingsThen(rows: readonly PendingRow[]): Values {
-  return values(rows, "then");
+export function nextSettingsOf(rows: readonly PendingRow[]): Values {
+  return valuesOf(rows, "next");
 }
 
 /** Returns whether a device has changes that take effect at the next start. */
-export function waits(part: Part): boolean {
-  return part.waiting.length > 0;
+export function hasPendingChanges(device: Device): boolean {
+  return device.pendingKeys.length > 0;
 }
 
 /** Returns whether this kind of device has a dialog for editing it. */
-export function hasDialog(kind: Kind): boolean {
+export function hasDialog(kind: DeviceKind): boolean {
   return kind !== "other" && kind !== "cloudinit" && kind !== "serial" && kind !== "unused";
 }
 
 /** Returns whether a device's volume can be moved to another storage. This is true of disks, EFI disks and TPM states. */
-export function movable(part: Part): boolean {
-  return part.kind === "disk" || /^(efidisk|tpmstate)0$/.test(part.key);
+export function isMovable(device: Device): boolean {
+  return device.kind === "disk" || /^(efidisk|tpmstate)0$/.test(device.key);
 }
 
 /** Returns whether the guest has a cloud-init drive. */
@@ -91,11 +91,11 @@ export function hasCloudInit(rows: readonly PendingRow[]): boolean {
 }
 
 /** Returns the keys of all present and pending settings. */
-export function takenKeys(rows: readonly PendingRow[]): string[] {
+export function usedKeysOf(rows: readonly PendingRow[]): string[] {
   return rows.map(({ key }) => key);
 }
 
-function kindOf({ key, value, pending }: PendingRow): Kind | undefined {
+function kindOf({ key, value, pending }: PendingRow): DeviceKind | undefined {
   const text = String(pending ?? value ?? "");
   if (DRIVE.test(key)) return CLOUD_INIT.test(text) ? "cloudinit" : text.includes("media=cdrom") ? "cd" : "disk";
   if (/^net\d+$/.test(key)) return "nic";
@@ -104,15 +104,15 @@ function kindOf({ key, value, pending }: PendingRow): Kind | undefined {
   return OTHER.test(key) ? "other" : undefined;
 }
 
-function values(rows: readonly PendingRow[], when: "now" | "then"): Values {
-  const found: Record<string, string> = {};
+function valuesOf(rows: readonly PendingRow[], when: "current" | "next"): Values {
+  const settings: Record<string, string> = {};
   for (const row of rows) {
-    const value = when === "now" ? row.value : row.delete ? undefined : (row.pending ?? row.value);
-    if (value !== undefined) found[row.key] = String(value);
+    const value = when === "current" ? row.value : row.delete ? undefined : (row.pending ?? row.value);
+    if (value !== undefined) settings[row.key] = String(value);
   }
-  return found;
+  return settings;
 }
 
-function waiting(rows: readonly PendingRow[]): string[] {
+function pendingKeysOf(rows: readonly PendingRow[]): string[] {
   return rows.filter((row) => row.delete || row.pending !== undefined).map(({ key }) => key);
 }

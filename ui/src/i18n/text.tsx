@@ -11,15 +11,15 @@ export const LANGUAGES: Record<Language, { name: string; dictionary: Dictionary 
   de: { name: "Deutsch", dictionary: de },
 };
 
-const KEY = "kvorum.language";
+const STORAGE_KEY = "kvorum.language";
 
-interface Choice {
+interface LanguageState {
   language: Language;
   t: Dictionary;
   setLanguage: (language: Language) => void;
 }
 
-const Text = createContext<Choice | null>(null);
+const LanguageContext = createContext<LanguageState | null>(null);
 
 /** Provides the selected language to its children. */
 export function TextProvider({ children }: { children: ReactNode }) {
@@ -28,18 +28,18 @@ export function TextProvider({ children }: { children: ReactNode }) {
     document.documentElement.lang = language;
     setWords(LANGUAGES[language].dictionary);
   }, [language]);
-  const choice = useMemo<Choice>(
+  const state = useMemo<LanguageState>(
     () => ({
       language,
       t: LANGUAGES[language].dictionary,
       setLanguage: (next) => {
-        localStorage.setItem(KEY, next);
+        localStorage.setItem(STORAGE_KEY, next);
         setLanguage(next);
       },
     }),
     [language],
   );
-  return <Text value={choice}>{children}</Text>;
+  return <LanguageContext value={state}>{children}</LanguageContext>;
 }
 
 /** Returns the dictionary of the selected language. */
@@ -48,14 +48,14 @@ export function useText(): Dictionary {
 }
 
 /** Returns the selected language, its dictionary, and the function that changes the language. */
-export function useLanguage(): Choice {
-  const choice = useContext(Text);
-  if (!choice) throw new Error("no TextProvider stands above this component");
-  return choice;
+export function useLanguage(): LanguageState {
+  const state = useContext(LanguageContext);
+  if (!state) throw new Error("no TextProvider stands above this component");
+  return state;
 }
 
 function initialLanguage(): Language {
-  const stored = localStorage.getItem(KEY);
+  const stored = localStorage.getItem(STORAGE_KEY);
   if (stored === "de" || stored === "en") return stored;
   return navigator.language.toLowerCase().startsWith("de") ? "de" : "en";
 }

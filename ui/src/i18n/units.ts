@@ -2,18 +2,18 @@
 
 import type { Language } from "./text";
 
-const BINARY = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const BINARY_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 /** Formats a number of bytes with about three significant digits: 1610612736 becomes "1.5 GiB". */
 export function bytes(count: number, language: Language): string {
   let value = count;
   let unit = 0;
-  while (value >= 1024 && unit < BINARY.length - 1) {
+  while (value >= 1024 && unit < BINARY_UNITS.length - 1) {
     value /= 1024;
     unit += 1;
   }
   const digits = unit === 0 || value >= 100 ? 0 : value >= 10 ? 1 : 2;
-  return `${value.toLocaleString(language, { maximumFractionDigits: digits })} ${BINARY[unit] ?? ""}`;
+  return `${value.toLocaleString(language, { maximumFractionDigits: digits })} ${BINARY_UNITS[unit] ?? ""}`;
 }
 
 /** Formats a number with `digits` decimal places. With two, 1.5 becomes "1.50" in English and "1,50" in German. */
@@ -22,28 +22,28 @@ export function decimal(value: number, digits: number, language: Language): stri
 }
 
 /** Formats a fraction as a percentage, with one decimal place below 10 %: 0.034 becomes "3.4 %", and 0.1234 becomes "12 %". */
-export function percent(share: number, language: Language): string {
-  return `${(share * 100).toLocaleString(language, { maximumFractionDigits: share < 0.1 ? 1 : 0 })} %`;
+export function percent(fraction: number, language: Language): string {
+  return `${(fraction * 100).toLocaleString(language, { maximumFractionDigits: fraction < 0.1 ? 1 : 0 })} %`;
 }
 
 /** Formats a number of seconds in its two largest units: "3d 4h", "4h 05m", "5m 06s" or "6s". */
 export function duration(seconds: number): string {
-  const whole = Math.max(0, Math.floor(seconds));
-  const [days, hours] = [Math.floor(whole / 86400), Math.floor(whole / 3600) % 24];
-  const [minutes, rest] = [Math.floor(whole / 60) % 60, whole % 60];
+  const total = Math.max(0, Math.floor(seconds));
+  const [days, hours] = [Math.floor(total / 86400), Math.floor(total / 3600) % 24];
+  const [minutes, rest] = [Math.floor(total / 60) % 60, total % 60];
   if (days > 0) return `${days}d ${hours}h`;
-  if (hours > 0) return `${hours}h ${two(minutes)}m`;
-  return minutes > 0 ? `${minutes}m ${two(rest)}s` : `${rest}s`;
+  if (hours > 0) return `${hours}h ${twoDigits(minutes)}m`;
+  return minutes > 0 ? `${minutes}m ${twoDigits(rest)}s` : `${rest}s`;
 }
 
 /** Formats Unix seconds as a time of day. The date is added unless it is today. */
 export function moment(seconds: number, language: Language, now: Date): string {
-  const when = new Date(seconds * 1000);
-  const time = when.toLocaleTimeString(language, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
-  if (when.toDateString() === now.toDateString()) return time;
-  return `${when.toLocaleDateString(language, { month: "short", day: "numeric" })} ${time}`;
+  const date = new Date(seconds * 1000);
+  const time = date.toLocaleTimeString(language, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
+  if (date.toDateString() === now.toDateString()) return time;
+  return `${date.toLocaleDateString(language, { month: "short", day: "numeric" })} ${time}`;
 }
 
-function two(number: number): string {
+function twoDigits(number: number): string {
   return String(number).padStart(2, "0");
 }

@@ -19,16 +19,16 @@ import { Menu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
 import { useTaskFocus } from "../tasks/focus";
 import { InterfaceDialog } from "./InterfaceDialog";
-import { addressesOf, diffLines, isOn, MADE, madeOf, type Made } from "./model";
+import { addressesOf, diffLines, isOn, CREATABLE_TYPES, componentsText, type CreatableType } from "./model";
 
-type Asked = { does: "make"; type: Made } | { does: "edit" | "remove"; row: InterfaceRow } | { does: "apply" };
+type DialogState = { action: "make"; type: CreatableType } | { action: "edit" | "remove"; row: InterfaceRow } | { action: "apply" };
 
 export default function NetworkTab({ node }: { node: string }) {
   const t = useText();
   const network = useInterfaces(node);
   const allowed = useRights()(`/nodes/${node}`, "Sys.Modify");
-  const [asked, setAsked] = useState<Asked>();
-  const close = () => setAsked(undefined);
+  const [dialog, setDialog] = useState<DialogState>();
+  const close = () => setDialog(undefined);
   if (network.data === undefined) {
     if (network.error) return <Alert isInline variant="warning" title={network.error.message} />;
     return <Spinner aria-label={t.loading} />;
@@ -38,23 +38,23 @@ export default function NetworkTab({ node }: { node: string }) {
     <div className="kv-stack">
       {network.error && <Alert isInline variant="warning" title={network.error.message} />}
       {!allowed && <Alert isInline isPlain variant="info" title={t.rights.readOnly("Sys.Modify")} />}
-      <Pending node={node} changes={changes} allowed={allowed} onApply={() => setAsked({ does: "apply" })} />
-      <Panel title={t.network.title} aside={<Create allowed={allowed} onMake={(type) => setAsked({ does: "make", type })} />}>
+      <PendingChanges node={node} changes={changes} allowed={allowed} onApply={() => setDialog({ action: "apply" })} />
+      <Panel title={t.network.title} aside={<CreateMenu allowed={allowed} onCreate={(type) => setDialog({ action: "make", type })} />}>
         {rows.length === 0 ? (
           <p className="kv-quiet">{t.network.none}</p>
         ) : (
-          <Interfaces rows={rows} allowed={allowed} onAsk={setAsked} />
+          <Interfaces rows={rows} allowed={allowed} onOpen={setDialog} />
         )}
       </Panel>
-      {asked?.does === "make" && <InterfaceDialog node={node} rows={rows} wanted={asked.type} onClose={close} />}
-      {asked?.does === "edit" && <InterfaceDialog node={node} rows={rows} wanted={asked.row} onClose={close} />}
-      {asked?.does === "remove" && <Remove node={node} iface={asked.row.iface} onClose={close} />}
-      {asked?.does === "apply" && <Apply node={node} onClose={close} />}
+      {dialog?.action === "make" && <InterfaceDialog node={node} rows={rows} subject={dialog.type} onClose={close} />}
+      {dialog?.action === "edit" && <InterfaceDialog node={node} rows={rows} subject={dialog.row} onClose={close} />}
+      {dialog?.action === "remove" && <RemoveDialog node={node} iface={dialog.row.iface} onClose={close} />}
+      {dialog?.action === "apply" && <ApplyDialog node={node} onClose={close} />}
     </div>
   );
 }
 
-interface PendingProps {
+interface PendingChangesProps {
   node: string;
   changes: string | undefined;
   allowed: boolean;
@@ -62,7 +62,7 @@ interface PendingProps {
 }
 
 /** Shows the pending changes as a diff, with buttons to apply or revert them. */
-function Pending({ node, changes, allowed, onApply }: PendingProps) {
+function PendingChanges({ node, changes, allowed, onApply }: PendingChangesProps) {
   const t = useText();
   const { attempt, failure, working } = useAttempt();
   if (!changes) return null;
@@ -96,13 +96,13 @@ function Pending({ node, changes, allowed, onApply }: PendingProps) {
 interface InterfacesProps {
   rows: readonly InterfaceRow[];
   allowed: boolean;
-  onAsk: (asked: Asked) => void;
+  onOpen: (dialog: DialogState) => void;
 }
 
-function Interfaces({ rows, allowed, onAsk }: InterfacesProps) {
+function Interfaces({ rows, allowed, onOpen }: InterfacesProps) {
   const t = useText();
   const { columns, types } = t.network;
-  const yes = (flag: unknown) => (isOn(flag) ? t.options.yes : t.options.no);
+  const yesOrNo = (flag: unknown) => (isOn(flag) ? t.options.yes : t.options.no);
   return (
     <Table
       look="kv-interfaces"
@@ -114,10 +114,10 @@ function Interfaces({ rows, allowed, onAsk }: InterfacesProps) {
             {row.iface}
           </th>
           <td>{(types as Record<string, string>)[row.type] ?? row.type}</td>
-          <td>{yes(row.active)}</td>
-          <td className="kv-wide">{yes(row.autostart)}</td>
+          <td>{yesOrNo(row.active)}</td>
+          <td className="kv-wide">{yesOrNo(row.autostart)}</td>
           <td className="kv-wide">
-            {madeOf(row)}
+            {componentsText(row)}
             {isOn(row.bridge_vlan_aware) && <span className="kv-quiet"> {t.network.vlanAware}</span>}
           </td>
           <td>
@@ -132,7 +132,7 @@ function Interfaces({ rows, allowed, onAsk }: InterfacesProps) {
           </td>
           <td className="kv-wide">{row.comments}</td>
           <td className="kv-acts">
-            {allowed && <Acts row={row} onAsk={onAsk} />}
+            {allowed && <InterfaceMenu row={row} onOpen={onOpen} />}
           </td>
         </tr>
       ))}
@@ -140,22 +140,22 @@ function Interfaces({ rows, allowed, onAsk }: InterfacesProps) {
   );
 }
 
-function Acts({ row, onAsk }: { row: InterfaceRow; onAsk: (asked: Asked) => void }) {
+function InterfaceMenu({ row, onOpen }: { row: InterfaceRow; onOpen: (dialog: DialogState) => void }) {
   const t = useText();
   return (
     <Menu look="dots" label={t.network.actionsOf(row.iface)}>
-      <DropdownItem onClick={() => onAsk({ does: "edit", row })}>{t.network.edit}</DropdownItem>
-      <DropdownItem onClick={() => onAsk({ does: "remove", row })}>{t.network.remove}</DropdownItem>
+      <DropdownItem onClick={() => onOpen({ action: "edit", row })}>{t.network.edit}</DropdownItem>
+      <DropdownItem onClick={() => onOpen({ action: "remove", row })}>{t.network.remove}</DropdownItem>
     </Menu>
   );
 }
 
-function Create({ allowed, onMake }: { allowed: boolean; onMake: (type: Made) => void }) {
+function CreateMenu({ allowed, onCreate }: { allowed: boolean; onCreate: (type: CreatableType) => void }) {
   const t = useText();
   return (
     <Menu look="secondary" label={t.network.create} isDisabled={!allowed}>
-      {MADE.map((type) => (
-        <DropdownItem key={type} onClick={() => onMake(type)}>
+      {CREATABLE_TYPES.map((type) => (
+        <DropdownItem key={type} onClick={() => onCreate(type)}>
           {t.network.types[type]}
         </DropdownItem>
       ))}
@@ -163,7 +163,7 @@ function Create({ allowed, onMake }: { allowed: boolean; onMake: (type: Made) =>
   );
 }
 
-function Remove({ node, iface, onClose }: { node: string; iface: string; onClose: () => void }) {
+function RemoveDialog({ node, iface, onClose }: { node: string; iface: string; onClose: () => void }) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
@@ -179,21 +179,21 @@ function Remove({ node, iface, onClose }: { node: string; iface: string; onClose
 }
 
 /** The dialog that applies the changes. Until the task ends, it keeps telling the node that this page can still reach it. */
-function Apply({ node, onClose }: { node: string; onClose: () => void }) {
+function ApplyDialog({ node, onClose }: { node: string; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
-  const [kept, setKept] = useState(false);
+  const [confirmed, setConfirmed] = useState(false);
   const submit = () =>
     attempt(async () => {
       const upid = await applyNetwork(node);
       follow(upid);
-      const end = await confirmNetwork(node, upid).catch(() => undefined);
-      if (end === undefined) throw new Error(t.network.silent);
-      if (end !== "OK" && !end.startsWith("WARNINGS")) throw new Error(t.network.failed(end));
-      setKept(true);
+      const exitStatus = await confirmNetwork(node, upid).catch(() => undefined);
+      if (exitStatus === undefined) throw new Error(t.network.silent);
+      if (exitStatus !== "OK" && !exitStatus.startsWith("WARNINGS")) throw new Error(t.network.failed(exitStatus));
+      setConfirmed(true);
     });
-  const done = kept || failure !== undefined;
+  const done = confirmed || failure !== undefined;
   return (
     <Dialog
       title={t.network.applyOf(node)}
@@ -202,7 +202,7 @@ function Apply({ node, onClose }: { node: string; onClose: () => void }) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {kept ? (
+      {confirmed ? (
         <Alert isInline variant="success" title={t.network.kept} />
       ) : (
         <p role="status">{working ? t.network.applying : t.network.applyText}</p>

@@ -3,8 +3,8 @@
 import type { Parameters } from "../api/client";
 import type { InterfaceRow } from "../api/network";
 
-export const MADE = ["bridge", "vlan", "bond"] as const;
-export type Made = (typeof MADE)[number];
+export const CREATABLE_TYPES = ["bridge", "vlan", "bond"] as const;
+export type CreatableType = (typeof CREATABLE_TYPES)[number];
 
 export const BOND_MODES = [
   "balance-rr",
@@ -15,7 +15,7 @@ export const BOND_MODES = [
   "balance-tlb",
   "balance-alb",
 ] as const;
-export const HASHES = ["layer2", "layer2+3", "layer3+4"] as const;
+export const HASH_POLICIES = ["layer2", "layer2+3", "layer3+4"] as const;
 
 /** The values in the form. Numbers are kept as strings. */
 export interface InterfaceForm {
@@ -55,7 +55,7 @@ const TEXTS = [
 ] as const;
 const LISTS = ["bridge_ports", "slaves"] as const;
 /** The settings that only one kind of interface has. */
-const OF_KIND: Readonly<Record<string, string>> = {
+const TYPE_OF_SETTING: Readonly<Record<string, string>> = {
   bridge_ports: "bridge",
   bridge_vlan_aware: "bridge",
   bridge_vids: "bridge",
@@ -83,36 +83,36 @@ export function formOf(row: InterfaceRow): InterfaceForm {
 }
 
 /** Returns the form of a new interface, with a free name. */
-export function firstForm(type: Made, rows: readonly InterfaceRow[]): InterfaceForm {
+export function newForm(type: CreatableType, rows: readonly InterfaceRow[]): InterfaceForm {
   const empty = formOf({ iface: freeName(type, rows), type });
   return { ...empty, autostart: true, bond_mode: type === "bond" ? "balance-rr" : "" };
 }
 
 /** Returns the parameters to create the interface. */
-export function creation(form: InterfaceForm): Parameters {
+export function createParameters(form: InterfaceForm): Parameters {
   return { ...settings(form), iface: form.iface };
 }
 
 /** Returns the parameters to change `row`. Settings that were emptied are deleted. */
-export function edit(form: InterfaceForm, row: InterfaceRow): Parameters {
+export function updateParameters(form: InterfaceForm, row: InterfaceRow): Parameters {
   const before = formOf(row);
-  const gone = [...TEXTS, ...LISTS].filter((key) => form[key].trim() === "" && before[key] !== "" && key !== "bridge_ports");
+  const emptied = [...TEXTS, ...LISTS].filter((key) => form[key].trim() === "" && before[key] !== "" && key !== "bridge_ports");
   const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => before[key] && !form[key]);
-  const lost = [...gone, ...flags];
-  const cut = before.bridge_ports !== "" && form.bridge_ports.trim() === "" ? { bridge_ports: "" } : {};
-  return { ...settings(form), ...cut, delete: lost.length > 0 ? lost.join(",") : undefined };
+  const deleted = [...emptied, ...flags];
+  const noPorts = before.bridge_ports !== "" && form.bridge_ports.trim() === "" ? { bridge_ports: "" } : {};
+  return { ...settings(form), ...noPorts, delete: deleted.length > 0 ? deleted.join(",") : undefined };
 }
 
 function settings(form: InterfaceForm): Record<string, string | number> {
-  const mine = (key: string) => OF_KIND[key] === undefined || OF_KIND[key] === form.type;
-  const texts = TEXTS.filter((key) => mine(key) && form[key].trim() !== "").map((key) => [key, form[key].trim()]);
-  const lists = LISTS.filter((key) => mine(key) && form[key].trim() !== "").map((key) => [key, form[key].trim().split(/[\s,;]+/).join(" ")]);
-  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => mine(key) && form[key]).map((key) => [key, 1]);
+  const applies = (key: string) => TYPE_OF_SETTING[key] === undefined || TYPE_OF_SETTING[key] === form.type;
+  const texts = TEXTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [key, form[key].trim()]);
+  const lists = LISTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [key, form[key].trim().split(/[\s,;]+/).join(" ")]);
+  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => applies(key) && form[key]).map((key) => [key, 1]);
   return { type: form.type, ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>) };
 }
 
 /** Returns what an interface is built from: a bridge's ports, a bond's slaves and mode, or a VLAN's device and tag. */
-export function madeOf(row: InterfaceRow): string {
+export function componentsText(row: InterfaceRow): string {
   if (row.type === "bond") return [row.slaves, row.bond_mode].filter(Boolean).join(" · ");
   if (row.type === "vlan") {
     const [raw, tag] = row.iface.includes(".") ? row.iface.split(/\.(?=\d+$)/) : [];
@@ -123,9 +123,9 @@ export function madeOf(row: InterfaceRow): string {
 
 /** Returns an interface's IPv4 and IPv6 addresses. For a dynamic address, it returns the method, such as `dhcp`. */
 export function addressesOf(row: InterfaceRow): string[] {
-  const four = row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);
-  const six = row.cidr6 ?? (row.method6 && !["manual", "static"].includes(row.method6) ? `IPv6 ${row.method6}` : undefined);
-  return [four, six].filter((text): text is string => Boolean(text));
+  const ipv4 = row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);
+  const ipv6 = row.cidr6 ?? (row.method6 && !["manual", "static"].includes(row.method6) ? `IPv6 ${row.method6}` : undefined);
+  return [ipv4, ipv6].filter((text): text is string => Boolean(text));
 }
 
 export type Tone = "added" | "gone" | "place" | "same";
@@ -145,11 +145,11 @@ export function isOn(flag: unknown): boolean {
   return flag === true || flag === 1 || flag === "1";
 }
 
-function freeName(type: Made, rows: readonly InterfaceRow[]): string {
-  const head = { bridge: "vmbr", bond: "bond", vlan: "" }[type];
-  if (head === "") return "";
+function freeName(type: CreatableType, rows: readonly InterfaceRow[]): string {
+  const prefix = { bridge: "vmbr", bond: "bond", vlan: "" }[type];
+  if (prefix === "") return "";
   const taken = new Set(rows.map(({ iface }) => iface));
   let number = 0;
-  while (taken.has(`${head}${number}`)) number += 1;
-  return `${head}${number}`;
+  while (taken.has(`${prefix}${number}`)) number += 1;
+  return `${prefix}${number}`;
 }

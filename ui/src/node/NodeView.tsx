@@ -7,7 +7,7 @@ import { nodePath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { NodeStatus } from "../api/types";
 import { GuestsTable } from "../guest/GuestsTable";
-import { OutlookOf } from "../ha/Outlook";
+import { NodeOutlookPanel } from "../ha/Outlook";
 import { useLanguage, useText } from "../i18n/text";
 import { decimal, duration } from "../i18n/units";
 import { laterView } from "../shell/later";
@@ -26,9 +26,9 @@ export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"nod
   const t = useText();
   const status = useNodeStatus(node.name);
   const offline = node.state === "offline";
-  const audits = useRights()(`/nodes/${node.name}`, "Sys.Audit");
+  const canAudit = useRights()(`/nodes/${node.name}`, "Sys.Audit");
   const views: Record<Tab<"node">, () => ReactNode> = {
-    summary: () => <Summary node={node} status={status.data} audits={audits} />,
+    summary: () => <Summary node={node} status={status.data} canAudit={canAudit} />,
     network: () => <NetworkTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
     tasks: () => <TasksPanel whose={{ nodes: [node.name] }} none={t.nodeView.noTasks} />,
@@ -42,19 +42,19 @@ export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"nod
         <StateText state={node.state} text={t.state[node.state]} />
       </header>
       {offline && <Alert isInline variant="warning" title={t.nodeView.offline(node.name)} />}
-      {status.error && !offline && audits && <Alert isInline variant="warning" title={status.error.message} />}
+      {status.error && !offline && canAudit && <Alert isInline variant="warning" title={status.error.message} />}
       <PlaceTabs route={{ view: "node", node: node.name, tab }} />
       {views[tab]()}
     </>
   );
 }
 
-function Summary({ node, status, audits }: { node: Node; status: NodeStatus | undefined; audits: boolean }) {
+function Summary({ node, status, canAudit }: { node: Node; status: NodeStatus | undefined; canAudit: boolean }) {
   const t = useText();
-  const all = useRights()("/", "Sys.Audit");
+  const canAuditCluster = useRights()("/", "Sys.Audit");
   return (
     <div className="kv-stack">
-      {audits && (
+      {canAudit && (
         <Panel title={t.nodeView.status}>
           <StatusFacts node={node} status={status} />
         </Panel>
@@ -66,7 +66,7 @@ function Summary({ node, status, audits }: { node: Node; status: NodeStatus | un
           <p className="kv-quiet">{t.nodeView.noGuests}</p>
         )}
       </Panel>
-      {all && <OutlookOf node={node.name} guests={node.guests} />}
+      {canAuditCluster && <NodeOutlookPanel node={node.name} guests={node.guests} />}
       {node.storages.length > 0 && (
         <Panel title={t.storages}>
           <StoragesTable storages={node.storages} />
@@ -97,7 +97,7 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
             <ByteUsage name={t.fact.disk} used={status.rootfs.used} total={status.rootfs.total} />
           ),
         ],
-        [t.fact.load, status?.loadavg?.map((each) => decimal(Number(each), 2, language)).join("  ")],
+        [t.fact.load, status?.loadavg?.map((load) => decimal(Number(load), 2, language)).join("  ")],
         [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
         [t.column.address, node.address],
         [t.fact.processor, status?.cpuinfo?.model],

@@ -7,7 +7,7 @@ import { ByteUsage, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { StateText, StorageIcon } from "../tree/icons";
 import type { Node, Storage } from "../tree/model";
-import { contents } from "./StoragesTable";
+import { contentLabels } from "./StoragesTable";
 
 const Content = laterView(async () => (await import("../storage/Content")).default);
 
@@ -15,7 +15,7 @@ export function StorageView({ storage, nodes }: { storage: Storage; nodes: Node[
   const t = useText();
   const { name, node, available, resource } = storage;
   const state = available ? "available" : "unknown";
-  const others = nodes.filter((each) => each.storages.some((there) => there.name === name));
+  const nodesWithStorage = nodes.filter((member) => member.storages.some((other) => other.name === name));
   return (
     <>
       <header className="kv-head">
@@ -37,8 +37,8 @@ export function StorageView({ storage, nodes }: { storage: Storage; nodes: Node[
               ) : undefined,
             ],
             [t.fact.kind, resource.plugintype],
-            [t.fact.content, contents(storage, t)],
-            [t.nodes, others.map((each) => each.name).join(", ")],
+            [t.fact.content, contentLabels(storage, t)],
+            [t.nodes, nodesWithStorage.map((member) => member.name).join(", ")],
             [t.fact.shared, resource.shared ? t.storageView.shared : t.storageView.notShared],
           ]}
         />

@@ -50,7 +50,7 @@ function StorageRow({ storage }: { storage: Storage }) {
         <StateText state={state} text={t.state[state]} />
       </td>
       <td className="kv-wide">{resource.plugintype}</td>
-      <td className="kv-wide">{contents(storage, t)}</td>
+      <td className="kv-wide">{contentLabels(storage, t)}</td>
       <td>
         <ByteUsage name={t.fact.room} used={resource.disk} total={resource.maxdisk} />
       </td>
@@ -59,10 +59,10 @@ function StorageRow({ storage }: { storage: Storage }) {
 }
 
 /** Returns the names of a storage's content types. */
-export function contents(storage: Storage, t: Dictionary): string {
-  const words = t.files.types as Readonly<Record<string, string>>;
+export function contentLabels(storage: Storage, t: Dictionary): string {
+  const labels = t.files.types as Readonly<Record<string, string>>;
   return (storage.resource.content ?? "")
     .split(",")
-    .map((each) => words[each] ?? each)
+    .map((type) => labels[type] ?? type)
     .join(", ");
 }

@@ -17,35 +17,35 @@ interface Props {
   onClose: () => void;
 }
 
-export function MatcherDialog({ onClose, ...opened }: Props) {
+export function MatcherDialog({ onClose, ...props }: Props) {
   const { notifications: t } = useText();
-  const [{ before, targets }] = useState(opened);
+  const [{ before, targets }] = useState(props);
   const [name, setName] = useState("");
   const [severities, setSeverities] = useState<readonly string[]>((before?.["match-severity"] ?? []).flatMap((text) => text.split(/\s*,\s*/)));
   const [fields, setFields] = useState((before?.["match-field"] ?? []).join(" "));
   const [times, setTimes] = useState((before?.["match-calendar"] ?? []).join("; "));
   const [mode, setMode] = useState<string>(before?.mode ?? "all");
-  const [chosen, setChosen] = useState<readonly string[]>(before?.target ?? []);
+  const [targetNames, setTargetNames] = useState<readonly string[]>(before?.target ?? []);
   const [comment, setComment] = useState(before?.comment ?? "");
   const { errors, attempt, ...state } = useAttempt("name", "match-severity", "match-field", "match-calendar", "mode", "target", "comment");
-  const guarded = useDigest(before && matcherPath(before.name), before?.digest);
+  const withDigest = useDigest(before && matcherPath(before.name), before?.digest);
   const submit = () =>
     attempt(async () => {
-      const given = {
+      const lists = {
         "match-severity": severities.length > 0 ? [severities.join(",")] : [],
         "match-field": fields.split(/\s+(?=exact:|regex:)/).filter((text) => text.trim() !== ""),
         "match-calendar": times.split(/\s*;\s*/).filter(Boolean),
-        target: chosen,
+        target: targetNames,
         comment: comment === "" ? [] : [comment],
       };
-      const gone = Object.entries(given).flatMap(([key, value]) => (value.length === 0 ? [key] : []));
-      const wanted = { ...given, mode };
-      const change = gone.length > 0 ? { ...wanted, delete: gone.join(",") } : wanted;
-      if (before) await guarded((digest) => changeMatcher(before.name, { ...change, digest }));
-      else await addMatcher({ ...wanted, name });
+      const deleted = Object.entries(lists).flatMap(([key, value]) => (value.length === 0 ? [key] : []));
+      const parameters = { ...lists, mode };
+      const change = deleted.length > 0 ? { ...parameters, delete: deleted.join(",") } : parameters;
+      if (before) await withDigest((digest) => changeMatcher(before.name, { ...change, digest }));
+      else await addMatcher({ ...parameters, name });
       onClose();
     });
-  const toggled = (all: readonly string[], each: string, on: boolean) => (on ? [...all, each] : all.filter((other) => other !== each));
+  const toggle = (items: readonly string[], item: string, on: boolean) => (on ? [...items, item] : items.filter((other) => other !== item));
   return (
     <Dialog
       title={before ? t.editOf(before.name) : t.addMatcher}
@@ -62,8 +62,8 @@ export function MatcherDialog({ onClose, ...opened }: Props) {
             key={target.name}
             id={`target-${target.name}`}
             label={target.name}
-            checked={chosen.includes(target.name)}
-            onChange={(on) => setChosen(toggled(chosen, target.name, on))}
+            checked={targetNames.includes(target.name)}
+            onChange={(on) => setTargetNames(toggle(targetNames, target.name, on))}
           />
         ))}
         <Help id="target" error={errors.target} />
@@ -75,7 +75,7 @@ export function MatcherDialog({ onClose, ...opened }: Props) {
             id={`severity-${severity}`}
             label={t.severities[severity]}
             checked={severities.includes(severity)}
-            onChange={(on) => setSeverities(toggled(severities, severity, on))}
+            onChange={(on) => setSeverities(toggle(severities, severity, on))}
           />
         ))}
         <Help id="match-severity" hint={t.severityHint} error={errors["match-severity"]} />

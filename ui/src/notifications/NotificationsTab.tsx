@@ -27,35 +27,35 @@ import { MatcherDialog } from "./MatcherDialog";
 import { rulesOf } from "./model";
 import { TargetDialog } from "./TargetDialog";
 
-type Open =
-  | { does: "target"; row?: TargetRow; settings?: TargetSettings }
-  | { does: "matcher"; row?: MatcherRow }
-  | { does: "remove"; row: TargetRow | MatcherRow; remove: () => Promise<void> };
+type DialogState =
+  | { action: "target"; row?: TargetRow; settings?: TargetSettings }
+  | { action: "matcher"; row?: MatcherRow }
+  | { action: "remove"; row: TargetRow | MatcherRow; remove: () => Promise<void> };
 
 export function NotificationsTab() {
   const { notifications: t, rights } = useText();
   const targets = useTargets();
   const matchers = useMatchers();
-  const [open, setOpen] = useState<Open>();
-  const [tested, setTested] = useState<string>();
+  const [dialog, setDialog] = useState<DialogState>();
+  const [testedTarget, setTestedTarget] = useState<string>();
   const { failure, working, attempt } = useAttempt();
   const refused = useRights()("/mapping/notifications", "Mapping.Modify") ? undefined : rights.lacks("Mapping.Modify");
-  const close = () => setOpen(undefined);
-  const act = (does: () => Promise<void>) => {
-    setTested(undefined);
-    void attempt(does);
+  const close = () => setDialog(undefined);
+  const run = (action: () => Promise<void>) => {
+    setTestedTarget(undefined);
+    void attempt(action);
   };
   const test = (name: string) =>
-    act(async () => {
+    run(async () => {
       await testTarget(name);
-      setTested(name);
+      setTestedTarget(name);
     });
   const rows = targets.data ?? [];
   return (
     <div className="kv-stack">
-      <Panel title={t.targets} aside={<Act name={t.addTarget} primary refused={refused} onClick={() => setOpen({ does: "target" })} />}>
+      <Panel title={t.targets} aside={<Act name={t.addTarget} primary refused={refused} onClick={() => setDialog({ action: "target" })} />}>
         {failure && <Alert isInline variant="danger" title={failure} />}
-        {tested && <Alert isInline variant="success" title={t.sent(tested)} />}
+        {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}
         {targets.error && <Alert isInline variant="warning" title={targets.error.message} />}
         <Table columns={[t.fields.name, t.type, t.state, wide(t.fields.comment)]}>
           {rows.map((row) => (
@@ -73,15 +73,15 @@ export function NotificationsTab() {
                     name={t.edit}
                     label={t.editOf(row.name)}
                     refused={refused}
-                    onClick={() => act(async () => setOpen({ does: "target", row, settings: await readTarget(row) }))}
+                    onClick={() => run(async () => setDialog({ action: "target", row, settings: await readTarget(row) }))}
                   />
-                  <Switch row={row} refused={refused} onSwitch={(disable) => act(() => changeTarget(row.type, row.name, { disable }))} />
+                  <Switch row={row} refused={refused} onSwitch={(disable) => run(() => changeTarget(row.type, row.name, { disable }))} />
                   {row.origin !== "builtin" && (
                     <Act
                       name={row.origin === "modified-builtin" ? t.reset : t.remove}
                       label={row.origin === "modified-builtin" ? t.resetOf(row.name) : t.removeOf(row.name)}
                       refused={refused}
-                      onClick={() => setOpen({ does: "remove", row, remove: () => removeTarget(row.type, row.name) })}
+                      onClick={() => setDialog({ action: "remove", row, remove: () => removeTarget(row.type, row.name) })}
                     />
                   )}
                 </span>
@@ -90,7 +90,7 @@ export function NotificationsTab() {
           ))}
         </Table>
       </Panel>
-      <Panel title={t.matchers} aside={<Act name={t.addMatcher} refused={refused} onClick={() => setOpen({ does: "matcher" })} />}>
+      <Panel title={t.matchers} aside={<Act name={t.addMatcher} refused={refused} onClick={() => setDialog({ action: "matcher" })} />}>
         <p className="kv-quiet">{t.matchersText}</p>
         <Table columns={[t.fields.name, t.rules, t.targets, t.state]}>
           {(matchers.data ?? []).map((row) => (
@@ -109,15 +109,15 @@ export function NotificationsTab() {
                     name={t.edit}
                     label={t.editOf(row.name)}
                     refused={refused}
-                    onClick={() => act(async () => setOpen({ does: "matcher", row: await readMatcher(row.name) }))}
+                    onClick={() => run(async () => setDialog({ action: "matcher", row: await readMatcher(row.name) }))}
                   />
-                  <Switch row={row} refused={refused} onSwitch={(disable) => act(() => changeMatcher(row.name, { disable }))} />
+                  <Switch row={row} refused={refused} onSwitch={(disable) => run(() => changeMatcher(row.name, { disable }))} />
                   {row.origin !== "builtin" && (
                     <Act
                       name={row.origin === "modified-builtin" ? t.reset : t.remove}
                       label={row.origin === "modified-builtin" ? t.resetOf(row.name) : t.removeOf(row.name)}
                       refused={refused}
-                      onClick={() => setOpen({ does: "remove", row, remove: () => removeMatcher(row.name) })}
+                      onClick={() => setDialog({ action: "remove", row, remove: () => removeMatcher(row.name) })}
                     />
                   )}
                 </span>
@@ -126,11 +126,11 @@ export function NotificationsTab() {
           ))}
         </Table>
       </Panel>
-      {open?.does === "target" && (
-        <TargetDialog before={open.row && open.settings && { type: open.row.type, settings: open.settings }} onClose={close} />
+      {dialog?.action === "target" && (
+        <TargetDialog before={dialog.row && dialog.settings && { type: dialog.row.type, settings: dialog.settings }} onClose={close} />
       )}
-      {open?.does === "matcher" && <MatcherDialog before={open.row} targets={rows} onClose={close} />}
-      {open?.does === "remove" && <Remove {...open} onClose={close} />}
+      {dialog?.action === "matcher" && <MatcherDialog before={dialog.row} targets={rows} onClose={close} />}
+      {dialog?.action === "remove" && <RemoveDialog {...dialog} onClose={close} />}
     </div>
   );
 }
@@ -171,7 +171,7 @@ interface RemoveProps {
 }
 
 /** The dialog that removes a target or matcher. A built-in one is reset to its original settings instead. */
-function Remove({ row: { name, origin }, remove, onClose }: RemoveProps) {
+function RemoveDialog({ row: { name, origin }, remove, onClose }: RemoveProps) {
   const { notifications: t } = useText();
   const { failure, working, attempt } = useAttempt();
   const submit = () =>

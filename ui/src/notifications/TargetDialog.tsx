@@ -8,7 +8,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
-import { AREAS, FIELDS, MODES, readForm, TYPES, writeForm, type TargetForm } from "./model";
+import { MULTILINE_FIELDS, FIELDS, MODES, readForm, TYPES, writeForm, type TargetForm } from "./model";
 
 interface Props {
   /** The target to change; undefined to add one. */
@@ -16,28 +16,28 @@ interface Props {
   onClose: () => void;
 }
 
-const FIRST: TargetForm = { mode: "tls", method: "post" };
+const DEFAULTS: TargetForm = { mode: "tls", method: "post" };
 
-export function TargetDialog({ before: opened, onClose }: Props) {
+export function TargetDialog({ before: initial, onClose }: Props) {
   const { notifications: t } = useText();
-  const [before] = useState(opened);
+  const [before] = useState(initial);
   const [type, setType] = useState<TargetType>(before?.type ?? "smtp");
-  const [form, setForm] = useState<TargetForm>({ ...FIRST, ...readForm(before?.settings) });
+  const [form, setForm] = useState<TargetForm>({ ...DEFAULTS, ...readForm(before?.settings) });
   const { errors, attempt, ...state } = useAttempt("name", "comment", ...FIELDS[type]);
-  const guarded = useDigest(before && targetPath(before.type, before.settings.name), before?.settings.digest);
+  const withDigest = useDigest(before && targetPath(before.type, before.settings.name), before?.settings.digest);
   const hints: Readonly<Partial<Record<string, string>>> = t.hints;
   const submit = () =>
     attempt(async () => {
-      const wanted = writeForm(type, form, before === undefined);
-      if (before) await guarded((digest) => changeTarget(type, before.settings.name, { ...wanted, digest }));
-      else await addTarget(type, { ...wanted, name: form.name });
+      const parameters = writeForm(type, form, before === undefined);
+      if (before) await withDigest((digest) => changeTarget(type, before.settings.name, { ...parameters, digest }));
+      else await addTarget(type, { ...parameters, name: form.name });
       onClose();
     });
-  const field = (name: string) => ({
+  const fieldProps = (name: string) => ({
     id: name,
     label: t.fields[name as keyof typeof t.fields],
     value: form[name] ?? "",
-    onChange: (value: string) => setForm((now) => ({ ...now, [name]: value })),
+    onChange: (value: string) => setForm((current) => ({ ...current, [name]: value })),
     hint: hints[`${type}/${name}`] ?? hints[name],
     error: errors[name],
   });
@@ -52,7 +52,7 @@ export function TargetDialog({ before: opened, onClose }: Props) {
     >
       {!before && (
         <>
-          <Field {...field("name")} />
+          <Field {...fieldProps("name")} />
           <SelectField
             id="type"
             label={t.type}
@@ -63,21 +63,21 @@ export function TargetDialog({ before: opened, onClose }: Props) {
         </>
       )}
       {FIELDS[type].map((name) => {
-        const of = field(name);
+        const props = fieldProps(name);
         if (name === "mode") {
-          return <SelectField key={name} {...of} options={MODES.map((value) => ({ value, label: t.modes[value] }))} />;
+          return <SelectField key={name} {...props} options={MODES.map((value) => ({ value, label: t.modes[value] }))} />;
         }
-        if (name === "method") return <SelectField key={name} {...of} options={plain(["post", "put", "get"])} />;
-        if (AREAS.has(name)) return <Area key={name} {...of} />;
+        if (name === "method") return <SelectField key={name} {...props} options={plain(["post", "put", "get"])} />;
+        if (MULTILINE_FIELDS.has(name)) return <TextAreaField key={name} {...props} />;
         const secret = name === "password" || name === "token" ? { secret: "new-password" as const } : {};
-        return <Field key={`${type}/${name}`} {...of} {...secret} hint={secret.secret && before ? t.keeps : of.hint} />;
+        return <Field key={`${type}/${name}`} {...props} {...secret} hint={secret.secret && before ? t.keeps : props.hint} />;
       })}
-      <Field {...field("comment")} />
+      <Field {...fieldProps("comment")} />
     </Dialog>
   );
 }
 
-interface AreaProps {
+interface TextAreaFieldProps {
   id: string;
   label: string;
   value: string;
@@ -86,7 +86,7 @@ interface AreaProps {
   error: string | undefined;
 }
 
-function Area({ id, label, value, onChange, hint, error }: AreaProps) {
+function TextAreaField({ id, label, value, onChange, hint, error }: TextAreaFieldProps) {
   return (
     <FormGroup label={label} fieldId={id}>
       <TextArea id={id} value={value} rows={3} resizeOrientation="vertical" spellCheck={false} onChange={(_, text) => onChange(text)} />

@@ -10,7 +10,7 @@ const HOOK = {
   secret: ["name=path"],
 };
 
-test("a webhook is shown as text and goes back as it was", () => {
+test("a webhook is shown as text and saved unchanged", () => {
   const form = readForm(HOOK);
   expect(form).toMatchObject({ header: "X-Title: äö", body: "{{ message }}", secret: "path" });
   const { method, url, header, body, secret } = HOOK;

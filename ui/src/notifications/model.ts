@@ -17,35 +17,35 @@ export const FIELDS: Readonly<Record<TargetType, readonly string[]>> = {
   gotify: ["server", "token"],
   webhook: ["method", "url", "header", "body", "secret"],
 };
-const LISTS = new Set(["mailto", "mailto-user"]);
+const LIST_FIELDS = new Set(["mailto", "mailto-user"]);
 /** Fields with one value per line. */
-export const AREAS: ReadonlySet<string> = new Set(["header", "body", "secret"]);
+export const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["header", "body", "secret"]);
 
 /** Returns a target's settings as texts for the form. Secrets are missing, because the API never returns them. */
 export function readForm(settings: TargetSettings | undefined): TargetForm {
-  const found: Record<string, string> = {};
+  const form: Record<string, string> = {};
   for (const [key, value] of Object.entries(settings ?? {})) {
-    if (key === "header" || key === "secret") found[key] = (value as string[]).map((text) => printPair(text, key)).join("\n");
-    else if (key === "body") found[key] = decode(String(value));
-    else found[key] = Array.isArray(value) ? value.join(", ") : String(value);
+    if (key === "header" || key === "secret") form[key] = (value as string[]).map((text) => printPair(text, key)).join("\n");
+    else if (key === "body") form[key] = decode(String(value));
+    else form[key] = Array.isArray(value) ? value.join(", ") : String(value);
   }
-  return found;
+  return form;
 }
 
 /** Returns the parameters for a new or an existing target. An empty text removes a setting. */
 export function writeForm(type: TargetType, form: TargetForm, isNew: boolean): Parameters {
-  const wanted: Record<string, string | readonly string[] | undefined> = {};
+  const parameters: Record<string, string | readonly string[] | undefined> = {};
   for (const key of [...FIELDS[type], "comment"]) {
     const text = form[key] ?? "";
-    const isKept = text === "" && (isNew || key === "password" || key === "token");
-    if (isKept) continue;
-    if (LISTS.has(key)) wanted[key] = text === "" ? "" : text.split(/[\s,;]+/).filter(Boolean);
-    else if (key === "header" || key === "secret") wanted[key] = text.trim() === "" ? "" : text.split("\n").filter((line) => line.trim() !== "").map((line) => readPair(line, key));
-    else wanted[key] = key === "body" && text !== "" ? encode(text) : text;
+    const isOmitted = text === "" && (isNew || key === "password" || key === "token");
+    if (isOmitted) continue;
+    if (LIST_FIELDS.has(key)) parameters[key] = text === "" ? "" : text.split(/[\s,;]+/).filter(Boolean);
+    else if (key === "header" || key === "secret") parameters[key] = text.trim() === "" ? "" : text.split("\n").filter((line) => line.trim() !== "").map((line) => readPair(line, key));
+    else parameters[key] = key === "body" && text !== "" ? encode(text) : text;
   }
-  const gone = Object.keys(wanted).filter((key) => wanted[key] === "");
-  for (const key of gone) wanted[key] = undefined;
-  return gone.length > 0 ? { ...wanted, delete: gone.join(",") } : wanted;
+  const deleted = Object.keys(parameters).filter((key) => parameters[key] === "");
+  for (const key of deleted) parameters[key] = undefined;
+  return deleted.length > 0 ? { ...parameters, delete: deleted.join(",") } : parameters;
 }
 
 /** Returns all of a matcher's rules as one list. */
@@ -53,7 +53,7 @@ export function rulesOf(matcher: MatcherRow): readonly string[] {
   return [...(matcher["match-severity"] ?? []), ...(matcher["match-field"] ?? []), ...(matcher["match-calendar"] ?? [])];
 }
 
-const MARK = { header: ":", secret: "=" };
+const SEPARATORS = { header: ":", secret: "=" };
 
 /**
  * Formats a header as `NAME: VALUE`, or a secret as `NAME=VALUE`, for the form. A stored secret appears as `NAME` alone, and
@@ -61,13 +61,13 @@ const MARK = { header: ":", secret: "=" };
  */
 function printPair(text: string, key: "header" | "secret"): string {
   const [, name = "", value] = /^name=([^,]*)(?:,value=(.*))?$/.exec(text) ?? [];
-  return value === undefined ? name : `${name}${MARK[key]}${key === "header" ? " " : ""}${decode(value)}`;
+  return value === undefined ? name : `${name}${SEPARATORS[key]}${key === "header" ? " " : ""}${decode(value)}`;
 }
 
 function readPair(line: string, key: "header" | "secret"): string {
-  const at = line.indexOf(MARK[key]);
-  if (at < 0) return `name=${line.trim()}`;
-  return `name=${line.slice(0, at).trim()},value=${encode(line.slice(at + 1).trim())}`;
+  const index = line.indexOf(SEPARATORS[key]);
+  if (index < 0) return `name=${line.trim()}`;
+  return `name=${line.slice(0, index).trim()},value=${encode(line.slice(index + 1).trim())}`;
 }
 
 const encode = (text: string): string => btoa(String.fromCharCode(...new TextEncoder().encode(text)));

@@ -4,24 +4,24 @@ import { useState, type ReactNode } from "react";
 import { Alert, Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
 import { Edited } from "../guest/Edited";
-import { settingsThen } from "../hardware/model";
+import { nextSettingsOf } from "../hardware/model";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { bootDevices, bootOrder, isOn, OPTIONS, turned, type OptionKey, type OptionRow } from "./model";
-import { Setting, Settings, Waiting } from "./Settings";
+import { bootDevices, bootOrder, isOn, OPTIONS, withFlag, type OptionKey, type OptionRow } from "./model";
+import { Setting, Settings, PendingValue } from "./Settings";
 import { systemName, systemNames } from "./systems";
 
 export default function OptionsTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
   const t = useText();
   const pending = usePending(guest.node, guest.vmid);
-  const [edited, setEdited] = useState<OptionKey>();
+  const [editedKey, setEditedKey] = useState<OptionKey>();
   if (pending.data === undefined) return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
   const rows = new Map(pending.data.map((row) => [row.key, row]));
-  const then = settingsThen(pending.data);
+  const nextSettings = nextSettingsOf(pending.data);
   return (
     <Panel title={t.tab.options}>
       <Settings>
@@ -30,13 +30,13 @@ export default function OptionsTab({ guest, refused }: { guest: Guest; refused: 
             key={option.key}
             name={t.options.names[option.key]}
             isDisabled={refused !== undefined}
-            onEdit={() => setEdited(option.key)}
+            onEdit={() => setEditedKey(option.key)}
           >
-            <Value option={option} row={rows.get(option.key)} settings={then} />
+            <Value option={option} row={rows.get(option.key)} settings={nextSettings} />
           </Setting>
         ))}
       </Settings>
-      {edited && <OptionDialog guest={guest} name={edited} settings={then} onClose={() => setEdited(undefined)} />}
+      {editedKey && <OptionDialog guest={guest} name={editedKey} settings={nextSettings} onClose={() => setEditedKey(undefined)} />}
     </Panel>
   );
 }
@@ -49,15 +49,15 @@ interface ValueProps {
 
 function Value({ option, row, settings }: ValueProps) {
   const t = useText();
-  const word = (value: string | number | undefined): string => {
+  const format = (value: string | number | undefined): string => {
     const text = value === undefined ? undefined : String(value);
-    if (option.kind === "flag") return isOn(text, option.standard) ? t.options.yes : t.options.no;
+    if (option.kind === "flag") return isOn(text, option.defaultValue) ? t.options.yes : t.options.no;
     if (option.kind === "boot") return (text ?? bootOrder(bootDevices(settings))).replace(/^order=/, "").split(";").filter(Boolean).join(", ") || "–";
     if (option.key === "ostype" && text !== undefined) return systemName(text, t);
     return text === undefined || text.trim() === "" ? "–" : text.trim();
   };
-  if (row?.pending === undefined && !row?.delete) return <span className="kv-notes">{word(row?.value)}</span>;
-  return <Waiting now={word(row.value)} then={word(row.delete ? undefined : row.pending)} />;
+  if (row?.pending === undefined && !row?.delete) return <span className="kv-notes">{format(row?.value)}</span>;
+  return <PendingValue current={format(row.value)} next={format(row.delete ? undefined : row.pending)} />;
 }
 
 interface DialogProps {
@@ -76,8 +76,8 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const { errors, attempt, ...state } = useAttempt(name);
   const submit = () =>
     attempt(async () => {
-      const gone = value === "" && name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, { ...(value === "" ? gone : { [name]: value }), digest: settings.digest });
+      const deletion = value === "" && name in settings ? { delete: name } : {};
+      await setOptions(guest.node, guest.vmid, { ...(value === "" ? deletion : { [name]: value }), digest: settings.digest });
       onClose();
     });
   const error = errors[name];
@@ -90,14 +90,14 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
       </FormGroup>
     ),
     flag: () => (
-      <CheckField id={name} label={label} checked={isOn(value || undefined, option.standard)} onChange={(on) => setValue(turned(before, on))} />
+      <CheckField id={name} label={label} checked={isOn(value || undefined, option.defaultValue)} onChange={(on) => setValue(withFlag(before, on))} />
     ),
     choice: () => (
       <SelectField
         id={name}
         label={label}
         value={value}
-        options={[{ value: "", label: t.hardware.standard }, ...(name === "ostype" ? systemNames(t) : plain(option.words ?? []))]}
+        options={[{ value: "", label: t.hardware.standard }, ...(name === "ostype" ? systemNames(t) : plain(option.choices ?? []))]}
         onChange={setValue}
         hint={value === "win11" && !(settings.bios === "ovmf" && "tpmstate0" in settings) ? t.options.lacksParts : undefined}
         error={error}
@@ -131,10 +131,10 @@ function BootOrder({ value, settings, onChange }: BootProps) {
     setDevices(next);
     onChange(bootOrder(next));
   };
-  const move = (index: number, by: number) => {
+  const move = (index: number, offset: number) => {
     const next = [...devices];
     const [moved] = next.splice(index, 1);
-    if (moved) next.splice(index + by, 0, moved);
+    if (moved) next.splice(index + offset, 0, moved);
     change(next);
   };
   return (
@@ -145,7 +145,7 @@ function BootOrder({ value, settings, onChange }: BootProps) {
             id={`boot-${key}`}
             label={key}
             isChecked={on}
-            onChange={(_, next) => change(devices.map((each) => (each.key === key ? { key, on: next } : each)))}
+            onChange={(_, next) => change(devices.map((device) => (device.key === key ? { key, on: next } : device)))}
           />
           <span className="kv-quiet kv-mono">{settings[key]?.split(",")[0]}</span>
           <Button size="sm" variant="plain" aria-label={t.options.up(key)} isDisabled={index === 0} onClick={() => move(index, -1)}>

@@ -23,17 +23,17 @@ export function Settings({ children }: { children: ReactNode }) {
 
 interface SettingProps {
   name: string;
-  waits?: boolean;
+  isPending?: boolean;
   isDisabled: boolean;
   onEdit: () => void;
   /** The setting's value. */
   children: ReactNode;
 }
 
-export function Setting({ name, waits, isDisabled, onEdit, children }: SettingProps) {
+export function Setting({ name, isPending, isDisabled, onEdit, children }: SettingProps) {
   const t = useText();
   return (
-    <tr data-waits={waits}>
+    <tr data-waits={isPending}>
       <th scope="row">{name}</th>
       <td>{children}</td>
       <td className="kv-acts">
@@ -46,11 +46,11 @@ export function Setting({ name, waits, isDisabled, onEdit, children }: SettingPr
 }
 
 /** The present value of a setting, and the value after the next start. */
-export function Waiting({ now, then }: { now: string; then: string }) {
+export function PendingValue({ current, next }: { current: string; next: string }) {
   return (
     <>
-      <span className="kv-before">{now}</span>
-      <span className="kv-after">{then}</span>
+      <span className="kv-before">{current}</span>
+      <span className="kv-after">{next}</span>
     </>
   );
 }

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { bootDevices, bootOrder, isOn, turned } from "./model";
+import { bootDevices, bootOrder, isOn, withFlag } from "./model";
 
 test.each([
   ["1,fstrim_cloned_disks=1", "0", true],
@@ -7,14 +7,14 @@ test.each([
   ["0", "1", false],
   [undefined, "1", true],
   [undefined, undefined, false],
-])("the flag %s", (value, standard, on) => expect(isOn(value, standard)).toBe(on));
+])("the flag %s", (value, defaultValue, on) => expect(isOn(value, defaultValue)).toBe(on));
 
-test("turning a flag keeps what stands behind it", () => {
-  expect(turned("1,fstrim_cloned_disks=1", false)).toBe("0,fstrim_cloned_disks=1");
-  expect(turned(undefined, true)).toBe("1");
+test("changing a flag keeps the options that follow it", () => {
+  expect(withFlag("1,fstrim_cloned_disks=1", false)).toBe("0,fstrim_cloned_disks=1");
+  expect(withFlag(undefined, true)).toBe("1");
 });
 
-test("the boot order first, then what else there is to boot from", () => {
+test("devices in the boot order come before the other bootable devices", () => {
   const devices = bootDevices({ boot: "order=net0;scsi0;gone0", scsi0: "", net0: "", scsi10: "", scsi2: "", memory: "" });
   expect(devices).toEqual([
     { key: "net0", on: true },

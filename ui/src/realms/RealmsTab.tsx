@@ -15,7 +15,7 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 
-const DIRECTORIES = ["ldap", "ad"];
+const DIRECTORY_TYPES = ["ldap", "ad"];
 const SCHEDULES = ["hourly", "*/15", "02:30", "sat 02:30"];
 const VANISHED = ["entry", "acl", "properties"] as const;
 
@@ -46,7 +46,7 @@ export function RealmsTab() {
           </table>
         </div>
       </Panel>
-      <SyncJobs directories={realms.filter(({ type }) => DIRECTORIES.includes(type))} />
+      <SyncJobs directories={realms.filter(({ type }) => DIRECTORY_TYPES.includes(type))} />
     </div>
   );
 }
@@ -54,24 +54,24 @@ export function RealmsTab() {
 function SyncJobs({ directories }: { directories: readonly Realm[] }) {
   const { t, language } = useLanguage();
   const jobs = useSyncJobs();
-  const may = useRights();
+  const hasRight = useRights();
   const { follow } = useTaskFocus();
   const { failure, attempt } = useAttempt();
-  const [adds, setAdds] = useState(false);
-  const lacks = ["Realm.AllocateUser", "User.Modify"].find(
-    (name) => !may(name === "User.Modify" ? "/access/groups" : "/access/realm", name),
+  const [adding, setAdding] = useState(false);
+  const missingRight = ["Realm.AllocateUser", "User.Modify"].find(
+    (name) => !hasRight(name === "User.Modify" ? "/access/groups" : "/access/realm", name),
   );
-  const refused = lacks && t.rights.lacks(lacks);
-  const when = (seconds: number | undefined) => (seconds ? moment(seconds, language, new Date()) : "–");
-  const act = (word: string, job: SyncJob, does: () => Promise<void>) => (
+  const refused = missingRight && t.rights.lacks(missingRight);
+  const formatTime = (seconds: number | undefined) => (seconds ? moment(seconds, language, new Date()) : "–");
+  const actionButton = (text: string, job: SyncJob, action: () => Promise<void>) => (
     <Button
       variant="link"
       isInline
       isDisabled={refused !== undefined}
-      aria-label={`${word}: ${job.id}`}
-      onClick={() => void attempt(does)}
+      aria-label={`${text}: ${job.id}`}
+      onClick={() => void attempt(action)}
     >
-      {word}
+      {text}
     </Button>
   );
   return (
@@ -81,7 +81,7 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
         <Act
           name={t.realms.add}
           refused={refused ?? (directories.length === 0 ? t.realms.noDirectory : undefined)}
-          onClick={() => setAdds(true)}
+          onClick={() => setAdding(true)}
         />
       }
     >
@@ -96,42 +96,42 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
               <th scope="row">{job.id}</th>
               <td>{job.realm}</td>
               <td className="kv-mono">{job.schedule}</td>
-              <td className="kv-wide">{when(job["last-run"])}</td>
-              <td className="kv-wide">{job.enabled ? when(job["next-run"]) : t.realms.off}</td>
+              <td className="kv-wide">{formatTime(job["last-run"])}</td>
+              <td className="kv-wide">{job.enabled ? formatTime(job["next-run"]) : t.realms.off}</td>
               <td className="kv-acts">
                 <span>
-                  {act(t.realms.dryRun, job, async () => follow(await syncNow(job, true)))}
-                  {act(t.realms.run, job, async () => follow(await syncNow(job, false)))}
-                  {act(job.enabled ? t.realms.disable : t.realms.enable, job, () => switchSyncJob(job))}
-                  {act(t.account.remove, job, () => removeSyncJob(job.id))}
+                  {actionButton(t.realms.dryRun, job, async () => follow(await syncNow(job, true)))}
+                  {actionButton(t.realms.run, job, async () => follow(await syncNow(job, false)))}
+                  {actionButton(job.enabled ? t.realms.disable : t.realms.enable, job, () => switchSyncJob(job))}
+                  {actionButton(t.account.remove, job, () => removeSyncJob(job.id))}
                 </span>
               </td>
             </tr>
           ))}
         </Table>
       )}
-      {adds && <Add realms={directories.map(({ realm }) => realm)} onClose={() => setAdds(false)} />}
+      {adding && <AddDialog realms={directories.map(({ realm }) => realm)} onClose={() => setAdding(false)} />}
     </Panel>
   );
 }
 
-function Add({ realms, onClose }: { realms: readonly string[]; onClose: () => void }) {
+function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: () => void }) {
   const t = useText();
   const [realm, setRealm] = useState(realms[0] ?? "");
   const [id, setId] = useState(`sync-${realm}`);
   const [schedule, setSchedule] = useState("hourly");
   const [scope, setScope] = useState("both");
   const [vanished, setVanished] = useState<readonly string[]>([]);
-  const [enable, setEnable] = useState(true);
+  const [enableNew, setEnableNew] = useState(true);
   const { errors, attempt, ...state } = useAttempt("id", "schedule", "scope", "realm");
   const submit = () =>
     attempt(async () => {
       const removed = vanished.length > 0 ? vanished.join(";") : undefined;
-      await addSyncJob(id, { realm, schedule, scope, "remove-vanished": removed, "enable-new": enable ? 1 : 0 });
+      await addSyncJob(id, { realm, schedule, scope, "remove-vanished": removed, "enable-new": enableNew ? 1 : 0 });
       onClose();
     });
-  const choose = (what: string, on: boolean) =>
-    setVanished(VANISHED.filter((each) => (each === what ? on : vanished.includes(each))));
+  const toggleVanished = (kind: string, on: boolean) =>
+    setVanished(VANISHED.filter((other) => (other === kind ? on : vanished.includes(other))));
   return (
     <Dialog
       title={t.realms.addTitle}
@@ -147,7 +147,7 @@ function Add({ realms, onClose }: { realms: readonly string[]; onClose: () => vo
         id="schedule"
         label={t.realms.schedule}
         value={schedule}
-        options={SCHEDULES.map((value, at) => ({ value, label: t.realms.schedules[at] ?? value }))}
+        options={SCHEDULES.map((value, index) => ({ value, label: t.realms.schedules[index] ?? value }))}
         onChange={setSchedule}
         error={errors.schedule}
       />
@@ -159,15 +159,15 @@ function Add({ realms, onClose }: { realms: readonly string[]; onClose: () => vo
         onChange={setScope}
         error={errors.scope}
       />
-      <CheckField id="enable-new" label={t.realms.enableNew} checked={enable} onChange={setEnable} />
+      <CheckField id="enable-new" label={t.realms.enableNew} checked={enableNew} onChange={setEnableNew} />
       <p>{t.realms.vanished}</p>
-      {VANISHED.map((what) => (
+      {VANISHED.map((kind) => (
         <CheckField
-          key={what}
-          id={`vanished-${what}`}
-          label={t.realms.vanishes[what]}
-          checked={vanished.includes(what)}
-          onChange={(on) => choose(what, on)}
+          key={kind}
+          id={`vanished-${kind}`}
+          label={t.realms.vanishes[kind]}
+          checked={vanished.includes(kind)}
+          onChange={(on) => toggleVanished(kind, on)}
         />
       ))}
     </Dialog>

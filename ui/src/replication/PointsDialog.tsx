@@ -20,26 +20,26 @@ interface Props {
   onClose: () => void;
 }
 
-type Asked = { does: "rollback"; row: PointRow } | { does: "test"; row: PointRow; free: string };
+type DialogState = { action: "rollback"; row: PointRow } | { action: "test"; row: PointRow; freeVmid: string };
 
 export function PointsDialog({ guest, job, refusal, onClose }: Props) {
   const { t, language } = useLanguage();
   const points = usePoints(job.id);
-  const [asked, setAsked] = useState<Asked>();
+  const [dialog, setDialog] = useState<DialogState>();
   const { failure, attempt } = useAttempt();
   const now = new Date(points.dataUpdatedAt);
-  if (asked?.does === "rollback") return <GoBack guest={guest} job={job} row={asked.row} onClose={onClose} />;
-  if (asked?.does === "test") return <Test job={job} row={asked.row} free={asked.free} onClose={onClose} />;
+  if (dialog?.action === "rollback") return <RollbackDialog guest={guest} job={job} row={dialog.row} onClose={onClose} />;
+  if (dialog?.action === "test") return <TestDialog job={job} row={dialog.row} freeVmid={dialog.freeVmid} onClose={onClose} />;
   return (
     <Dialog title={t.replication.pointsOf(job.target)} attempt={{ failure: failure ?? points.error?.message, working: false }} large onClose={onClose}>
       {points.data?.length === 0 && <p className="kv-quiet">{t.replication.never}</p>}
       {points.data !== undefined && points.data.length > 0 && (
         <Table columns={[t.replication.made, t.replication.age, wide(t.replication.space)]}>
           {points.data.map((row) => {
-            const when = moment(row.time, language, now);
+            const created = moment(row.time, language, now);
             return (
               <tr key={row.point}>
-                <th scope="row">{when}</th>
+                <th scope="row">{created}</th>
                 <td>{duration(now.getTime() / 1000 - row.time)}</td>
                 <td className="kv-wide">{bytes(row.size, language)}</td>
                 <td className="kv-acts">
@@ -48,8 +48,8 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
                       variant="link"
                       isInline
                       isDisabled={refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined}
-                      aria-label={t.replication.rollbackOf(when)}
-                      onClick={() => setAsked({ does: "rollback", row })}
+                      aria-label={t.replication.rollbackOf(created)}
+                      onClick={() => setDialog({ action: "rollback", row })}
                     >
                       {t.replication.rollback}
                     </Button>
@@ -57,8 +57,8 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
                       variant="link"
                       isInline
                       isDisabled={refusal("VM.Clone") !== undefined}
-                      aria-label={t.replication.testOf(when)}
-                      onClick={() => void attempt(async () => setAsked({ does: "test", row, free: await nextId() }))}
+                      aria-label={t.replication.testOf(created)}
+                      onClick={() => void attempt(async () => setDialog({ action: "test", row, freeVmid: await nextId() }))}
                     >
                       {t.replication.test}
                     </Button>
@@ -73,7 +73,7 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
   );
 }
 
-function GoBack({ guest, job, row, onClose }: { guest: Guest; job: ReplicationRow; row: PointRow; onClose: () => void }) {
+function RollbackDialog({ guest, job, row, onClose }: { guest: Guest; job: ReplicationRow; row: PointRow; onClose: () => void }) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { failure, working, attempt } = useAttempt();
@@ -96,10 +96,10 @@ function GoBack({ guest, job, row, onClose }: { guest: Guest; job: ReplicationRo
   );
 }
 
-function Test({ job, row, free, onClose }: { job: ReplicationRow; row: PointRow; free: string; onClose: () => void }) {
+function TestDialog({ job, row, freeVmid, onClose }: { job: ReplicationRow; row: PointRow; freeVmid: string; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const [vmid, setVmid] = useState(free);
+  const [vmid, setVmid] = useState(freeVmid);
   const { errors, attempt, ...state } = useAttempt("newid");
   const submit = () =>
     attempt(async () => {

@@ -26,14 +26,14 @@ interface Props {
 export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const t = useText();
   const jobs = useReplication(guest.node, guest.vmid);
-  const [adds, setAdds] = useState(false);
-  const [removes, setRemoves] = useState<string>();
-  const [shows, setShows] = useState<ReplicationRow>();
+  const [adding, setAdding] = useState(false);
+  const [jobToRemove, setJobToRemove] = useState<string>();
+  const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
   if (jobs.data === undefined) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
-  const act = (word: string, name: string, does: () => unknown) => (
+  const actionButton = (text: string, name: string, action: () => unknown) => (
     <Button
       variant="link"
       isInline
@@ -41,15 +41,15 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
       aria-label={name}
       onClick={() =>
         void attempt(async () => {
-          await does();
+          await action();
         })
       }
     >
-      {word}
+      {text}
     </Button>
   );
   return (
-    <Panel title={t.tab.replication} aside={<Act name={t.replication.add} refused={refused} onClick={() => setAdds(true)} />}>
+    <Panel title={t.tab.replication} aside={<Act name={t.replication.add} refused={refused} onClick={() => setAdding(true)} />}>
       {failure && <Alert isInline variant="danger" title={failure} />}
       {jobs.data.length === 0 && <p className="kv-quiet">{t.replication.none}</p>}
       {jobs.data.length > 0 && (
@@ -57,65 +57,65 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
           {jobs.data.map((row) => (
             <tr key={row.id}>
               <th scope="row">{row.target}</th>
-              <Newest row={row} now={now} />
+              <NewestPointCell row={row} now={now} />
               <td className="kv-wide">{t.replication.schedules[SCHEDULES.indexOf(row.schedule ?? "*/15")] ?? <span className="kv-mono">{row.schedule}</span>}</td>
               <td>{row.error ? <span className="kv-bad">{row.error}</span> : t.replication.states[stateOf(row, now)]}</td>
               <td className="kv-acts">
                 <span>
-                  <Button variant="link" isInline aria-label={t.replication.pointsOf(row.target)} onClick={() => setShows(row)}>
+                  <Button variant="link" isInline aria-label={t.replication.pointsOf(row.target)} onClick={() => setPointsJob(row)}>
                     {t.replication.points}
                   </Button>
-                  {!row.disable && act(t.replication.run, t.replication.runOf(row.target), () => runJob(guest.node, row.id))}
-                  {act(
+                  {!row.disable && actionButton(t.replication.run, t.replication.runOf(row.target), () => runJob(guest.node, row.id))}
+                  {actionButton(
                     row.disable ? t.replication.enable : t.replication.disable,
                     row.disable ? t.replication.enableOf(row.target) : t.replication.disableOf(row.target),
                     () => switchJob(row.id, Boolean(row.disable)),
                   )}
-                  {act(t.replication.remove, t.replication.removeOf(row.target), () => setRemoves(row.id))}
+                  {actionButton(t.replication.remove, t.replication.removeOf(row.target), () => setJobToRemove(row.id))}
                 </span>
               </td>
             </tr>
           ))}
         </Table>
       )}
-      {adds && <Add guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdds(false)} />}
-      {shows !== undefined && <PointsDialog guest={guest} job={shows} refusal={refusal} onClose={() => setShows(undefined)} />}
-      {removes !== undefined && <Remove id={removes} onClose={() => setRemoves(undefined)} />}
+      {adding && <AddDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />}
+      {pointsJob !== undefined && <PointsDialog guest={guest} job={pointsJob} refusal={refusal} onClose={() => setPointsJob(undefined)} />}
+      {jobToRemove !== undefined && <RemoveDialog id={jobToRemove} onClose={() => setJobToRemove(undefined)} />}
     </Panel>
   );
 }
 
 /** The age of the newest restore point, highlighted if it is overdue. */
-function Newest({ row, now }: { row: ReplicationRow; now: number }) {
+function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
-  const late = ["failed", "overdue"].includes(stateOf(row, now));
+  const isLate = ["failed", "overdue"].includes(stateOf(row, now));
   if (!row.last_sync) return <td>{t.replication.never}</td>;
-  const tested = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
+  const testAge = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
   return (
     <td>
-      <span className={late ? "kv-late" : undefined}>{t.replication.ago(duration(now - row.last_sync))}</span>
-      {tested && (
+      <span className={isLate ? "kv-late" : undefined}>{t.replication.ago(duration(now - row.last_sync))}</span>
+      {testAge && (
         <div className={row.boot_ok ? "kv-quiet" : "kv-bad"} title={row.boot_text}>
-          {row.boot_ok ? t.replication.booted(tested) : t.replication.notBooted(tested)}
+          {row.boot_ok ? t.replication.booted(testAge) : t.replication.notBooted(testAge)}
         </div>
       )}
     </td>
   );
 }
 
-function Add({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster; jobs: readonly ReplicationRow[]; onClose: () => void }) {
+function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster; jobs: readonly ReplicationRow[]; onClose: () => void }) {
   const t = useText();
-  const taken = new Set([guest.node, ...jobs.map((job) => job.target)]);
-  const targets = cluster.nodes.map(({ name }) => name).filter((name) => !taken.has(name));
+  const usedNodes = new Set([guest.node, ...jobs.map((job) => job.target)]);
+  const targets = cluster.nodes.map(({ name }) => name).filter((name) => !usedNodes.has(name));
   const [target, setTarget] = useState(targets[0] ?? "");
   const [schedule, setSchedule] = useState("*/15");
   const [rate, setRate] = useState("");
   const [points, setPoints] = useState("1");
-  const [test, setTest] = useState("");
+  const [bootTest, setBootTest] = useState("");
   const { errors, attempt, ...state } = useAttempt("target", "schedule", "rate", "points", "boot-test");
   const submit = () =>
     attempt(async () => {
-      await addJob(nextId(guest.vmid, jobs), target, { schedule, rate: rate === "" ? undefined : rate, points: points === "1" ? undefined : points, "boot-test": test || undefined });
+      await addJob(nextId(guest.vmid, jobs), target, { schedule, rate: rate === "" ? undefined : rate, points: points === "1" ? undefined : points, "boot-test": bootTest || undefined });
       onClose();
     });
   return (
@@ -133,7 +133,7 @@ function Add({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster
         id="schedule"
         label={t.replication.schedule}
         value={schedule}
-        options={SCHEDULES.map((value, at) => ({ value, label: t.replication.schedules[at] ?? value }))}
+        options={SCHEDULES.map((value, index) => ({ value, label: t.replication.schedules[index] ?? value }))}
         onChange={setSchedule}
         hint={t.replication.scheduleHint}
         error={errors.schedule}
@@ -142,9 +142,9 @@ function Add({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster
       <SelectField
         id="boot-test"
         label={t.replication.bootTest}
-        value={test}
-        options={["", "daily", "weekly"].map((value, at) => ({ value, label: t.replication.bootTests[at] ?? value }))}
-        onChange={setTest}
+        value={bootTest}
+        options={["", "daily", "weekly"].map((value, index) => ({ value, label: t.replication.bootTests[index] ?? value }))}
+        onChange={setBootTest}
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
       />
@@ -153,7 +153,7 @@ function Add({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster
   );
 }
 
-function Remove({ id, onClose }: { id: string; onClose: () => void }) {
+function RemoveDialog({ id, onClose }: { id: string; onClose: () => void }) {
   const t = useText();
   const { failure, working, attempt } = useAttempt();
   const submit = () =>

@@ -6,7 +6,7 @@ import { isHeld } from "../api/feed";
 import { useConfiguredNodes, useQuorum } from "../api/live";
 import { useFeed } from "../api/stream";
 import type { ClusterStatusRow } from "../api/types";
-import { explain, readQuorum } from "../datacenter/quorum";
+import { explainQuorum, readQuorum } from "../datacenter/quorum";
 import { useText } from "../i18n/text";
 
 export function Banners({ failure, status }: { failure: Error | null; status: ClusterStatusRow[] | undefined }) {
@@ -28,7 +28,7 @@ export function Banners({ failure, status }: { failure: Error | null; status: Cl
       )}
       {status && !quorum.quorate && (
         <Alert isInline variant="danger" title={t.quorum.banner}>
-          {[t.quorum.bannerWhy, ...explain(quorum, t)].join(" ")}
+          {[t.quorum.bannerWhy, ...explainQuorum(quorum, t)].join(" ")}
         </Alert>
       )}
     </div>

@@ -5,7 +5,7 @@ import { Alert, Button, FormGroup, TextArea } from "@patternfly/react-core";
 import { deleteSnapshot, describeSnapshot, moveDisk, rollBack, takeSnapshot, useSnapshots, useStorages, type SnapshotRow } from "../api/guest";
 import { useGuestConfig } from "../api/live";
 import type { Refusal } from "../guest/refusal";
-import { formatOn } from "../hardware/disk";
+import { defaultFormatOn } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
@@ -14,27 +14,27 @@ import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
-import { isName, NOW, treeOf } from "./model";
+import { isValidName, CURRENT, treeOf } from "./model";
 
-type Asked = { does: "take" } | { does: "rollback" | "delete" | "describe"; row: SnapshotRow };
+type DialogState = { action: "take" } | { action: "rollback" | "delete" | "describe"; row: SnapshotRow };
 
 export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal: Refusal }) {
   const { t, language } = useLanguage();
   const snapshots = useSnapshots(guest.node, guest.vmid);
-  const [asked, setAsked] = useState<Asked>();
+  const [dialog, setDialog] = useState<DialogState>();
   if (snapshots.data === undefined) return snapshots.error && <Alert isInline variant="warning" title={snapshots.error.message} />;
   if (snapshots.data === null) return <p className="kv-quiet">{t.snapshots.absent}</p>;
   const branches = treeOf(snapshots.data);
-  const close = () => setAsked(undefined);
-  const locked = refusal("VM.Snapshot") !== undefined;
-  const notBack = refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined;
-  const date = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
+  const close = () => setDialog(undefined);
+  const cannotSnapshot = refusal("VM.Snapshot") !== undefined;
+  const cannotRollBack = refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined;
+  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   return (
     <Panel
       title={t.tab.snapshots}
       aside={
         guest.state !== "template" && (
-          <Button size="sm" variant="secondary" isDisabled={locked} onClick={() => setAsked({ does: "take" })}>
+          <Button size="sm" variant="secondary" isDisabled={cannotSnapshot} onClick={() => setDialog({ action: "take" })}>
             {t.snapshots.take}
           </Button>
         )
@@ -44,26 +44,26 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
       {branches.length > 1 && (
         <Table look="kv-snapshots" columns={[t.column.name, t.snapshots.taken, wide(t.snapshots.memory), wide(t.snapshots.description)]}>
           {branches.map(({ row, depth }) => (
-            <tr key={row.name} data-now={row.name === NOW}>
+            <tr key={row.name} data-now={row.name === CURRENT}>
               <th scope="row" style={{ paddingInlineStart: depth * 18 }}>
-                {row.name === NOW ? t.snapshots.now : row.name}
+                {row.name === CURRENT ? t.snapshots.now : row.name}
               </th>
-              <td>{row.snaptime !== undefined && date(row.snaptime)}</td>
+              <td>{row.snaptime !== undefined && formatDate(row.snaptime)}</td>
               <td className="kv-wide">{row.vmstate ? t.options.yes : ""}</td>
-              <td className="kv-wide kv-notes">{row.name === NOW ? "" : row.description}</td>
+              <td className="kv-wide kv-notes">{row.name === CURRENT ? "" : row.description}</td>
               <td className="kv-acts">
                 <span>
-                {row.name !== NOW &&
-                  (["rollback", "describe", "delete"] as const).map((does) => (
+                {row.name !== CURRENT &&
+                  (["rollback", "describe", "delete"] as const).map((action) => (
                     <Button
-                      key={does}
+                      key={action}
                       variant="link"
                       isInline
-                      isDisabled={does === "rollback" ? notBack : locked}
-                      aria-label={t.snapshots.does[does](row.name)}
-                      onClick={() => setAsked({ does, row })}
+                      isDisabled={action === "rollback" ? cannotRollBack : cannotSnapshot}
+                      aria-label={t.snapshots.does[action](row.name)}
+                      onClick={() => setDialog({ action, row })}
                     >
-                      {t.snapshots.words[does]}
+                      {t.snapshots.words[action]}
                     </Button>
                   ))}
                 </span>
@@ -72,21 +72,21 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
           ))}
         </Table>
       )}
-      {asked?.does === "take" && <Take guest={guest} onClose={close} />}
-      {asked?.does === "describe" && <Describe guest={guest} row={asked.row} onClose={close} />}
-      {asked?.does === "rollback" && <RollBack guest={guest} row={asked.row} onClose={close} />}
-      {asked?.does === "delete" && <Delete guest={guest} row={asked.row} onClose={close} />}
+      {dialog?.action === "take" && <TakeDialog guest={guest} onClose={close} />}
+      {dialog?.action === "describe" && <DescribeDialog guest={guest} row={dialog.row} onClose={close} />}
+      {dialog?.action === "rollback" && <RollbackDialog guest={guest} row={dialog.row} onClose={close} />}
+      {dialog?.action === "delete" && <DeleteDialog guest={guest} row={dialog.row} onClose={close} />}
     </Panel>
   );
 }
 
-function Take({ guest, onClose }: { guest: Guest; onClose: () => void }) {
+function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const running = guest.state !== "stopped";
   const [name, setName] = useState("");
   const [text, setText] = useState("");
-  const [memory, setMemory] = useState(running);
+  const [withMemory, setWithMemory] = useState(running);
   const { errors, attempt, ...state } = useAttempt("snapname", "description", "vmstate");
   const submit = () =>
     attempt(async () => {
@@ -94,39 +94,39 @@ function Take({ guest, onClose }: { guest: Guest; onClose: () => void }) {
         await takeSnapshot(guest.node, guest.vmid, {
           snapname: name,
           description: text === "" ? undefined : text,
-          vmstate: memory && running ? 1 : undefined,
+          vmstate: withMemory && running ? 1 : undefined,
         }),
       );
       onClose();
     });
-  const wrong = name !== "" && !isName(name) ? t.snapshots.nameHint : undefined;
+  const nameError = name !== "" && !isValidName(name) ? t.snapshots.nameHint : undefined;
   return (
     <Dialog
       title={t.snapshots.takeOf(`${guest.vmid} ${guest.name}`)}
       attempt={state}
       submit={t.snapshots.take}
-      ready={isName(name)}
+      ready={isValidName(name)}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="snapname" label={t.column.name} value={name} onChange={setName} hint={t.snapshots.nameHint} error={errors.snapname ?? wrong} />
+      <Field id="snapname" label={t.column.name} value={name} onChange={setName} hint={t.snapshots.nameHint} error={errors.snapname ?? nameError} />
       {running && (
         <CheckField
           id="vmstate"
           label={t.snapshots.withMemory}
           description={t.snapshots.withMemoryText}
-          checked={memory}
-          onChange={setMemory}
+          checked={withMemory}
+          onChange={setWithMemory}
         />
       )}
-      <Notes text={text} onChange={setText} />
-      <Convert guest={guest} onDone={onClose} />
+      <DescriptionField text={text} onChange={setText} />
+      <ConvertOffer guest={guest} onDone={onClose} />
     </Dialog>
   );
 }
 
 /** Offers to convert raw and vmdk disks to qcow2. The server would refuse a snapshot of them. */
-function Convert({ guest, onDone }: { guest: Guest; onDone: () => void }) {
+function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
@@ -134,8 +134,8 @@ function Convert({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const storages = useStorages(guest.node).data;
   const disks = Object.entries(config).flatMap(([key, value]) => {
     const [, storage = "", file = ""] = /^([^:,]+):([^,]+)/.exec(String(value)) ?? [];
-    const converts = /^(scsi|virtio|sata|ide)\d+$/.test(key) && /\.(raw|vmdk)$/.test(file);
-    return converts && formatOn(storage, storages) === "qcow2" ? [{ key, storage }] : [];
+    const needsConversion = /^(scsi|virtio|sata|ide)\d+$/.test(key) && /\.(raw|vmdk)$/.test(file);
+    return needsConversion && defaultFormatOn(storage, storages) === "qcow2" ? [{ key, storage }] : [];
   });
   if (disks.length === 0) return null;
   const convert = (disk: string, storage: string) =>
@@ -159,7 +159,7 @@ function Convert({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   );
 }
 
-function Notes({ text, onChange }: { text: string; onChange: (text: string) => void }) {
+function DescriptionField({ text, onChange }: { text: string; onChange: (text: string) => void }) {
   const t = useText();
   return (
     <FormGroup label={t.snapshots.description} fieldId="description">
@@ -168,13 +168,13 @@ function Notes({ text, onChange }: { text: string; onChange: (text: string) => v
   );
 }
 
-interface OfSnapshot {
+interface SnapshotProps {
   guest: Guest;
   row: SnapshotRow;
   onClose: () => void;
 }
 
-function Describe({ guest, row, onClose }: OfSnapshot) {
+function DescribeDialog({ guest, row, onClose }: SnapshotProps) {
   const t = useText();
   const [text, setText] = useState(row.description ?? "");
   const { failure, working, attempt } = useAttempt();
@@ -191,12 +191,12 @@ function Describe({ guest, row, onClose }: OfSnapshot) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Notes text={text} onChange={setText} />
+      <DescriptionField text={text} onChange={setText} />
     </Dialog>
   );
 }
 
-function RollBack({ guest, row, onClose }: OfSnapshot) {
+function RollbackDialog({ guest, row, onClose }: SnapshotProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [start, setStart] = useState(false);
@@ -221,7 +221,7 @@ function RollBack({ guest, row, onClose }: OfSnapshot) {
   );
 }
 
-function Delete({ guest, row, onClose }: OfSnapshot) {
+function DeleteDialog({ guest, row, onClose }: SnapshotProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { failure, working, attempt } = useAttempt();

@@ -2,7 +2,7 @@
 
 import type { SnapshotRow } from "../api/guest";
 
-export const NOW = "current";
+export const CURRENT = "current";
 
 export interface Branch {
   row: SnapshotRow;
@@ -12,13 +12,13 @@ export interface Branch {
 /** Returns the snapshots in tree order, with older siblings first. A snapshot whose parent does not exist becomes a root. */
 export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   const names = new Set(rows.map(({ name }) => name));
-  const below = (parent: string | undefined) =>
+  const childrenOf = (parent: string | undefined) =>
     rows
       .filter((row) => (row.parent !== undefined && names.has(row.parent) ? row.parent : undefined) === parent)
-      .sort((a, b) => age(a) - age(b));
+      .sort((a, b) => sortTime(a) - sortTime(b));
   const seen = new Set<string>();
   const walk = (parent: string | undefined, depth: number): Branch[] =>
-    below(parent).flatMap((row) => {
+    childrenOf(parent).flatMap((row) => {
       if (seen.has(row.name)) return [];
       seen.add(row.name);
       return [{ row, depth }, ...walk(row.name, depth + 1)];
@@ -27,11 +27,11 @@ export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
 }
 
 /** Returns whether a snapshot name is valid: 2 to 40 letters, digits, `-` or `_`, starting with a letter, and not `current`. */
-export function isName(name: string): boolean {
-  return /^[A-Za-z][A-Za-z0-9_-]{1,39}$/.test(name) && name !== NOW;
+export function isValidName(name: string): boolean {
+  return /^[A-Za-z][A-Za-z0-9_-]{1,39}$/.test(name) && name !== CURRENT;
 }
 
 /** Returns the time for sorting. The present state comes last. */
-function age(row: SnapshotRow): number {
-  return row.name === NOW ? Infinity : (row.snaptime ?? 0);
+function sortTime(row: SnapshotRow): number {
+  return row.name === CURRENT ? Infinity : (row.snaptime ?? 0);
 }

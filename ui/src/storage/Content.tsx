@@ -7,7 +7,7 @@ import type { VolumeRow } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume, useContent } from "../api/storage";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
-import { lastTest } from "../backup/lastTest";
+import { lastTestText } from "../backup/lastTest";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -17,38 +17,38 @@ import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Node, Storage } from "../tree/model";
 import { DownloadDialog } from "./DownloadDialog";
-import { broughtTo, fileName, sorted } from "./model";
+import { uploadableTypes, fileName, sortVolumes } from "./model";
 import { UploadDialog } from "./UploadDialog";
 
-type Asked = { does: "upload"; file?: File } | { does: "download" } | { does: "delete"; volume: VolumeRow };
+type DialogState = { action: "upload"; file?: File } | { action: "download" } | { action: "delete"; volume: VolumeRow };
 
 export default function Content({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
   const t = useText();
   const { name, node, resource } = storage;
   const content = useContent(node, name);
-  const may = useRights();
+  const hasRight = useRights();
   const path = `/storage/${name}`;
-  const taken = broughtTo(resource.content ?? "");
-  const brings = may(path, "Datastore.AllocateTemplate");
-  const fetches = brings && (may(`/nodes/${node}`, "Sys.AccessNetwork") || (may("/", "Sys.Audit") && may("/", "Sys.Modify")));
-  const [asked, setAsked] = useState<Asked>();
-  const close = () => setAsked(undefined);
-  const place = { node, storage: name, taken, onClose: close };
-  const drop = (event: DragEvent) => {
+  const contentTypes = uploadableTypes(resource.content ?? "");
+  const canUpload = hasRight(path, "Datastore.AllocateTemplate");
+  const canDownload = canUpload && (hasRight(`/nodes/${node}`, "Sys.AccessNetwork") || (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
+  const [dialog, setDialog] = useState<DialogState>();
+  const close = () => setDialog(undefined);
+  const dialogProps = { node, storage: name, contentTypes, onClose: close };
+  const onDrop = (event: DragEvent) => {
     const file = event.dataTransfer.files[0];
-    if (!brings || taken.length === 0 || !file) return;
+    if (!canUpload || contentTypes.length === 0 || !file) return;
     event.preventDefault();
-    setAsked({ does: "upload", file });
+    setDialog({ action: "upload", file });
   };
   return (
-    <div onDragOver={(event) => event.preventDefault()} onDrop={drop}>
+    <div onDragOver={(event) => event.preventDefault()} onDrop={onDrop}>
       <Panel
         title={t.files.title}
         aside={
-          taken.length > 0 && (
+          contentTypes.length > 0 && (
             <span className="kv-actions">
-              <Bring word={t.files.download} lacks={fetches ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"} onClick={() => setAsked({ does: "download" })} />
-              <Bring word={t.files.upload} lacks={brings ? undefined : "Datastore.AllocateTemplate"} onClick={() => setAsked({ does: "upload" })} />
+              <TransferButton label={t.files.download} missingRights={canDownload ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"} onClick={() => setDialog({ action: "download" })} />
+              <TransferButton label={t.files.upload} missingRights={canUpload ? undefined : "Datastore.AllocateTemplate"} onClick={() => setDialog({ action: "upload" })} />
             </span>
           )
         }
@@ -59,37 +59,37 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
         {content.data?.length === 0 && <p className="kv-quiet">{t.files.none}</p>}
         {content.data && content.data.length > 0 && (
           <Volumes
-            rows={sorted(content.data)}
+            rows={sortVolumes(content.data)}
             now={content.dataUpdatedAt / 1000}
-            guests={nodes.flatMap((each) => each.guests.map(({ vmid }) => vmid))}
-            onDelete={may(path, "Datastore.Allocate") ? (volume) => setAsked({ does: "delete", volume }) : undefined}
+            guests={nodes.flatMap((entry) => entry.guests.map(({ vmid }) => vmid))}
+            onDelete={hasRight(path, "Datastore.Allocate") ? (volume) => setDialog({ action: "delete", volume }) : undefined}
           />
         )}
       </Panel>
-      {asked?.does === "upload" && <UploadDialog {...place} rows={content.data ?? []} dropped={asked.file} />}
-      {asked?.does === "download" && <DownloadDialog {...place} />}
-      {asked?.does === "delete" && <DeleteDialog node={node} storage={name} volume={asked.volume} onClose={close} />}
+      {dialog?.action === "upload" && <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />}
+      {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
+      {dialog?.action === "delete" && <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />}
     </div>
   );
 }
 
-function Bring({ word, lacks, onClick }: { word: string; lacks: string | undefined; onClick: () => void }) {
+function TransferButton({ label, missingRights, onClick }: { label: string; missingRights: string | undefined; onClick: () => void }) {
   const t = useText();
   const button = (
-    <Button size="sm" variant="secondary" isAriaDisabled={lacks !== undefined} onClick={onClick}>
-      {word}
+    <Button size="sm" variant="secondary" isAriaDisabled={missingRights !== undefined} onClick={onClick}>
+      {label}
     </Button>
   );
-  return lacks === undefined ? button : <Tooltip content={t.rights.lacks(lacks)}>{button}</Tooltip>;
+  return missingRights === undefined ? button : <Tooltip content={t.rights.lacks(missingRights)}>{button}</Tooltip>;
 }
 
 /** The uploads to this storage that are in progress or have failed. */
 function Uploads({ node, storage }: { node: string; storage: string }) {
-  const own = useUploads().filter((each) => each.node === node && each.storage === storage);
-  return own.map((upload) => <Sending key={upload.id} upload={upload} />);
+  const uploads = useUploads().filter((entry) => entry.node === node && entry.storage === storage);
+  return uploads.map((upload) => <UploadProgress key={upload.id} upload={upload} />);
 }
 
-function Sending({ upload }: { upload: Upload }) {
+function UploadProgress({ upload }: { upload: Upload }) {
   const { t, language } = useLanguage();
   const { id, name, share, failure } = upload;
   if (failure !== undefined) {
@@ -147,7 +147,7 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
           <tr key={volid}>
             <th scope="row" className="kv-file-name">
               {fileName(volid)}
-              {content === "backup" && <AboutBackup row={row} now={now} />}
+              {content === "backup" && <BackupDetails row={row} now={now} />}
             </th>
             <td className="kv-wide">{types[content] ?? content}</td>
             <td>{size !== undefined && bytes(size, language)}</td>
@@ -174,10 +174,10 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
 }
 
 /** A backup's notes, its protection, and its last restore test. */
-function AboutBackup({ row, now }: { row: BackupVolume; now: number }) {
+function BackupDetails({ row, now }: { row: BackupVolume; now: number }) {
   const t = useText();
-  const words = [row.notes, row.protected ? t.backup.kept : "", `${t.backup.tested}: ${lastTest(t, row, now)}`];
-  return <div className="kv-quiet kv-notes">{words.filter(Boolean).join(" · ")}</div>;
+  const details = [row.notes, row.protected ? t.backup.kept : "", `${t.backup.tested}: ${lastTestText(t, row, now)}`];
+  return <div className="kv-quiet kv-notes">{details.filter(Boolean).join(" · ")}</div>;
 }
 
 interface DeleteProps {

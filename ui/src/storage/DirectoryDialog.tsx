@@ -6,7 +6,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
-import { ContentField, FIRST_CONTENT } from "./fields";
+import { ContentField, DEFAULT_CONTENT } from "./fields";
 
 export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; onClose: () => void }) {
   const t = useText();
@@ -14,12 +14,12 @@ export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; 
   const [path, setPath] = useState("");
   const [node, setNode] = useState("");
   const [shared, setShared] = useState(false);
-  const [content, setContent] = useState(FIRST_CONTENT);
+  const [content, setContent] = useState(DEFAULT_CONTENT);
   const { errors, attempt, ...state } = useAttempt("storage", "path", "nodes", "content");
   const submit = () =>
     attempt(async () => {
-      const where = node === "" ? { shared: shared ? 1 : undefined } : { nodes: node };
-      await addStorage({ type: "dir", storage, path, content: content.join(","), ...where });
+      const scope = node === "" ? { shared: shared ? 1 : undefined } : { nodes: node };
+      await addStorage({ type: "dir", storage, path, content: content.join(","), ...scope });
       onClose();
     });
   return (

@@ -12,14 +12,14 @@ export function ResticDialog({ onClose }: { onClose: () => void }) {
   const [storage, setStorage] = useState("");
   const [address, setAddress] = useState("");
   const [password, setPassword] = useState("");
-  const [again, setAgain] = useState("");
+  const [repeated, setRepeated] = useState("");
   const [username, setUsername] = useState("");
   const [secret, setSecret] = useState("");
   const [shared, setShared] = useState(false);
   const { errors, attempt, ...state } = useAttempt("storage", "repository", "password", "username", "server-password");
   const repository = address.trim();
   const isDirectory = repository.startsWith("/");
-  const server = (["rest", "s3"] as const).find((each) => repository.startsWith(`${each}:`));
+  const server = (["rest", "s3"] as const).find((scheme) => repository.startsWith(`${scheme}:`));
   const submit = () =>
     attempt(async () => {
       const login = server && username !== "" ? { username, "server-password": secret } : {};
@@ -31,7 +31,7 @@ export function ResticDialog({ onClose }: { onClose: () => void }) {
       title={t.storageEntries.addOf("restic")}
       attempt={state}
       submit={t.storageEntries.add}
-      ready={storage !== "" && repository !== "" && password !== "" && again === password}
+      ready={storage !== "" && repository !== "" && password !== "" && repeated === password}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -45,7 +45,7 @@ export function ResticDialog({ onClose }: { onClose: () => void }) {
         </>
       )}
       <Field id="password" label={t.restic.password} secret="off" value={password} onChange={setPassword} hint={t.restic.passwordText} error={errors.password} />
-      <Field id="again" label={t.restic.again} secret="off" value={again} onChange={setAgain} error={password.startsWith(again) ? undefined : t.restic.differs} />
+      <Field id="again" label={t.restic.again} secret="off" value={repeated} onChange={setRepeated} error={password.startsWith(repeated) ? undefined : t.restic.differs} />
     </Dialog>
   );
 }

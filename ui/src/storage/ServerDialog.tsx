@@ -6,7 +6,7 @@ import { addStorage, exportsOf, sharesOf } from "../api/storages";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { Field, useAttempt } from "../shell/form";
-import { ContentField, FIRST_CONTENT } from "./fields";
+import { ContentField, DEFAULT_CONTENT } from "./fields";
 
 interface Props {
   type: "nfs" | "cifs";
@@ -19,23 +19,23 @@ export function ServerDialog({ type, node, onClose }: Props) {
   const t = useText();
   const [storage, setStorage] = useState("");
   const [server, setServer] = useState("");
-  const [place, setPlace] = useState("");
+  const [share, setShare] = useState("");
   const [username, setUsername] = useState("");
   const [password, setPassword] = useState("");
   const [domain, setDomain] = useState("");
-  const [content, setContent] = useState(FIRST_CONTENT);
-  const [offered, setOffered] = useState<readonly string[]>();
+  const [content, setContent] = useState(DEFAULT_CONTENT);
+  const [shares, setShares] = useState<readonly string[]>();
   const key = type === "nfs" ? "export" : "share";
   const { errors, attempt, ...state } = useAttempt("storage", "server", key, "username", "password", "domain");
-  const user = type === "cifs" && username !== "" ? { username, password, domain: domain || undefined } : {};
-  const look = () =>
+  const credentials = type === "cifs" && username !== "" ? { username, password, domain: domain || undefined } : {};
+  const scan = () =>
     attempt(async () => {
       if (node === undefined) return;
-      setOffered(await (type === "nfs" ? exportsOf(node, server) : sharesOf(node, server, user)));
+      setShares(await (type === "nfs" ? exportsOf(node, server) : sharesOf(node, server, credentials)));
     });
   const submit = () =>
     attempt(async () => {
-      await addStorage({ type, storage, server, [key]: place, content: content.join(","), ...user });
+      await addStorage({ type, storage, server, [key]: share, content: content.join(","), ...credentials });
       onClose();
     });
   return (
@@ -43,7 +43,7 @@ export function ServerDialog({ type, node, onClose }: Props) {
       title={t.storageEntries.addOf(type === "nfs" ? "NFS" : "SMB/CIFS")}
       attempt={state}
       submit={t.storageEntries.add}
-      ready={storage !== "" && server !== "" && place !== "" && content.length > 0}
+      ready={storage !== "" && server !== "" && share !== "" && content.length > 0}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -56,18 +56,18 @@ export function ServerDialog({ type, node, onClose }: Props) {
           <Field id="domain" label={t.storageEntries.domain} value={domain} onChange={setDomain} isDisabled={username === ""} error={errors.domain} />
         </>
       )}
-      <Field id={key} label={t.storageEntries[key]} value={place} onChange={setPlace} error={errors[key]} />
+      <Field id={key} label={t.storageEntries[key]} value={share} onChange={setShare} error={errors[key]} />
       <FormGroup role="group" label={t.storageEntries.offered} fieldId="offered">
-        {offered === undefined && (
-          <Button variant="link" isInline isDisabled={server === "" || node === undefined || state.working} onClick={() => void look()}>
+        {shares === undefined && (
+          <Button variant="link" isInline isDisabled={server === "" || node === undefined || state.working} onClick={() => void scan()}>
             {t.storageEntries.look}
           </Button>
         )}
-        {offered?.length === 0 && <span className="kv-quiet">{t.storageEntries.nothing}</span>}
-        {offered?.map((each) => (
-          <div key={each}>
-            <Button variant="link" isInline onClick={() => setPlace(each)}>
-              {each}
+        {shares?.length === 0 && <span className="kv-quiet">{t.storageEntries.nothing}</span>}
+        {shares?.map((name) => (
+          <div key={name}>
+            <Button variant="link" isInline onClick={() => setShare(name)}>
+              {name}
             </Button>
           </div>
         ))}

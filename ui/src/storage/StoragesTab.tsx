@@ -18,9 +18,9 @@ import { ServerDialog } from "./ServerDialog";
 export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const entries = useStorageEntries();
-  const may = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
-  const [adds, setAdds] = useState<"dir" | "nfs" | "cifs" | "restic">();
-  const [removes, setRemoves] = useState<StorageEntry>();
+  const canEdit = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
+  const [typeToAdd, setTypeToAdd] = useState<"dir" | "nfs" | "cifs" | "restic">();
+  const [entryToRemove, setEntryToRemove] = useState<StorageEntry>();
   if (!entries.data) {
     return entries.error ? <Alert isInline variant="warning" title={entries.error.message} /> : <Spinner aria-label={t.loading} />;
   }
@@ -28,11 +28,11 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
     <Panel
       title={t.tab.storage}
       aside={
-        <Menu label={t.storageEntries.add} look="secondary" isDisabled={!may}>
-          <DropdownItem onClick={() => setAdds("dir")}>{t.storageEntries.directory}</DropdownItem>
-          <DropdownItem onClick={() => setAdds("nfs")}>NFS</DropdownItem>
-          <DropdownItem onClick={() => setAdds("cifs")}>SMB/CIFS</DropdownItem>
-          <DropdownItem onClick={() => setAdds("restic")}>{t.restic.choice}</DropdownItem>
+        <Menu label={t.storageEntries.add} look="secondary" isDisabled={!canEdit}>
+          <DropdownItem onClick={() => setTypeToAdd("dir")}>{t.storageEntries.directory}</DropdownItem>
+          <DropdownItem onClick={() => setTypeToAdd("nfs")}>NFS</DropdownItem>
+          <DropdownItem onClick={() => setTypeToAdd("cifs")}>SMB/CIFS</DropdownItem>
+          <DropdownItem onClick={() => setTypeToAdd("restic")}>{t.restic.choice}</DropdownItem>
         </Menu>
       }
     >
@@ -43,11 +43,11 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
             <tr key={entry.storage}>
               <th scope="row">{entry.storage}</th>
               <td>{entry.type}</td>
-              <td className="kv-mono">{placeOf(entry)}</td>
+              <td className="kv-mono">{locationOf(entry)}</td>
               <td className="kv-wide">{contentOf(entry, t.files.types)}</td>
               <td className="kv-acts">
-                {may && (
-                  <Button variant="link" isInline aria-label={t.storageEntries.removeOf(entry.storage)} onClick={() => setRemoves(entry)}>
+                {canEdit && (
+                  <Button variant="link" isInline aria-label={t.storageEntries.removeOf(entry.storage)} onClick={() => setEntryToRemove(entry)}>
                     {t.storageEntries.remove}
                   </Button>
                 )}
@@ -56,28 +56,28 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           ))}
         </Table>
       )}
-      {adds === "dir" && <DirectoryDialog nodes={cluster.nodes.map(({ name }) => name)} onClose={() => setAdds(undefined)} />}
-      {(adds === "nfs" || adds === "cifs") && <ServerDialog type={adds} node={cluster.nodes.find(({ state }) => state === "online")?.name} onClose={() => setAdds(undefined)} />}
-      {adds === "restic" && <ResticDialog onClose={() => setAdds(undefined)} />}
-      {removes !== undefined && <Remove entry={removes} onClose={() => setRemoves(undefined)} />}
+      {typeToAdd === "dir" && <DirectoryDialog nodes={cluster.nodes.map(({ name }) => name)} onClose={() => setTypeToAdd(undefined)} />}
+      {(typeToAdd === "nfs" || typeToAdd === "cifs") && <ServerDialog type={typeToAdd} node={cluster.nodes.find(({ state }) => state === "online")?.name} onClose={() => setTypeToAdd(undefined)} />}
+      {typeToAdd === "restic" && <ResticDialog onClose={() => setTypeToAdd(undefined)} />}
+      {entryToRemove !== undefined && <RemoveDialog entry={entryToRemove} onClose={() => setEntryToRemove(undefined)} />}
     </Panel>
   );
 }
 
 /** Returns where a storage keeps its data: an export or share on a server, a repository, or a directory. */
-function placeOf({ server, export: exported, share, path, repository }: StorageEntry): string {
+function locationOf({ server, export: exported, share, path, repository }: StorageEntry): string {
   if (server === undefined) return repository ?? path ?? "";
   return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;
 }
 
-function contentOf({ content }: StorageEntry, words: Readonly<Record<string, string>>): string {
+function contentOf({ content }: StorageEntry, labels: Readonly<Record<string, string>>): string {
   return content
     .split(",")
-    .map((each) => words[each] ?? each)
+    .map((type) => labels[type] ?? type)
     .join(", ");
 }
 
-function Remove({ entry: { storage, type }, onClose }: { entry: StorageEntry; onClose: () => void }) {
+function RemoveDialog({ entry: { storage, type }, onClose }: { entry: StorageEntry; onClose: () => void }) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>

@@ -9,12 +9,12 @@ import { Dialog } from "../shell/Dialog";
 import { Field } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { ChecksumField, TypeField } from "./fields";
-import { checksumIn, kindOf, nameAs, nameFault, storedName, type UploadContent } from "./model";
+import { findChecksum, kindOf, nameForKind, nameProblem, storedName, type UploadContent } from "./model";
 
 interface Props {
   node: string;
   storage: string;
-  taken: readonly UploadContent[];
+  contentTypes: readonly UploadContent[];
   /** The present content of the storage. */
   rows: readonly VolumeRow[];
   /** A file that was dropped on the page. */
@@ -22,39 +22,39 @@ interface Props {
   onClose: () => void;
 }
 
-export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: Props) {
+export function UploadDialog({ node, storage, contentTypes, rows, dropped, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [file, setFile] = useState(dropped);
-  const [kind, setKind] = useState<UploadContent>(() => (dropped && kindOf(dropped.name, taken)) ?? taken[0] ?? "iso");
+  const [kind, setKind] = useState<UploadContent>(() => (dropped && kindOf(dropped.name, contentTypes)) ?? contentTypes[0] ?? "iso");
   const [name, setName] = useState(dropped?.name ?? "");
   const [checksum, setChecksum] = useState("");
   const [qcow2, setQcow2] = useState(true);
-  const imports = taken.includes("import");
+  const acceptsImports = contentTypes.includes("import");
   // A name such as disk.img doesn't tell the format, so the file's first bytes decide.
   useEffect(() => {
     if (!file) return;
     let current = true;
-    void isQcow2(file).then((disk) => {
+    void isQcow2(file).then((isDiskImage) => {
       if (!current) return;
-      setQcow2(disk);
-      if (disk && imports) setKind("import");
+      setQcow2(isDiskImage);
+      if (isDiskImage && acceptsImports) setKind("import");
     });
     return () => void (current = false);
-  }, [file, imports]);
-  const choose = (next: File | undefined) => {
+  }, [file, acceptsImports]);
+  const selectFile = (next: File | undefined) => {
     setFile(next);
     if (!next) return;
     setName(next.name);
-    setKind((before) => kindOf(next.name, taken) ?? before);
+    setKind((before) => kindOf(next.name, contentTypes) ?? before);
   };
-  const sum = checksumIn(checksum);
-  const sent = nameAs(kind, name, qcow2);
-  const fault = file && nameFault(kind, sent, rows);
-  const stored = storedName(sent);
+  const parsedChecksum = findChecksum(checksum);
+  const uploadName = nameForKind(kind, name, qcow2);
+  const problem = file && nameProblem(kind, uploadName, rows);
+  const stored = storedName(uploadName);
   const submit = () => {
     if (!file) return;
-    beginUpload(node, storage, { content: kind, name: sent, file, more: { ...sum } }, follow);
+    beginUpload(node, storage, { content: kind, name: uploadName, file, more: { ...parsedChecksum } }, follow);
     onClose();
   };
   return (
@@ -62,7 +62,7 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
       title={t.files.uploadTo(storage)}
       attempt={{ failure: undefined, working: false }}
       submit={t.files.upload}
-      ready={file !== undefined && fault === undefined && (checksum === "" || sum !== undefined)}
+      ready={file !== undefined && problem === undefined && (checksum === "" || parsedChecksum !== undefined)}
       onSubmit={submit}
       onClose={onClose}
     >
@@ -70,10 +70,10 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
         {dropped ? (
           <span className="kv-mono">{dropped.name}</span>
         ) : (
-          <input id="file" type="file" className="kv-file" onChange={(event) => choose(event.target.files?.[0])} />
+          <input id="file" type="file" className="kv-file" onChange={(event) => selectFile(event.target.files?.[0])} />
         )}
       </FormGroup>
-      <TypeField taken={taken} value={kind} onChange={setKind} />
+      <TypeField contentTypes={contentTypes} value={kind} onChange={setKind} />
       {file && (
         <Field
           id="filename"
@@ -81,7 +81,7 @@ export function UploadDialog({ node, storage, taken, rows, dropped, onClose }: P
           value={name}
           onChange={setName}
           hint={stored === name ? undefined : t.files.storedAs(stored)}
-          error={fault && (fault === "taken" ? t.files.taken : t.files.wrongEnding(fault.ending))}
+          error={problem && (problem === "taken" ? t.files.taken : t.files.wrongEnding(problem.ending))}
         />
       )}
       <ChecksumField value={checksum} onChange={setChecksum} />

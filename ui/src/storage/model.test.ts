@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { broughtTo, checksumIn, fileName, kindOf, nameAs, nameFault, nameIn, sorted, storedName } from "./model";
+import { uploadableTypes, findChecksum, fileName, kindOf, nameForKind, nameProblem, nameFromUrl, sortVolumes, storedName } from "./model";
 
-const ALL = broughtTo("images,vztmpl,backup,iso,import");
+const ALL = uploadableTypes("images,vztmpl,backup,iso,import");
 
 test.each([
   ["debian-13.iso", "iso"],
@@ -14,15 +14,15 @@ test.each([
   expect(kindOf(name, ALL)).toBe(kind);
 });
 
-test("only what the storage takes counts", () => {
+test("only the storage's content types count", () => {
   expect(ALL).toEqual(["iso", "import", "vztmpl"]);
-  expect(kindOf("debian.iso", broughtTo("images,import"))).toBeUndefined();
+  expect(kindOf("debian.iso", uploadableTypes("images,import"))).toBeUndefined();
 });
 
-test("a disk image gets the ending of what it is", () => {
-  expect(nameAs("import", "noble-cloudimg.img")).toBe("noble-cloudimg.qcow2");
-  expect(nameAs("import", "disk.IMG", false)).toBe("disk.raw");
-  expect(nameAs("iso", "boot.img")).toBe("boot.img");
+test("a disk image gets the extension of its format", () => {
+  expect(nameForKind("import", "noble-cloudimg.img")).toBe("noble-cloudimg.qcow2");
+  expect(nameForKind("import", "disk.IMG", false)).toBe("disk.raw");
+  expect(nameForKind("iso", "boot.img")).toBe("boot.img");
 });
 
 const SHA = "ab".repeat(32);
@@ -36,30 +36,30 @@ test.each([
   ["0".repeat(33), undefined],
   ["none", undefined],
 ])("the checksum in %s", (text, algorithm) => {
-  expect(checksumIn(text)?.["checksum-algorithm"]).toBe(algorithm);
-  if (algorithm === "sha256") expect(checksumIn(text)?.checksum).toBe(SHA);
+  expect(findChecksum(text)?.["checksum-algorithm"]).toBe(algorithm);
+  if (algorithm === "sha256") expect(findChecksum(text)?.checksum).toBe(SHA);
 });
 
-test("names in addresses and ids", () => {
-  expect(nameIn("https://example.org/a/my%20disk.iso?x=1")).toBe("my disk.iso");
-  expect(nameIn("https://")).toBe("");
+test("file names are taken from URLs and volume ids", () => {
+  expect(nameFromUrl("https://example.org/a/my%20disk.iso?x=1")).toBe("my disk.iso");
+  expect(nameFromUrl("https://")).toBe("");
   expect(fileName("local:iso/debian.iso")).toBe("debian.iso");
   expect(fileName("local:100/vm-100-disk-0.qcow2")).toBe("100/vm-100-disk-0.qcow2");
 });
 
-test("what one brings comes before disks", () => {
+test("uploaded files sort before guest disks", () => {
   const rows = [{ volid: "l:1/d", content: "images" }, { volid: "l:import/a", content: "import" }, { volid: "l:iso/b", content: "iso" }];
-  expect(sorted(rows).map(({ content }) => content)).toEqual(["iso", "import", "images"]);
+  expect(sortVolumes(rows).map(({ content }) => content)).toEqual(["iso", "import", "images"]);
 });
 
 test("a file is stored under a plain name", () => {
   expect(storedName("C:\\iso\\Größe (1) 😀.iso")).toBe("Gr__e__1___.iso");
 });
 
-test("what the server would refuse is known before a file is sent", () => {
+test("a name that the server would refuse is detected before the upload", () => {
   const rows = [{ volid: "local:iso/my_disk.iso", content: "iso" }];
-  expect(nameFault("iso", "my disk.iso", rows)).toBe("taken");
-  expect(nameFault("iso", "other.iso", rows)).toBeUndefined();
-  expect(nameFault("import", "haos.qcow2.xz", rows)).toEqual({ ending: ".qcow2, .raw, .vmdk, .ova, .ovf" });
-  expect(nameFault("iso", "", rows)).toEqual({ ending: ".iso, .img" });
+  expect(nameProblem("iso", "my disk.iso", rows)).toBe("taken");
+  expect(nameProblem("iso", "other.iso", rows)).toBeUndefined();
+  expect(nameProblem("import", "haos.qcow2.xz", rows)).toEqual({ ending: ".qcow2, .raw, .vmdk, .ova, .ovf" });
+  expect(nameProblem("iso", "", rows)).toEqual({ ending: ".iso, .img" });
 });

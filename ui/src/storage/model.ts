@@ -3,28 +3,28 @@
 import type { VolumeRow } from "../api/guest";
 
 /** The types of files that can be uploaded, each with a pattern for its names. */
-const NAMES = {
+const NAME_PATTERNS = {
   iso: /\.(iso|img)$/i,
   import: /\.(qcow2|raw|vmdk|ova|ovf)$/i,
   vztmpl: /\.tar\.(gz|xz|zst|bz2)$/i,
 } as const;
-export type UploadContent = keyof typeof NAMES;
+export type UploadContent = keyof typeof NAME_PATTERNS;
 
 /** Returns the content types of a storage for which files can be uploaded. */
-export function broughtTo(content: string): UploadContent[] {
-  return (["iso", "import", "vztmpl"] as const).filter((each) => content.split(",").includes(each));
+export function uploadableTypes(content: string): UploadContent[] {
+  return (["iso", "import", "vztmpl"] as const).filter((type) => content.split(",").includes(type));
 }
 
 /** Returns the type of a file by its name, or undefined if the name doesn't tell. */
-export function kindOf(name: string, taken: readonly UploadContent[]): UploadContent | undefined {
-  return taken.find((each) => NAMES[each].test(name));
+export function kindOf(name: string, contentTypes: readonly UploadContent[]): UploadContent | undefined {
+  return contentTypes.find((type) => NAME_PATTERNS[type].test(name));
 }
 
 /**
  * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by `.qcow2` or `.raw`. The
  * default is `.qcow2`, because cloud images that end in `.img` have this format.
  */
-export function nameAs(kind: UploadContent, name: string, qcow2 = true): string {
+export function nameForKind(kind: UploadContent, name: string, qcow2 = true): string {
   return kind === "import" ? name.replace(/\.img$/i, qcow2 ? ".qcow2" : ".raw") : name;
 }
 
@@ -40,14 +40,14 @@ export function storedName(name: string): string {
 }
 
 /** Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes. */
-export function nameFault(kind: UploadContent, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
+export function nameProblem(kind: UploadContent, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
   const stored = storedName(name);
-  if (!NAMES[kind].test(stored)) return { ending: ENDINGS[kind] };
+  if (!NAME_PATTERNS[kind].test(stored)) return { ending: ENDINGS[kind] };
   return rows.some(({ volid, content }) => content === kind && fileName(volid) === stored) ? "taken" : undefined;
 }
 
 /** Returns the last part of a URL's path. */
-export function nameIn(url: string): string {
+export function nameFromUrl(url: string): string {
   try {
     return decodeURIComponent(new URL(url).pathname.split("/").at(-1) ?? "");
   } catch {
@@ -60,13 +60,13 @@ export interface Checksum {
   "checksum-algorithm": string;
 }
 
-const BY_LENGTH: Readonly<Record<number, string>> = { 32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512" };
+const ALGORITHM_BY_LENGTH: Readonly<Record<number, string>> = { 32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512" };
 
 /** Finds a checksum in a text, such as a line of SHA256SUMS. The checksum's length determines the algorithm. */
-export function checksumIn(text: string): Checksum | undefined {
-  for (const [word] of text.matchAll(/\b[0-9a-f]{32,}\b/gi)) {
-    const algorithm = BY_LENGTH[word.length];
-    if (algorithm !== undefined) return { checksum: word.toLowerCase(), "checksum-algorithm": algorithm };
+export function findChecksum(text: string): Checksum | undefined {
+  for (const [hex] of text.matchAll(/\b[0-9a-f]{32,}\b/gi)) {
+    const algorithm = ALGORITHM_BY_LENGTH[hex.length];
+    if (algorithm !== undefined) return { checksum: hex.toLowerCase(), "checksum-algorithm": algorithm };
   }
   return undefined;
 }
@@ -77,7 +77,7 @@ export function fileName(volid: string): string {
 }
 
 /** Sorts volumes by content type, with ISO images first and guest disks last, and then by name. */
-export function sorted(rows: readonly VolumeRow[]): VolumeRow[] {
+export function sortVolumes(rows: readonly VolumeRow[]): VolumeRow[] {
   const order = ["iso", "import", "vztmpl", "backup", "snippets", "images", "rootdir"];
   const rank = ({ content = "" }: VolumeRow) => (order.indexOf(content) + 1 || order.length + 1);
   return [...rows].sort((a, b) => rank(a) - rank(b) || fileName(a.volid).localeCompare(fileName(b.volid), "en", { numeric: true }));
