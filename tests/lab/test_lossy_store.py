@@ -28,8 +28,8 @@ FORGO_SYNCING = """
 import pathlib, kvorum.store.disk.disk as disk
 place = pathlib.Path(disk.__file__).parent
 for name, promise, lie in (
-    ('disk', 'self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(upto, error))',
-     'self._loop.call_soon(self._on_flushed, upto, None)'),
+    ('disk', 'self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(position, error))',
+     'self._loop.call_soon(self._on_flushed, position, None)'),
     ('database', 'synchronous=FULL', 'synchronous=OFF'),
 ):
     source = place / f'{name}.py'
