@@ -53,7 +53,7 @@ def edits(rounds: int) -> list[float]:
             done = it.edit(1, "n1", 2 - round_ % 2)
             if done.returncode:
                 raise SystemExit(f"the edit was refused: {done.stderr}")
-            it.follows(NODES, round_ + 2)
+            it.wait_for_version(NODES, round_ + 2)
             took.append(time.monotonic() - begun)
             time.sleep(1.0)  # the next edit is checked against the versions that the nodes publish
     return took

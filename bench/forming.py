@@ -94,7 +94,7 @@ def _formed(cluster: Cluster) -> dict[str, object]:
     create = _measured(cluster, "n1", names[:1], "pvecm", "create", "bench", *_links(cluster, "n1"))
     joins = []
     for count, node in enumerate(names[1:], 2):
-        token = json.loads(cluster.say("n1", "pvecm", "token", "--output-format", "json"))["token"]
+        token = json.loads(cluster.run_ok("n1", "pvecm", "token", "--output-format", "json"))["token"]
         argv = ["pvecm", "add", address(cluster.lab, "n1", 0), "--token", token, *_links(cluster, node)]
         joins.append(_measured(cluster, node, names[:count], *argv))
         print(f"{node} joined after {joins[-1]:.2f} s", file=sys.stderr)
@@ -107,7 +107,7 @@ def _formed(cluster: Cluster) -> dict[str, object]:
 
 def _measured(cluster: Cluster, node: str, members: list[str], *argv: str) -> float:
     script = ["python3", "-c", _MEASURE, ",".join(sorted(members)), *argv]
-    said, whole = json.loads(cluster.say(node, *script, timeout_s=180).splitlines()[-1])
+    said, whole = json.loads(cluster.run_ok(node, *script, timeout_s=180).splitlines()[-1])
     print(f"{' '.join(argv[:2])}: the command {said:.2f} s, whole {whole:.2f} s", file=sys.stderr)
     return round(float(whole), 3)
 

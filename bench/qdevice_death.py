@@ -77,13 +77,17 @@ def deaths(rounds: int) -> tuple[list[float], list[float]]:
 
 def _with_qdevice(lab: Lab) -> Cluster:
     cluster = Cluster(lab)
-    cluster.say("n1", "pvecm", "create", "bench", *_links(lab, "n1"))
+    cluster.run_ok("n1", "pvecm", "create", "bench", *_links(lab, "n1"))
     join(cluster, "n2", address(lab, "n1", 0))
     cluster.settled(NODES)
-    cluster.say("p1", "sh", "-c", "echo PermitRootLogin yes >> /etc/ssh/sshd_config && systemctl restart ssh")
-    key = cluster.say("p1", "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
+    cluster.run_ok(
+        "p1", "sh", "-c", "echo PermitRootLogin yes >> /etc/ssh/sshd_config && systemctl restart ssh"
+    )
+    key = cluster.run_ok("p1", "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
     options = ("--install", "--hostkey", key)
-    cluster.say("n1", "pvecm", "qdevice", "setup", QNETD, *options, input=f"{lab.password}\n", timeout_s=300)
+    cluster.run_ok(
+        "n1", "pvecm", "qdevice", "setup", QNETD, *options, input=f"{lab.password}\n", timeout_s=300
+    )
     return cluster
 
 

@@ -26,19 +26,19 @@ PUBLIC = {
     "127.0.0.1",
 }
 """Hosts that reveal nothing about the build machine."""
-SHORTEST = 5
+MIN_LENGTH = 5
 """The minimum length of a string to search for. A shorter string would be found by chance."""
-OWN_CERTIFICATES = Path("/usr/local/share/ca-certificates")
+LOCAL_CERTIFICATES = Path("/usr/local/share/ca-certificates")
 VARIABLES = re.compile(
     r"^(PIP_|UV_|NPM_CONFIG_|KVORUM_LAB_CACHE$|KVORUM_DEBIAN_MIRROR$|.*_proxy$)", re.IGNORECASE
 )
 
 
-def all_of(repository: Path) -> set[str]:
+def collect(repository: Path) -> set[str]:
     """Returns every string that must not be in the package."""
-    places = {str(repository), "/tmp/source", "/tmp/ca.crt", "/opt/builder"}
-    told = {*settings(), *certificates()}
-    return {text for text in {*places, *told} if len(text) >= SHORTEST and text not in PUBLIC}
+    paths = {str(repository), "/tmp/source", "/tmp/ca.crt", "/opt/builder"}
+    configured = {*settings(), *certificates()}
+    return {text for text in {*paths, *configured} if len(text) >= MIN_LENGTH and text not in PUBLIC}
 
 
 def settings() -> Iterator[str]:
@@ -47,9 +47,9 @@ def settings() -> Iterator[str]:
     pip = [sys.executable, "-m", "pip", "config", "list"]
     values += subprocess.run(pip, capture_output=True, text=True, check=True).stdout.splitlines()
     npm = Path(sys.executable).with_name("npm")
-    shown = subprocess.run([npm, "config", "list", "--json"], capture_output=True, text=True, check=True)
-    given = json.loads(shown.stdout)
-    values += [str(given.get(name)) for name in ("registry", "proxy", "https-proxy", "noproxy")]
+    result = subprocess.run([npm, "config", "list", "--json"], capture_output=True, text=True, check=True)
+    npm_config = json.loads(result.stdout)
+    values += [str(npm_config.get(name)) for name in ("registry", "proxy", "https-proxy", "noproxy")]
     apt = Path("/etc/apt")
     for path in (*apt.glob("*.list"), *apt.glob("sources.list.d/*"), *apt.glob("apt.conf.d/*[Pp]roxy*")):
         values += [line for line in path.read_text().splitlines() if not line.startswith("#")]
@@ -60,7 +60,7 @@ def settings() -> Iterator[str]:
 
 def certificates() -> Iterator[str]:
     """Yields the names in the CA certificates that were added to this machine."""
-    for path in OWN_CERTIFICATES.rglob("*.crt"):
+    for path in LOCAL_CERTIFICATES.rglob("*.crt"):
         for certificate in x509.load_pem_x509_certificates(path.read_bytes()):
             for kind in (NameOID.COMMON_NAME, NameOID.ORGANIZATION_NAME):
                 for attribute in certificate.subject.get_attributes_for_oid(kind):

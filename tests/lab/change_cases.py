@@ -13,14 +13,14 @@ from dataclasses import dataclass, replace
 from kvorum.cluster.create_join import CREATE, JOIN
 from kvorum.cluster.leave.steps import LEAVE
 
-STORED = ("before the store has it", "after the store has it")
-FOLLOWED = (
+STORE_POINTS = ("before the store has it", "after the store has it")
+APPLY_POINTS = (
     "before it is on disk",
     "after it is on disk",
     "before corosync reloads",
     "after corosync reloads",
 )
-LISTED_ANEW = ("before it is listed anew", "after it is listed anew")
+RELIST_POINTS = ("before it is listed anew", "after it is listed anew")
 """The points before and after the second write of an address change on link 0.
 
 The first write removes the node from corosync.conf. The second write adds it with its new address.
@@ -38,7 +38,7 @@ CHANGES = (
     "leave two",
 )
 """The changes to test. Each change starts from the state that the previous one left."""
-WAITING = ("join one", "address two", "join", "address", "leave", "leave two")
+SLOW_CHANGES = ("join one", "address two", "join", "address", "leave", "leave two")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,16 +67,18 @@ def cases(change: str) -> Iterator[Case]:
             yield from (Case(change, "T", point, "cut T") for _, point in points)
             return
         case "join":
-            points += [("P", point) for point in STORED + FOLLOWED]
+            points += [("P", point) for point in STORE_POINTS + APPLY_POINTS]
         case "leave":
-            points += [("T", point) for point in STORED] + [("P", point) for point in FOLLOWED]
+            points += [("T", point) for point in STORE_POINTS] + [("P", point) for point in APPLY_POINTS]
         case "votes" | "delnode":
-            points += [("T", point) for point in STORED + FOLLOWED] + [("P", point) for point in FOLLOWED]
+            points += [("T", point) for point in STORE_POINTS + APPLY_POINTS] + [
+                ("P", point) for point in APPLY_POINTS
+            ]
         case "address":
-            points += [("T", point) for point in STORED + FOLLOWED + LISTED_ANEW]
-            points += [("P", point) for point in FOLLOWED[:2]]
+            points += [("T", point) for point in STORE_POINTS + APPLY_POINTS + RELIST_POINTS]
+            points += [("P", point) for point in APPLY_POINTS[:2]]
         case "edit":
-            points += [(node, point) for node in "TP" for point in FOLLOWED]
+            points += [(node, point) for node in "TP" for point in APPLY_POINTS]
     for at, point in points:
         yield Case(change, at, point, "cut T")
         for fault in ("cut P", "partition"):
@@ -89,17 +91,17 @@ def sample(seed: int, count: int, changes: Sequence[str] = CHANGES) -> list[Case
     ``seed`` chooses the cases. A join, a leave or an address change waits a minute for unreachable nodes. To
     save this time, their faults never last until the command ends.
     """
-    chance = random.Random(seed)
-    chosen = sorted(chance.sample(range(len(changes)), min(count, len(changes))))
-    drawn = [_timed(chance.choice(list(cases(changes[n]))), chance) for n in chosen]
-    return [replace(case, late=False) if case.change in WAITING else case for case in drawn]
+    rng = random.Random(seed)
+    indices = sorted(rng.sample(range(len(changes)), min(count, len(changes))))
+    picked = [_with_random_duration(rng.choice(list(cases(changes[n]))), rng) for n in indices]
+    return [replace(case, late=False) if case.change in SLOW_CHANGES else case for case in picked]
 
 
-def every(seed: int, change: str) -> list[Case]:
+def all_cases(seed: int, change: str) -> list[Case]:
     """Returns all cases of a change. ``seed`` decides which faults last until the command ends."""
-    chance = random.Random(seed)
-    return [_timed(case, chance) for case in cases(change)]
+    rng = random.Random(seed)
+    return [_with_random_duration(case, rng) for case in cases(change)]
 
 
-def _timed(case: Case, chance: random.Random) -> Case:
-    return replace(case, late=case.fault != "cut T" and chance.random() < 0.5)
+def _with_random_duration(case: Case, rng: random.Random) -> Case:
+    return replace(case, late=case.fault != "cut T" and rng.random() < 0.5)

@@ -23,8 +23,8 @@ from typing import Any
 
 import pytest
 import urllib3
-from lab_cluster import Cluster, Maker, form, roots_of
-from store_face import Face, mounted_store
+from lab_cluster import Cluster, GuestFactory, form, roots_of
+from store_face import MountedStore, mounted_store
 
 from kvorum.lab import Lab, LabError, needs
 from kvorum.lab.plan import Plan
@@ -45,16 +45,16 @@ def pytest_configure() -> None:
 @pytest.fixture(scope="session")
 def lab_host() -> None:
     """Skips the test, with the reason, if this machine can't run a lab."""
-    if lacking := needs.missing(needs.inspect_host()):
-        pytest.skip(lacking)
+    if reason := needs.missing(needs.inspect_host()):
+        pytest.skip(reason)
 
 
 @pytest.fixture(scope="session")
 def session_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    it = Lab(tmp_path_factory.mktemp("lab"))
-    it.up(Plan(3), roots_of(Plan(3)), page_port=None)
-    yield it
-    it.down()
+    lab = Lab(tmp_path_factory.mktemp("lab"))
+    lab.up(Plan(3), roots_of(Plan(3)), page_port=None)
+    yield lab
+    lab.down()
 
 
 @pytest.fixture
@@ -65,29 +65,29 @@ def lab(session_lab: Lab) -> Iterator[Lab]:
 
 
 @pytest.fixture(scope="session")
-def formed(session_lab: Lab) -> Cluster:
+def session_cluster(session_lab: Lab) -> Cluster:
     """The three nodes as one cluster, for the whole run."""
     return form(session_lab)
 
 
 @pytest.fixture
-def cluster(formed: Cluster, lab: Lab) -> Cluster:
+def cluster(session_cluster: Cluster, lab: Lab) -> Cluster:
     """The cluster, with all nodes online and quorate when the test begins."""
-    formed.settled()
-    return formed
+    session_cluster.settled()
+    return session_cluster
 
 
 @pytest.fixture
 def clients_in_the_lab(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Lets clients based on ``requests`` reach the nodes by opening their sockets in the lab's network."""
 
-    def through_the_lab(target: tuple[str, int], timeout: Any = None, **_: object) -> socket.socket:
-        plain = cluster.lab.socket()
-        plain.settimeout(30)
-        plain.connect(target)
-        return plain
+    def connect_in_lab(target: tuple[str, int], timeout: Any = None, **_: object) -> socket.socket:
+        sock = cluster.lab.socket()
+        sock.settimeout(30)
+        sock.connect(target)
+        return sock
 
-    monkeypatch.setattr(urllib3.util.connection, "create_connection", through_the_lab)
+    monkeypatch.setattr(urllib3.util.connection, "create_connection", connect_in_lab)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
         yield
@@ -97,20 +97,20 @@ _VMIDS = itertools.count(8100)
 
 
 @pytest.fixture
-def guest(cluster: Cluster) -> Iterator[Maker]:
+def guest(cluster: Cluster) -> Iterator[GuestFactory]:
     """Creates guests that are removed after the test: ``guest(node, *settings)`` returns the id."""
-    made = []
+    vmids = []
 
     def make(node: str, *settings: str) -> int:
         vmid = next(_VMIDS)
-        made.append(vmid)
+        vmids.append(vmid)
         cluster.create(node, vmid, *settings)
         return vmid
 
     yield make
     cluster.lab.recover()
     cluster.settled()
-    for vmid in made:
+    for vmid in vmids:
         cluster.remove(vmid)
 
 
@@ -129,10 +129,10 @@ def pytest_runtest_makereport(
 
 
 @pytest.fixture
-async def face(tmp_path: Path) -> AsyncIterator[Face]:
+async def mounted(tmp_path: Path) -> AsyncIterator[MountedStore]:
     """A standalone store with its file system mounted."""
-    async with mounted_store(tmp_path) as it:
-        yield it
+    async with mounted_store(tmp_path) as mount:
+        yield mount
 
 
 @pytest.fixture
@@ -143,14 +143,14 @@ def make_lab(
 
     Prints the machines' journals after a failure, because they are deleted with the lab.
     """
-    with _making(tmp_path / "lab", lambda: request.node.stash.get(_FAILED, False)) as make:
+    with _lab_factory(tmp_path / "lab", lambda: request.node.stash.get(_FAILED, False)) as make:
         yield make
 
 
 @pytest.fixture(scope="module")
 def make_module_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Lab]]:
     """Like ``make_lab``, for all tests of a module. ``roots`` replaces the checkout's root file systems."""
-    with _making(tmp_path_factory.mktemp("lab")) as make:
+    with _lab_factory(tmp_path_factory.mktemp("lab")) as make:
         yield make
 
 
@@ -194,32 +194,32 @@ def zfs_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
 
 def _kernel_image(*, zfs: bool) -> VmImage:
     if not shutil.which(PROGRAM):
-        pytest.skip("a kernel of the tests' own needs QEMU: run `apt-get install qemu-system-x86`")
+        pytest.skip("booting a test kernel needs QEMU: run `apt-get install qemu-system-x86`")
     if os.geteuid() != 0:
-        pytest.skip("the root file system of a kernel of the tests' own is the lab's, which root builds")
+        pytest.skip("a test kernel boots the lab's root file system, which only root can build")
     return build(roots_of(Plan(1))["node"], zfs=zfs)
 
 
 @contextmanager
-def _making(directory: Path, failed: Callable[[], bool] = lambda: False) -> Iterator[Callable[..., Lab]]:
-    it = Lab(directory)
+def _lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) -> Iterator[Callable[..., Lab]]:
+    lab = Lab(directory)
     names: list[str] = []
 
     def make(plan: Plan, page_port: int | None = None, roots: dict[str, Path] | None = None) -> Lab:
         names.extend(machine.name for machine in plan.machines)
-        it.up(plan, roots or roots_of(plan), page_port)
-        return it
+        lab.up(plan, roots or roots_of(plan), page_port)
+        return lab
 
     try:
         yield make
         if failed():
-            _print_journals(it, names)
+            _print_journals(lab, names)
     finally:
-        it.down()
+        lab.down()
 
 
 def _print_journals(lab: Lab, names: list[str]) -> None:
     for name in names:
         with suppress(LabError):
-            done = lab.exec(name, ["journalctl", "--no-pager", "-n", "200", "-o", "short-precise"])
-            print(f"{name}'s journal:\n{done.stdout}")
+            result = lab.exec(name, ["journalctl", "--no-pager", "-n", "200", "-o", "short-precise"])
+            print(f"{name}'s journal:\n{result.stdout}")

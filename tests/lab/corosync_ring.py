@@ -57,10 +57,10 @@ def unavailable() -> str:
 
 
 def _run(*argv: str, check: bool = True) -> str:
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=30)
-    if check and done.returncode:
-        raise RuntimeError(f"{' '.join(argv)}: {done.stderr.strip()}")
-    return done.stdout
+    result = subprocess.run(argv, capture_output=True, text=True, timeout=30)
+    if check and result.returncode:
+        raise RuntimeError(f"{' '.join(argv)}: {result.stderr.strip()}")
+    return result.stdout
 
 
 @dataclass
@@ -98,13 +98,13 @@ class Ring:
     @contextlib.contextmanager
     def inside(self, number: int) -> Iterator[None]:
         """Enters a node's network namespace in this thread. Handles opened there stay with that node."""
-        with Path("/proc/thread-self/ns/net").open() as home:
-            with Path(f"/run/netns/{self.nodes[number].netns}").open() as there:
-                _setns(there.fileno())
+        with Path("/proc/thread-self/ns/net").open() as original:
+            with Path(f"/run/netns/{self.nodes[number].netns}").open() as target:
+                _setns(target.fileno())
             try:
                 yield
             finally:
-                _setns(home.fileno())
+                _setns(original.fileno())
 
     def argv(self, number: int, argv: Sequence[str]) -> list[str]:
         """Returns the command line that runs ``argv`` in a node's namespaces.
@@ -197,12 +197,12 @@ class Ring:
 
     def wait_members(self, number: int, members: Sequence[int], *, timeout: float = 60.0) -> None:
         """Wait until a node sees exactly these members. Raises ``TimeoutError`` with Corosync's output."""
-        until = time.monotonic() + timeout
-        seen: list[tuple[int, ...]] = []
-        while time.monotonic() < until:
+        deadline = time.monotonic() + timeout
+        memberships: list[tuple[int, ...]] = []
+        while time.monotonic() < deadline:
             try:
                 with self.inside(number):
-                    quorum = Quorum(on_quorum_change=lambda _q, _ring, nodes: seen.append(nodes))
+                    quorum = Quorum(on_quorum_change=lambda _q, _ring, nodes: memberships.append(nodes))
             except CorosyncError:
                 if not self.nodes[number].running:
                     raise RuntimeError(f"corosync on node {number} ended:\n{self.output(number)}") from None
@@ -210,12 +210,17 @@ class Ring:
                 continue
             with quorum, contextlib.suppress(CorosyncError):
                 quorum.track()
-                while not (seen and sorted(seen[-1]) == sorted(members)) and time.monotonic() < until:
-                    select.select([quorum.fileno], [], [], max(0.0, until - time.monotonic()))
+                while (
+                    not (memberships and sorted(memberships[-1]) == sorted(members))
+                    and time.monotonic() < deadline
+                ):
+                    select.select([quorum.fileno], [], [], max(0.0, deadline - time.monotonic()))
                     quorum.dispatch()
-            if seen and sorted(seen[-1]) == sorted(members):
+            if memberships and sorted(memberships[-1]) == sorted(members):
                 return
-        raise TimeoutError(f"node {number} saw {seen[-1:]}, not {list(members)}:\n{self.output(number)}")
+        raise TimeoutError(
+            f"node {number} saw {memberships[-1:]}, not {list(members)}:\n{self.output(number)}"
+        )
 
     def set_token(self, token_ms: int, *, timeout: float = 10.0) -> None:
         """Change the token timeout of the running ring, and wait until every node uses it.
@@ -228,17 +233,17 @@ class Ring:
         self.config_version += 1
         self.write_config()
         with contextlib.ExitStack() as stack:
-            watched: list[Cmap] = []
+            cmaps: list[Cmap] = []
             for number in self.nodes:
                 with self.inside(number):
-                    watched.append(stack.enter_context(Cmap()))
-                watched[-1].track(key, lambda *_: None)
+                    cmaps.append(stack.enter_context(Cmap()))
+                cmaps[-1].track(key, lambda *_: None)
             with self.inside(1):
                 stack.enter_context(Cfg()).reload()
-            until = time.monotonic() + timeout
-            for number, cmap in zip(self.nodes, watched, strict=True):
+            deadline = time.monotonic() + timeout
+            for number, cmap in zip(self.nodes, cmaps, strict=True):
                 while int(cmap.get(key)) < token_ms:
-                    if not select.select([cmap.fileno], [], [], max(0.0, until - time.monotonic()))[0]:
+                    if not select.select([cmap.fileno], [], [], max(0.0, deadline - time.monotonic()))[0]:
                         raise TimeoutError(f"node {number} kept a token of {cmap.get(key)} ms")
                     cmap.dispatch()
 
@@ -251,19 +256,19 @@ class Ring:
             _run("ip", "netns", "del", node.netns, check=False)
         _run("ip", "netns", "del", self.bridge_netns, check=False)
         for pid in self.pids:
-            for left in Path("/dev/shm").glob(f"qb*-{pid}-*"):
-                shutil.rmtree(left) if left.is_dir() else left.unlink(missing_ok=True)
+            for leftover in Path("/dev/shm").glob(f"qb*-{pid}-*"):
+                shutil.rmtree(leftover) if leftover.is_dir() else leftover.unlink(missing_ok=True)
         shutil.rmtree(self.directory, ignore_errors=True)
 
-    def _signal(self, number: int, number_of_signal: int) -> None:
+    def _signal(self, number: int, signum: int) -> None:
         process = self.nodes[number].process
         assert process is not None
-        process.send_signal(number_of_signal)
+        process.send_signal(signum)
 
-    def _end(self, number: int, number_of_signal: int) -> None:
+    def _end(self, number: int, signum: int) -> None:
         process = self.nodes[number].process
         assert process is not None
-        process.send_signal(number_of_signal)
+        process.send_signal(signum)
         process.wait(timeout=20)
 
 
@@ -273,13 +278,13 @@ def corosync_ring(count: int = 3, *, start: bool = True, two_node: bool = False)
 
     With ``start=False``, the test starts the nodes itself.
     """
-    mark = f"kvcoro{os.getpid()}-{next(_NUMBERS)}"
+    prefix = f"kvcoro{os.getpid()}-{next(_NUMBERS)}"
     directory = Path(tempfile.mkdtemp(prefix="kvcoro-"))
     nodes = {
-        number: RingNode(number, f"{mark}-{number}", f"10.77.0.{number}", directory / f"n{number}")
+        number: RingNode(number, f"{prefix}-{number}", f"10.77.0.{number}", directory / f"n{number}")
         for number in range(1, count + 1)
     }
-    ring = Ring(nodes, f"{mark}-br", directory, two_node=two_node)
+    ring = Ring(nodes, f"{prefix}-br", directory, two_node=two_node)
     try:
         _wire(ring)
         key = secrets.token_bytes(256)
@@ -320,6 +325,6 @@ def _setns(descriptor: int) -> None:
 
 
 if __name__ == "__main__":
-    with corosync_ring(int(sys.argv[1]) if len(sys.argv) > 1 else 3) as shown:
-        print({n.number: n.netns for n in shown.nodes.values()}, "up; enter ends it")
+    with corosync_ring(int(sys.argv[1]) if len(sys.argv) > 1 else 3) as demo_ring:
+        print({n.number: n.netns for n in demo_ring.nodes.values()}, "up; enter ends it")
         input()

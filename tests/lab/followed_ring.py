@@ -30,7 +30,7 @@ Its arguments are the path, a node's name, the node's new votes, and the increme
 
 
 @dataclass
-class Followed:
+class FollowedRing:
     """A Corosync ring with one ``ring_follower.py`` process for each node."""
 
     ring: Ring
@@ -59,25 +59,27 @@ class Followed:
         argv = self.ring.argv(number, [sys.executable, str(FOLLOWER), f"n{number}", str(root), *peers])
         with (root / "errors").open("ab") as errors:
             self.processes[number] = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=errors, text=True)
-        self.says(number, "ready")
+        self.wait_for_output(number, "ready")
 
-    def says(self, number: int, word: str, timeout_s: float = 30.0) -> str:
+    def wait_for_output(self, number: int, word: str, timeout_s: float = 30.0) -> str:
         """Wait until the node's process prints a line with this word."""
         output = self.processes[number].stdout
         assert output is not None
-        until = time.monotonic() + timeout_s
-        while (left := until - time.monotonic()) > 0:
-            if select.select([output], [], [], left)[0]:
+        deadline = time.monotonic() + timeout_s
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            if select.select([output], [], [], remaining_s)[0]:
                 line = output.readline()
                 if word in line:
                     return line
                 assert line, (self.node_root(number) / "errors").read_text()
         errors = (self.node_root(number) / "errors").read_text()
-        raise AssertionError(f"n{number} did not say '{word}': {errors}")
+        raise AssertionError(f"n{number} did not print '{word}': {errors}")
 
-    def edit(self, number: int, node: str, votes: int, grow: int = 1) -> subprocess.CompletedProcess[str]:
+    def edit(
+        self, number: int, node: str, votes: int, increment: int = 1
+    ) -> subprocess.CompletedProcess[str]:
         """Edit /etc/pve/corosync.conf on a node."""
-        argv = [sys.executable, "-c", EDIT, str(self.conf(number)), node, str(votes), str(grow)]
+        argv = [sys.executable, "-c", EDIT, str(self.conf(number)), node, str(votes), str(increment)]
         return subprocess.run(
             self.ring.argv(number, argv), capture_output=True, text=True, timeout=60, check=False
         )
@@ -94,11 +96,11 @@ class Followed:
         with self.ring.inside(number):
             return running_version() or 0
 
-    def follows(self, numbers: Sequence[int], version: int, timeout_s: float = 20.0) -> None:
+    def wait_for_version(self, numbers: Sequence[int], version: int, timeout_s: float = 20.0) -> None:
         """Wait until Corosync runs this config_version on all of these nodes."""
-        until = time.monotonic() + timeout_s
+        deadline = time.monotonic() + timeout_s
         while any(self.version(number) != version for number in numbers):
-            assert time.monotonic() < until, {number: self.version(number) for number in numbers}
+            assert time.monotonic() < deadline, {number: self.version(number) for number in numbers}
             time.sleep(0.01)  # Corosync has no event for a new version
 
     def _end(self, number: int) -> None:
@@ -115,23 +117,23 @@ class Followed:
 
 
 @contextlib.contextmanager
-def followed_ring(root: Path, count: int) -> Iterator[Followed]:
+def followed_ring(root: Path, count: int) -> Iterator[FollowedRing]:
     """Runs a ring of ``count`` nodes, with corosync.conf in its store, until the end of the block."""
     with corosync_ring(count) as ring:
-        it = Followed(ring, root)
+        followed = FollowedRing(ring, root)
         try:
             for number in ring.nodes:
-                it.start(number)
-            _place(it)
-            it.follows(list(ring.nodes), 1)
-            yield it
+                followed.start(number)
+            _write_first_config(followed)
+            followed.wait_for_version(list(ring.nodes), 1)
+            yield followed
         finally:
-            it.close()
+            followed.close()
 
 
-def _place(it: Followed) -> None:
+def _write_first_config(followed: FollowedRing) -> None:
     """Writes the first corosync.conf as soon as the store is writable."""
     script = "until cat {0} > {1} 2>/dev/null; do sleep 0.05; done; until test -s {1}; do sleep 0.05; done"
-    source = it.ring.nodes[1].directory / "etc" / "corosync.conf"
-    argv = it.ring.argv(1, ["timeout", "30", "sh", "-c", script.format(source, it.conf(1))])
+    source = followed.ring.nodes[1].directory / "etc" / "corosync.conf"
+    argv = followed.ring.argv(1, ["timeout", "30", "sh", "-c", script.format(source, followed.conf(1))])
     subprocess.run(argv, check=True, timeout=40)

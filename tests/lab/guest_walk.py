@@ -23,11 +23,11 @@ from lab_cluster import Cluster
 from kvorum.lab import LabError
 
 NODE = "n1"
-WHOLE_S = 60.0
+CONSISTENT_S = 60.0
 """The time limit for the node to become consistent after the power is back."""
 COMMAND_S = 90.0
 
-DISK = """[Unit]
+LOSSY_DISK_UNIT = """[Unit]
 Description=A disk that forgets what was not synced
 Before=pvedaemon.service
 [Service]
@@ -41,7 +41,7 @@ ExecStartPost=/bin/chmod 0711 /mnt/walk /mnt/walk/one /mnt/walk/two
 RequiredBy=pvedaemon.service
 """
 
-MAKE = """
+CREATE_GUEST = """
 import os, shutil, subprocess, sys
 snapshots = int(sys.argv[1])
 def io(path, kind, *commands):
@@ -86,7 +86,7 @@ with open("/etc/pve/nodes/n1/qemu-server/100.conf", "w") as file:
     file.write(text)
 """
 
-LOOK = """
+READ_STATE = """
 import json, glob, os, re, subprocess
 def text(path):
     try:
@@ -97,9 +97,9 @@ def run(*argv):
     return subprocess.run(argv, capture_output=True, text=True)
 def holds(path, kind):
     reads = ("-c", "read -v 0 16", "-c", "read -v 3145712 16")
-    shown = run("qemu-io", "-r", "-U", "-f", kind, *reads, path)
-    found = re.findall(r"^[0-9a-f]{8}:  (..)", shown.stdout, flags=re.M)
-    return sorted({int(byte, 16) for byte in found}) if len(found) == 2 else shown.stdout + shown.stderr
+    result = run("qemu-io", "-r", "-U", "-f", kind, *reads, path)
+    found = re.findall(r"^[0-9a-f]{8}:  (..)", result.stdout, flags=re.M)
+    return sorted({int(byte, 16) for byte in found}) if len(found) == 2 else result.stdout + result.stderr
 LOCKED = r"^(lock: (?!suspended$)|snapstate:)"
 places = {"one": "/mnt/walk/one", "two": "/mnt/walk/two", "local": "/var/lib/vz"}
 guests = {int(os.path.basename(p)[:-5]): text(p) for p in glob.glob("/etc/pve/nodes/n1/qemu-server/*.conf")}
@@ -124,11 +124,11 @@ for vmid, conf in guests.items():
             check = run("qemu-img", "check", "-U", "-f", "qcow2", path)
             if check.returncode not in (0, 3):  # 3: clusters lost, which harm nobody
                 broken.append(f"{path}: {check.stdout}{check.stderr}")
-            shown = run("qemu-img", "info", "-U", "--output=json", path)
-            if shown.returncode:
-                broken.append(f"{path}: {shown.stderr}")
-            told = json.loads(shown.stdout or "{}")
-            inside = sorted(snapshot["name"] for snapshot in told.get("snapshots", []))
+            result = run("qemu-img", "info", "-U", "--output=json", path)
+            if result.returncode:
+                broken.append(f"{path}: {result.stderr}")
+            info = json.loads(result.stdout or "{}")
+            inside = sorted(snapshot["name"] for snapshot in info.get("snapshots", []))
             if inside != sorted(re.findall(r"^\\[(?!PENDING)(\\S+)\\]", conf, flags=re.M)):
                 broken.append(f"{path} holds the snapshots {inside}")
 notes = {p: text(p) for what in ("unfinished", "half-made") for p in glob.glob(f"/var/lib/kvorum/{what}/*")}
@@ -209,16 +209,16 @@ class Walk:
 
     cluster: Cluster
     _points: dict[str, list[str]] = field(default_factory=dict)
-    _ends: dict[str, tuple[object, object]] = field(default_factory=dict)
+    _old_and_new: dict[str, tuple[object, object]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        say = self.cluster.say
-        say(NODE, "sh", "-c", "cat > /etc/systemd/system/walk-disk.service", input=DISK)
-        say(NODE, "sh", "-c", "mv /var/lib/kvorum /var/lib/pve-cluster/state && "
+        run_ok = self.cluster.run_ok
+        run_ok(NODE, "sh", "-c", "cat > /etc/systemd/system/walk-disk.service", input=LOSSY_DISK_UNIT)
+        run_ok(NODE, "sh", "-c", "mv /var/lib/kvorum /var/lib/pve-cluster/state && "
             "ln -s pve-cluster/state /var/lib/kvorum && systemctl enable --now walk-disk")  # fmt: skip
         hold_daemons(self.cluster, (NODE,), GUESTS)
         for name in ("one", "two"):
-            say(NODE, "pvesm", "add", "dir", name, "--path", f"/mnt/walk/{name}", "--content", "images")
+            run_ok(NODE, "pvesm", "add", "dir", name, "--path", f"/mnt/walk/{name}", "--content", "images")
 
     def points(self, change: str) -> list[str]:
         """Returns the points at which the power can be cut: before each step, and after the last one.
@@ -226,74 +226,74 @@ class Walk:
         An uninterrupted run of the operation finds these points.
         """
         if change not in self._points:
-            before = self._make(change)
+            before = self._prepare(change)
             arm(self.cluster, NODE, "nowhere")
-            self.cluster.say(NODE, *CHANGES[change].command, timeout_s=COMMAND_S)
-            passed = self.cluster.say(NODE, "cat", "/run/walk/passed").split("\n")[:-1]
+            self.cluster.run_ok(NODE, *CHANGES[change].command, timeout_s=COMMAND_S)
+            passed = self.cluster.run_ok(NODE, "cat", "/run/walk/passed").split("\n")[:-1]
             self._points[change] = [p for p in passed if p.startswith("before")] + passed[-1:]
-            seen = self.look()
-            assert not seen["broken"], f"{change}: {seen}"
-            self._ends[change] = before, self._state(seen)
-            assert self._ends[change][0] != self._ends[change][1], f"{change} changes nothing"
+            report = self.read_state()
+            assert not report["broken"], f"{change}: {report}"
+            self._old_and_new[change] = before, self._comparable(report)
+            assert self._old_and_new[change][0] != self._old_and_new[change][1], f"{change} changes nothing"
         return self._points[change]
 
     def sample(self, seed: int, count: int) -> list[Case]:
         """Picks ``count`` cases of different operations by ``seed``."""
-        chance = random.Random(seed)
-        return [Case(name, chance.choice(self.points(name))) for name in chance.sample(list(CHANGES), count)]
+        rng = random.Random(seed)
+        return [Case(name, rng.choice(self.points(name))) for name in rng.sample(list(CHANGES), count)]
 
-    def every(self, change: str) -> list[Case]:
+    def all_cases(self, change: str) -> list[Case]:
         """Returns all cases of an operation."""
         return [Case(change, point) for point in self.points(change)]
 
-    def carry_out(self, case: Case) -> str:
+    def run_case(self, case: Case) -> str:
         """Cuts and restores the power, checks the node and retries if needed. Returns the outcome as text."""
         change = CHANGES[case.change]
-        self._make(case.change)
+        self._prepare(case.change)
         with ThreadPoolExecutor(1) as pool:
             arm(self.cluster, NODE, case.point)
-            told = pool.submit(self._said, change.command)
+            future = pool.submit(self._run, change.command)
             with held(self.cluster, NODE):
                 self.cluster.lab.cut(NODE)
-            _ended(told)
+            _wait_for_command(future)
         self.cluster.lab.power(NODE)
-        self.cluster.until(NODE, READY, WHOLE_S)
-        done = self._whole(case)
-        self._starts(case)
-        if not done:
+        self.cluster.until(NODE, READY, CONSISTENT_S)
+        applied = self._wait_until_consistent(case)
+        self._check_guests_start(case)
+        if not applied:
             if change.running:
-                self.cluster.say(NODE, "qm", "start", "100")
-            self.cluster.say(NODE, *change.command, timeout_s=COMMAND_S)
-            assert self._whole(case), f"{case}: the second try did nothing"
-        return "done" if done else "as before, and the second try works"
+                self.cluster.run_ok(NODE, "qm", "start", "100")
+            self.cluster.run_ok(NODE, *change.command, timeout_s=COMMAND_S)
+            assert self._wait_until_consistent(case), f"{case}: the second try did nothing"
+        return "done" if applied else "as before, and the second try works"
 
-    def look(self) -> dict[str, object]:
+    def read_state(self) -> dict[str, object]:
         """Returns the state of the guests, the images and the intent log."""
-        seen: dict[str, object] = json.loads(self.cluster.say(NODE, "python3", "-c", LOOK))
-        return seen
+        report: dict[str, object] = json.loads(self.cluster.run_ok(NODE, "python3", "-c", READ_STATE))
+        return report
 
-    def _make(self, change: str) -> object:
+    def _prepare(self, change: str) -> object:
         """Prepares VM 100 for the operation and returns its state."""
         for vmid in ("100", "101"):
             self.cluster.run(NODE, "sh", "-c", f"test ! -e /run/qemu-server/{vmid}.pid || qm stop {vmid}")
-        self.cluster.say(NODE, "python3", "-c", MAKE, str(CHANGES[change].snapshots))
+        self.cluster.run_ok(NODE, "python3", "-c", CREATE_GUEST, str(CHANGES[change].snapshots))
         for command in CHANGES[change].before:
-            self.cluster.say(NODE, *command)
+            self.cluster.run_ok(NODE, *command)
         if CHANGES[change].running:
-            self.cluster.say(NODE, "qm", "start", "100")
-        return self._state(self.look())
+            self.cluster.run_ok(NODE, "qm", "start", "100")
+        return self._comparable(self.read_state())
 
-    def _said(self, argv: Sequence[str]) -> str:
+    def _run(self, argv: Sequence[str]) -> str:
         try:
-            done = self.cluster.run(NODE, *argv, timeout_s=COMMAND_S)
+            result = self.cluster.run(NODE, *argv, timeout_s=COMMAND_S)
         except LabError as error:
             return str(error)
-        return done.stdout + done.stderr
+        return result.stdout + result.stderr
 
-    def _state(self, seen: dict[str, object]) -> object:
+    def _comparable(self, report: dict[str, object]) -> object:
         """Returns the configurations and the disks' contents, without lines that differ on every run."""
-        guests: dict[str, str] = seen["guests"]  # type: ignore[assignment]
-        shown = {
+        guests: dict[str, str] = report["guests"]  # type: ignore[assignment]
+        configs = {
             vmid: sorted(
                 line
                 for line in text.splitlines()
@@ -301,37 +301,37 @@ class Walk:
             )
             for vmid, text in guests.items()
         }
-        return shown, seen["disks"]
+        return configs, report["disks"]
 
-    def _whole(self, case: Case) -> bool:
+    def _wait_until_consistent(self, case: Case) -> bool:
         """Waits for the old or the new state, without leftovers. Returns True for the new state."""
-        until = time.monotonic() + WHOLE_S
-        before, after = self._ends[case.change]
+        deadline = time.monotonic() + CONSISTENT_S
+        before, after = self._old_and_new[case.change]
         while True:
-            seen = self.look()
-            state = self._state(seen)
-            clean = not any(seen[what] for what in ("broken", "nobody's", "notes", "locked"))
+            report = self.read_state()
+            state = self._comparable(report)
+            clean = not any(report[key] for key in ("broken", "nobody's", "notes", "locked"))
             if clean and state in (before, after):
                 return state == after
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise AssertionError(
-                    f"{case}: neither as before nor as after {WHOLE_S:g} s later:\n"
-                    f"{json.dumps(seen, indent=1)}\nbefore: {before}\nafter: {after}"
+                    f"{case}: neither as before nor as after {CONSISTENT_S:g} s later:\n"
+                    f"{json.dumps(report, indent=1)}\nbefore: {before}\nafter: {after}"
                 )
 
-    def _starts(self, case: Case) -> None:
+    def _check_guests_start(self, case: Case) -> None:
         """Checks that each guest except a template starts and stops."""
-        guests: dict[str, str] = self.look()["guests"]  # type: ignore[assignment]
+        guests: dict[str, str] = self.read_state()["guests"]  # type: ignore[assignment]
         for vmid, text in guests.items():
             if "template: 1" in text:
                 continue
-            self.cluster.say(NODE, "qm", "start", vmid)
+            self.cluster.run_ok(NODE, "qm", "start", vmid)
             assert self.cluster.status(NODE, int(vmid)) == "running", case
-            self.cluster.say(NODE, "qm", "stop", vmid)
+            self.cluster.run_ok(NODE, "qm", "stop", vmid)
 
 
-def _ended(told: Future[str]) -> str:
+def _wait_for_command(future: Future[str]) -> str:
     try:
-        return told.result(COMMAND_S + 30)
+        return future.result(COMMAND_S + 30)
     except (subprocess.SubprocessError, TimeoutError) as error:
         raise AssertionError(f"the command did not end: {error}") from None

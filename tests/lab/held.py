@@ -21,7 +21,7 @@ _DROP_IN = """[Service]
 ExecStart=
 ExecStart=/usr/lib/kvorum/bin/python -I /var/lib/walk/{}
 """
-_PLACE = "mkdir -p {0} && cat > {0}/{1}"
+_WRITE_FILE = "mkdir -p {0} && cat > {0}/{1}"
 
 
 class NotReached(AssertionError):
@@ -37,9 +37,11 @@ def hold_daemons(cluster: Cluster, nodes: Iterable[str], daemon: str = CLUSTER) 
     for node in nodes:
         for name in (CLUSTER, GUESTS):
             text = Path(__file__).with_name(name).read_text()
-            cluster.say(node, "sh", "-c", _PLACE.format("/var/lib/walk", name), input=text)
-        cluster.say(node, "sh", "-c", _PLACE.format(drop_in, "walk.conf"), input=_DROP_IN.format(daemon))
-        cluster.say(node, "sh", "-c", "systemctl daemon-reload && systemctl restart pvedaemon")
+            cluster.run_ok(node, "sh", "-c", _WRITE_FILE.format("/var/lib/walk", name), input=text)
+        cluster.run_ok(
+            node, "sh", "-c", _WRITE_FILE.format(drop_in, "walk.conf"), input=_DROP_IN.format(daemon)
+        )
+        cluster.run_ok(node, "sh", "-c", "systemctl daemon-reload && systemctl restart pvedaemon")
 
 
 def arm(cluster: Cluster, node: str, point: str) -> None:
@@ -47,7 +49,7 @@ def arm(cluster: Cluster, node: str, point: str) -> None:
     script = (
         "rm -rf /run/walk && mkdir /run/walk && mkfifo /run/walk/held /run/walk/go && cat > /run/walk/point"
     )
-    cluster.say(node, "sh", "-c", script, input=point)
+    cluster.run_ok(node, "sh", "-c", script, input=point)
 
 
 @contextlib.contextmanager
@@ -56,9 +58,9 @@ def held(cluster: Cluster, node: str, timeout_s: float = 60.0) -> Iterator[None]
 
     Raises ``NotReached`` if the daemon does not reach the point in time.
     """
-    shown = cluster.run(node, "timeout", str(timeout_s), "cat", "/run/walk/held", timeout_s=timeout_s + 20)
-    if not shown.stdout:
-        raise NotReached(f"{node} did not come to its point within {timeout_s:g} s: {shown.stderr}")
+    result = cluster.run(node, "timeout", str(timeout_s), "cat", "/run/walk/held", timeout_s=timeout_s + 20)
+    if not result.stdout:
+        raise NotReached(f"{node} did not reach its pause point within {timeout_s:g} s: {result.stderr}")
     try:
         yield
     finally:

@@ -22,33 +22,33 @@ from kvorum.cluster.saga import Journal, State
 from kvorum.store import Write
 from kvorum.store.ipc.client import StoreClient
 
-PLACE = Path("/run/walk")
+CONTROL_DIR = Path("/run/walk")
 
 
 def reach(point: str) -> None:
     """Pause here if the test chose this point. This blocks the calling thread, even the event loop's."""
-    asked = PLACE / "point"
+    point_file = CONTROL_DIR / "point"
     try:
-        if asked.read_text() != point:
+        if point_file.read_text() != point:
             return
     except FileNotFoundError:
         return
-    asked.unlink()
-    (PLACE / "held").write_text(point)
-    (PLACE / "go").read_text()
+    point_file.unlink()
+    (CONTROL_DIR / "held").write_text(point)
+    (CONTROL_DIR / "go").read_text()
 
 
-def around(owner: type, name: str, before: str, after: str) -> None:
+def add_pause_points(owner: type, name: str, before: str, after: str) -> None:
     """Patch a method so that the daemon can pause before and after it runs."""
-    done: Callable[..., Any] = getattr(owner, name)
+    original: Callable[..., Any] = getattr(owner, name)
 
-    def held(self: Any, *args: Any, **named: Any) -> Any:
+    def wrapper(self: Any, *args: Any, **kwargs: Any) -> Any:
         reach(before)
-        answer = done(self, *args, **named)
+        result = original(self, *args, **kwargs)
         reach(after)
-        return answer
+        return result
 
-    setattr(owner, name, held)
+    setattr(owner, name, wrapper)
 
 
 _save = Journal.save
@@ -58,25 +58,25 @@ _transact = StoreClient.transact
 
 def save(self: Journal, kind: str, state: State, notes: Mapping[str, str]) -> None:
     """Call ``Journal.save``, with pause points before and after each step of a change."""
-    doing = state.begun[len(state.finished) :] if not state.failure else ()
-    if not doing and not state.failure and state.finished:
+    unfinished = state.begun[len(state.finished) :] if not state.failure else ()
+    if not unfinished and not state.failure and state.finished:
         reach(f"after {state.finished[-1]}")
     _save(self, kind, state, notes)
-    if doing:
-        reach(f"before {doing[-1]}")
+    if unfinished:
+        reach(f"before {unfinished[-1]}")
 
 
-async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
+async def transact(self: StoreClient, operations: Any, *args: Any, **kwargs: Any) -> int:
     """Call ``StoreClient.transact``, with pause points before and after a write to corosync.conf."""
-    written = {one.path for one in operations if isinstance(one, Write)}
+    written = {operation.path for operation in operations if isinstance(operation, Write)}
     if "corosync.conf" not in written:
-        return await _transact(self, operations, *args, **named)
-    anew = FILE not in written and self.read(FILE) is not None
-    what = "it is listed anew" if anew else "the store has it"
-    reach(f"before {what}")
-    answer = await _transact(self, operations, *args, **named)
-    reach(f"after {what}")
-    return answer
+        return await _transact(self, operations, *args, **kwargs)
+    relisting = FILE not in written and self.read(FILE) is not None
+    event = "it is listed anew" if relisting else "the store has it"
+    reach(f"before {event}")
+    result = await _transact(self, operations, *args, **kwargs)
+    reach(f"after {event}")
+    return result
 
 
 async def reload(self: CorosyncConfiguration) -> None:
@@ -95,6 +95,6 @@ async def reload(self: CorosyncConfiguration) -> None:
 if __name__ == "__main__":
     Journal.save = save  # type: ignore[method-assign]
     StoreClient.transact = transact  # type: ignore[method-assign]
-    around(Host, "write_configuration", "before it is on disk", "after it is on disk")
+    add_pause_points(Host, "write_configuration", "before it is on disk", "after it is on disk")
     CorosyncConfiguration._reload = reload  # type: ignore[method-assign]
     runpy.run_module("kvorum.server.pvedaemon", run_name="__main__", alter_sys=True)

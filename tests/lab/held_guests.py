@@ -16,7 +16,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parent))  # Python runs in isolated mode (-I)
 
-from held_daemon import PLACE, reach
+from held_daemon import CONTROL_DIR, reach
 
 from kvorum.guests.clone import clone, running
 from kvorum.guests.disk_move import mirror, move
@@ -29,7 +29,7 @@ from kvorum.storage import disk_files, images
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient
 
-WRITES: Sequence[tuple[Any, str, str]] = (
+PATCHED: Sequence[tuple[Any, str, str]] = (
     (VolumeOperation, "write", "the note is written"),
     (Unfinished, "_clean_up", "what is noted is settled"),
     (images, "create", "an image is made"),
@@ -59,48 +59,48 @@ WRITES: Sequence[tuple[Any, str, str]] = (
 )
 
 
-def passed(point: str) -> None:
+def log_and_reach(point: str) -> None:
     """Logs the point, and pauses if the test chose it."""
-    if not PLACE.is_dir():
+    if not CONTROL_DIR.is_dir():
         return
-    with (PLACE / "passed").open("a+") as file:
+    with (CONTROL_DIR / "passed").open("a+") as file:
         file.seek(0)
-        before = sum(line.rpartition(" #")[0] == point for line in file.read().splitlines())
-        named = f"{point} #{before + 1}"
-        file.write(f"{named}\n")
-    reach(named)
+        count = sum(line.rpartition(" #")[0] == point for line in file.read().splitlines())
+        numbered = f"{point} #{count + 1}"
+        file.write(f"{numbered}\n")
+    reach(numbered)
 
 
-def around(owner: Any, name: str, words: str) -> None:
+def add_pause_points(owner: Any, name: str, event: str) -> None:
     """Patch a function so that the daemon can pause before and after it runs."""
-    real: Callable[..., Any] = getattr(owner, name)
+    original: Callable[..., Any] = getattr(owner, name)
 
-    def blocking(*arguments: Any, **options: Any) -> Any:
-        passed(f"before {words}")
-        answer = real(*arguments, **options)
-        passed(f"after {words}")
-        return answer
+    def sync_wrapper(*arguments: Any, **options: Any) -> Any:
+        log_and_reach(f"before {event}")
+        result = original(*arguments, **options)
+        log_and_reach(f"after {event}")
+        return result
 
-    async def waiting(*arguments: Any, **options: Any) -> Any:
-        passed(f"before {words}")
+    async def async_wrapper(*arguments: Any, **options: Any) -> Any:
+        log_and_reach(f"before {event}")
         if name == "convert":
-            options["progress"] = _in_the_middle(options["progress"])
-        answer = await real(*arguments, **options)
-        passed(f"after {words}")
-        return answer
+            options["progress"] = _pause_midway(options["progress"])
+        result = await original(*arguments, **options)
+        log_and_reach(f"after {event}")
+        return result
 
-    setattr(owner, name, waiting if asyncio.iscoroutinefunction(real) else blocking)
+    setattr(owner, name, async_wrapper if asyncio.iscoroutinefunction(original) else sync_wrapper)
 
 
-def _in_the_middle(told: Callable[[float], None]) -> Callable[[float], None]:
+def _pause_midway(on_progress: Callable[[float], None]) -> Callable[[float], None]:
     """Wrap a progress callback so that the daemon can pause in the middle of a disk copy."""
     seen: list[float] = []
 
     def progress(fraction: float) -> None:
         if 0.1 < fraction < 1 and not seen:
             seen.append(fraction)
-            passed("before a disk is copied whole")
-        told(fraction)
+            log_and_reach("before a disk is copied whole")
+        on_progress(fraction)
 
     return progress
 
@@ -108,20 +108,20 @@ def _in_the_middle(told: Callable[[float], None]) -> Callable[[float], None]:
 _transact = StoreClient.transact
 
 
-async def transact(self: StoreClient, operations: Any, *args: Any, **named: Any) -> int:
+async def transact(self: StoreClient, operations: Any, *args: Any, **kwargs: Any) -> int:
     """Call ``StoreClient.transact``, with pause points around a write to a guest's configuration."""
-    paths = {one.path for one in operations if isinstance(one, Write | Delete)}
-    paths |= {one.source for one in operations if isinstance(one, Rename)}
+    paths = {operation.path for operation in operations if isinstance(operation, Write | Delete)}
+    paths |= {operation.source for operation in operations if isinstance(operation, Rename)}
     if not any("/qemu-server/" in path for path in paths):
-        return await _transact(self, operations, *args, **named)
-    passed("before the configuration is written")
-    answer = await _transact(self, operations, *args, **named)
-    passed("after the configuration is written")
-    return answer
+        return await _transact(self, operations, *args, **kwargs)
+    log_and_reach("before the configuration is written")
+    result = await _transact(self, operations, *args, **kwargs)
+    log_and_reach("after the configuration is written")
+    return result
 
 
 if __name__ == "__main__":
     StoreClient.transact = transact  # type: ignore[method-assign]
-    for owner, name, words in WRITES:
-        around(owner, name, words)
+    for owner, name, words in PATCHED:
+        add_pause_points(owner, name, words)
     runpy.run_module("kvorum.server.pvedaemon", run_name="__main__", alter_sys=True)

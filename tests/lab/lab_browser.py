@@ -26,29 +26,29 @@ class Relay:
 
     def __init__(self, lab: Lab, node: str) -> None:
         self._lab, self._target = lab, (address(lab, node, 0), PORT)
-        self._listening = socket.create_server(("127.0.0.1", 0))
-        self._accepting = threading.Thread(target=self._accept, daemon=True)
-        self._accepting.start()
-        self.url = f"https://127.0.0.1:{self._listening.getsockname()[1]}"
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._thread = threading.Thread(target=self._accept, daemon=True)
+        self._thread.start()
+        self.url = f"https://127.0.0.1:{self._listener.getsockname()[1]}"
 
     def close(self) -> None:
-        self._listening.shutdown(socket.SHUT_RDWR)
-        self._listening.close()
-        self._accepting.join(10)
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+        self._thread.join(10)
 
     def _accept(self) -> None:
         while True:
             try:
-                near, _ = self._listening.accept()
+                client, _ = self._listener.accept()
             except OSError:
                 return
-            threading.Thread(target=self._carry, args=(near,), daemon=True).start()
+            threading.Thread(target=self._forward, args=(client,), daemon=True).start()
 
-    def _carry(self, near: socket.socket) -> None:
-        with near, self._lab.socket() as far, contextlib.suppress(OSError):
-            far.settimeout(20)
-            far.connect(self._target)
-            pair = {near: far, far: near}
+    def _forward(self, client: socket.socket) -> None:
+        with client, self._lab.socket() as upstream, contextlib.suppress(OSError):
+            upstream.settimeout(20)
+            upstream.connect(self._target)
+            pair = {client: upstream, upstream: client}
             while True:
                 for ready in select.select(list(pair), [], [])[0]:
                     data = ready.recv(65536)
@@ -60,15 +60,18 @@ class Relay:
 @contextlib.contextmanager
 def signed_in(lab: Lab, node: str) -> Iterator[Page]:
     """Opens a node's page as root. Fails at the end if there was a script error or a CSP violation."""
-    relay, complaints = Relay(lab, node), list[str]()
+    relay, page_errors = Relay(lab, node), list[str]()
     try:
         with sync_playwright() as playwright:
             browser = chromium.start(playwright)
             context = browser.new_context(ignore_https_errors=True, locale="en-US")
             context.set_default_timeout(DEADLINE_MS)
             page = context.new_page()
-            page.on("pageerror", lambda error: complaints.append(str(error)))
-            page.on("console", lambda it: "Content Security" in it.text and complaints.append(it.text))
+            page.on("pageerror", lambda error: page_errors.append(str(error)))
+            page.on(
+                "console",
+                lambda message: "Content Security" in message.text and page_errors.append(message.text),
+            )
             page.goto(relay.url)
             page.locator("#password").fill(lab.password)
             page.keyboard.press("Enter")
@@ -77,10 +80,10 @@ def signed_in(lab: Lab, node: str) -> Iterator[Page]:
             browser.close()
     finally:
         relay.close()
-    assert complaints == []
+    assert page_errors == []
 
 
-def look(page: Page, name: str) -> None:
+def save_screenshots(page: Page, name: str) -> None:
     """Saves light, dark and phone screenshots for review if KVORUM_SHOTS names a folder."""
     if not (folder := os.environ.get("KVORUM_SHOTS")):
         return
@@ -93,7 +96,7 @@ def look(page: Page, name: str) -> None:
     page.set_viewport_size(size)
 
 
-def trusting(home: Path, authorities: dict[str, str]) -> dict[str, str | float | bool]:
+def trust_environment(home: Path, authorities: dict[str, str]) -> dict[str, str | float | bool]:
     """Returns the environment that makes Chromium trust these CAs.
 
     ``authorities`` maps names to PEM certificates. ``home`` becomes Chromium's home directory.

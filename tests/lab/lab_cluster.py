@@ -26,21 +26,21 @@ FINGERPRINT = re.compile(r"(?:[0-9A-F]{2}:){31}[0-9A-F]{2}")
 _SETTLED = """
 import json, socket, sys, time
 wanted, quorate, end = sys.argv[1].split(","), int(sys.argv[2]), time.monotonic() + float(sys.argv[3])
-shown = None
+members = None
 while time.monotonic() < end:
     try:
-        shown = json.load(open("/etc/pve/.members"))
-        online = sorted(name for name, node in shown["nodelist"].items() if node["online"])
-        if shown["cluster"]["quorate"] == quorate and (not quorate or online == wanted):
+        members = json.load(open("/etc/pve/.members"))
+        online = sorted(name for name, node in members["nodelist"].items() if node["online"])
+        if members["cluster"]["quorate"] == quorate and (not quorate or online == wanted):
             if len(sys.argv) > 4:
                 for family, address in ((socket.AF_UNIX, sys.argv[4]), (socket.AF_INET, ("127.0.0.1", 8006))):
                     with socket.socket(family) as daemon:
                         daemon.connect(address)
             sys.exit(0)
     except (OSError, ValueError, KeyError) as error:
-        shown = error
+        members = error
     time.sleep(0.05)
-sys.exit(f"the membership is {shown}")
+sys.exit(f"the membership is {members}")
 """
 _DAEMON = "/run/kvorum/pvedaemon.sock"
 
@@ -59,25 +59,25 @@ class Cluster:
         """Runs a command and returns the result without checking it."""
         return self.lab.exec(node, list(argv), input=input, timeout_s=timeout_s)
 
-    def say(self, node: str, *argv: str, input: str | None = None, timeout_s: float = 120.0) -> str:
+    def run_ok(self, node: str, *argv: str, input: str | None = None, timeout_s: float = 120.0) -> str:
         """Runs a command that must succeed, and returns its stdout."""
         return self.lab.exec(node, list(argv), input=input, timeout_s=timeout_s, check=True).stdout
 
     def fails(self, node: str, *argv: str, timeout_s: float = 120.0) -> str:
         """Runs a command that must fail, and returns its stdout and stderr."""
-        done = self.run(node, *argv, timeout_s=timeout_s)
-        assert done.returncode != 0, done
-        return done.stdout + done.stderr
+        result = self.run(node, *argv, timeout_s=timeout_s)
+        assert result.returncode != 0, result
+        return result.stdout + result.stderr
 
     def get(self, node: str, path: str) -> object:
         """Returns the result of a GET request to a node's API."""
-        return json.loads(self.say(node, "pvesh", "get", path, "--output-format", "json"))
+        return json.loads(self.run_ok(node, "pvesh", "get", path, "--output-format", "json"))
 
     def until(self, node: str, script: str, timeout_s: float = 30.0) -> None:
         """Waits until a shell condition holds on a node. The polling interval grows from 50 to 250 ms."""
-        looped = f"n=05; until {script}; do sleep 0.$n; test $n = 25 || n=$((n + 5)); done"
-        done = self.run(node, "timeout", str(timeout_s), "sh", "-c", looped, timeout_s=timeout_s + 10)
-        assert done.returncode == 0, f"{node}: '{script}' did not come within {timeout_s:g} s: {done}"
+        loop = f"n=05; until {script}; do sleep 0.$n; test $n = 25 || n=$((n + 5)); done"
+        result = self.run(node, "timeout", str(timeout_s), "sh", "-c", loop, timeout_s=timeout_s + 10)
+        assert result.returncode == 0, f"{node}: '{script}' did not succeed within {timeout_s:g} s: {result}"
 
     def until_gone(self, node: str, *patterns: str, timeout_s: float = 30.0) -> None:
         """Wait until no file in a node matches any of these shell patterns."""
@@ -97,11 +97,11 @@ class Cluster:
             ):
                 assert done.returncode == 0, f"{name}: {done.stderr}"
 
-    def without_quorum(self, node: str, timeout_s: float = 60.0) -> None:
+    def wait_for_no_quorum(self, node: str, timeout_s: float = 60.0) -> None:
         """Wait until a node knows that it has no quorum."""
         argv = ["python3", "-c", _SETTLED, node, "0", str(timeout_s)]
-        done = self.run(node, *argv, timeout_s=timeout_s + 20)
-        assert done.returncode == 0, f"{node}: {done.stderr}"
+        result = self.run(node, *argv, timeout_s=timeout_s + 20)
+        assert result.returncode == 0, f"{node}: {result.stderr}"
 
     # guests
 
@@ -114,25 +114,25 @@ class Cluster:
         disk = next((word[2:] for word in settings if word in ("--scsi0", "--virtio0")), "")
         networked = "--net0" in settings and "--boot" not in settings
         boot = ("--boot", f"order={disk}") if networked and disk else ()
-        self.say(node, "qm", "create", str(vmid), *memory, *boot, "--vga", "none", *settings)
+        self.run_ok(node, "qm", "create", str(vmid), *memory, *boot, "--vga", "none", *settings)
 
     def status(self, node: str, vmid: int) -> str:
         """Returns the state that ``qm status`` prints."""
-        return self.say(node, "qm", "status", str(vmid)).strip().removeprefix("status: ")
+        return self.run_ok(node, "qm", "status", str(vmid)).strip().removeprefix("status: ")
 
     def pid(self, node: str, vmid: int) -> int:
         """Returns the guest's process id inside the node."""
-        return int(self.say(node, "cat", f"/run/qemu-server/{vmid}.pid"))
+        return int(self.run_ok(node, "cat", f"/run/qemu-server/{vmid}.pid"))
 
-    def lives(self, node: str, pid: int) -> bool:
+    def is_alive(self, node: str, pid: int) -> bool:
         """Returns whether the process exists and is not a zombie."""
-        done = self.run(node, "grep", "-q", "^State:.[^ZX]", f"/proc/{pid}/status")
-        return done.returncode == 0
+        result = self.run(node, "grep", "-q", "^State:.[^ZX]", f"/proc/{pid}/status")
+        return result.returncode == 0
 
     def owner(self, vmid: int) -> list[str]:
         """Returns the nodes whose folder has the guest's configuration. There should be at most one."""
-        shown = self.run("n1", "sh", "-c", f"ls -d /etc/pve/nodes/*/qemu-server/{vmid}.conf")
-        return [path.split("/")[4] for path in shown.stdout.split()]
+        result = self.run("n1", "sh", "-c", f"ls -d /etc/pve/nodes/*/qemu-server/{vmid}.conf")
+        return [path.split("/")[4] for path in result.stdout.split()]
 
     def traces(self, node: str, vmid: int) -> list[str]:
         """Lists a guest's processes, runtime files, taps, disks and scope on a node."""
@@ -142,7 +142,7 @@ class Cluster:
             f"/var/lib/vz/images/{vmid} /sys/class/net/tap{vmid}i* 2>/dev/null; "
             f"systemctl --quiet is-active {vmid}.scope && echo {vmid}.scope; true"
         )
-        lines = self.say(node, "bash", "-c", script).split("\n")
+        lines = self.run_ok(node, "bash", "-c", script).split("\n")
         return sorted({line for line in lines if line and not line.endswith(f"{vmid}.log")})
 
     def remove(self, vmid: int) -> None:
@@ -160,13 +160,13 @@ class Cluster:
         return f"/mnt/shared/{deb.name}"
 
     @contextlib.contextmanager
-    def following(self, node: str, *argv: str) -> Iterator[Following]:
+    def following(self, node: str, *argv: str) -> Iterator[RunningCommand]:
         """Starts a command whose output the test can read while it runs."""
         process = self.lab.popen(
             node, argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         )
         try:
-            yield Following(process)
+            yield RunningCommand(process)
         finally:
             process.terminate()
             process.wait(20)
@@ -175,7 +175,7 @@ class Cluster:
 
 
 @dataclass
-class Following:
+class RunningCommand:
     """A running command. If it hangs, the test's own timeout ends it."""
 
     process: subprocess.Popen[bytes]
@@ -186,7 +186,7 @@ class Following:
         for line in self._lines():
             if word in line:
                 return
-        raise AssertionError(f"'{word}' was not said:\n{self.text}")
+        raise AssertionError(f"'{word}' was not printed:\n{self.text}")
 
     def end(self) -> int:
         """Reads the remaining output and returns the exit status."""
@@ -204,8 +204,8 @@ class Following:
 
 def roots_of(plan: Plan) -> dict[str, Path]:
     """Returns the root file systems for a test lab: KVORUM_LAB_ROOT if set, otherwise the cached ones."""
-    if given := os.environ.get("KVORUM_LAB_ROOT"):
-        return {"node": Path(given), "plain": Path(given)}
+    if root := os.environ.get("KVORUM_LAB_ROOT"):
+        return {"node": Path(root), "plain": Path(root)}
     return cached_roots(plan, find_deb(os.environ.get("KVORUM_LAB_DEB", "auto")))
 
 
@@ -220,14 +220,14 @@ def form(lab: Lab) -> Cluster:
     Afterwards, the joined nodes switch their web pages to the cluster's certificates (``pvecm takecert``).
     """
     cluster = Cluster(lab)
-    cluster.say("n1", "pvecm", "create", "walk", *_links(lab, "n1"))
+    cluster.run_ok("n1", "pvecm", "create", "walk", *_links(lab, "n1"))
     for node in NODES[1:]:
         join(cluster, node, address(lab, "n1", 0))
     options = ("--path", "/mnt/shared", "--shared", "1", "--content", "images")
-    cluster.say("n1", "pvesm", "add", "dir", SHARED, *options)
+    cluster.run_ok("n1", "pvesm", "add", "dir", SHARED, *options)
     cluster.settled()
     for node in NODES[1:]:
-        cluster.say("n1", "pvecm", "takecert", node)
+        cluster.run_ok("n1", "pvecm", "takecert", node)
     return cluster
 
 
@@ -237,18 +237,20 @@ def join(cluster: Cluster, node: str, peer: str) -> None:
     A first attempt only prints the peer's fingerprint. The second attempt passes this fingerprint and joins.
     """
     lab = cluster.lab
-    secret, links = f"{lab.password}\n", _links(lab, node)
-    asked = cluster.run(node, "pvecm", "add", peer, *links, input=secret)
-    shown = FINGERPRINT.search(asked.stdout + asked.stderr)
-    if asked.returncode == 0 or shown is None:
-        raise LabError(f"'{node}' was to show the fingerprint and ask: {asked}")
-    joined = cluster.say(node, "pvecm", "add", peer, "--fingerprint", shown[0], *links, input=secret)
-    assert f"successfully added node '{node}' to cluster." in joined
+    password, links = f"{lab.password}\n", _links(lab, node)
+    first_try = cluster.run(node, "pvecm", "add", peer, *links, input=password)
+    fingerprint = FINGERPRINT.search(first_try.stdout + first_try.stderr)
+    if first_try.returncode == 0 or fingerprint is None:
+        raise LabError(f"'{node}' did not print the fingerprint and refuse: {first_try}")
+    output = cluster.run_ok(
+        node, "pvecm", "add", peer, "--fingerprint", fingerprint[0], *links, input=password
+    )
+    assert f"successfully added node '{node}' to cluster." in output
 
 
 def _links(lab: Lab, node: str) -> list[str]:
     return [word for n in (0, 1) for word in (f"--link{n}", address(lab, node, n))]
 
 
-Maker = Callable[..., int]
+GuestFactory = Callable[..., int]
 """The type of the fixture ``guest``, which creates a guest for one test and returns its id."""

@@ -13,7 +13,7 @@ import aiohttp
 
 from kvorum.lab import Lab
 
-_GONE_S = 40.0
+_CLOSE_S = 40.0
 """The time limit for all sockets to close. asyncio waits up to 30 s for the peer's TLS shutdown."""
 
 
@@ -25,19 +25,21 @@ async def session(lab: Lab, **options: Any) -> AsyncIterator[aiohttp.ClientSessi
     aiohttp has closed the session. If the event loop ended first, the socket would be garbage-collected
     during another test.
     """
-    trusting = ssl.create_default_context()
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    given: list[socket.socket] = []
+    tls = ssl.create_default_context()
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    sockets: list[socket.socket] = []
 
-    def in_the_lab(_: object) -> socket.socket:
-        given.append(lab.socket())
-        return given[-1]
+    def lab_socket(_: object) -> socket.socket:
+        sockets.append(lab.socket())
+        return sockets[-1]
 
-    connector = aiohttp.TCPConnector(ssl=trusting, socket_factory=in_the_lab)
+    connector = aiohttp.TCPConnector(ssl=tls, socket_factory=lab_socket)
     async with aiohttp.ClientSession(
         connector=connector, cookie_jar=aiohttp.DummyCookieJar(), **options
     ) as client:
         yield client
-    async with asyncio.timeout(_GONE_S):
-        while any(one.fileno() >= 0 for one in given):  # neither aiohttp nor asyncio has an event for this
+    async with asyncio.timeout(_CLOSE_S):
+        while any(
+            sock.fileno() >= 0 for sock in sockets
+        ):  # neither aiohttp nor asyncio has an event for this
             await asyncio.sleep(0.01)

@@ -24,7 +24,7 @@ from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
 
 
-class Files(Peers):
+class FilePeers(Peers):
     """Returns a peer's local corosync.conf, as its pvedaemon would."""
 
     def __init__(self, roots: Mapping[str, Path]) -> None:
@@ -52,11 +52,11 @@ async def main(name: str, root: Path, peers: Mapping[str, Path]) -> None:
 
         cluster.host.restart_corosync = restart  # type: ignore[method-assign]  # no systemd here
         print("ready", flush=True)
-        await CorosyncConfiguration.of(cluster, Files(peers), _note).follow()
+        await CorosyncConfiguration.of(cluster, FilePeers(peers), _log).follow()
 
 
-def _note(why: str) -> None:
-    print(f"note {why}", flush=True)
+def _log(message: str) -> None:
+    print(f"note {message}", flush=True)
 
 
 if __name__ == "__main__":

@@ -32,9 +32,9 @@ def read(path: Path) -> str:
         return file.read(512).strip(b"\0 ").decode()
 
 
-async def refused(word: str, doing: object) -> None:
+async def assert_refused(word: str, operation: object) -> None:
     try:
-        await doing  # type: ignore[misc]
+        await operation  # type: ignore[misc]
     except StorageError as error:
         assert word in str(error), error
     else:
@@ -58,26 +58,26 @@ async def snapshots(kind: StorageKind) -> None:
         await kind.snapshot(volume, name)
     assert await kind.snapshots(volume) == {"one", "two", "three", "four"}
     await kind.rollback(volume, "four")
-    await refused("no snapshot 'five'", kind.rollback(volume, "five"))
-    await refused("can't be shrunk", kind.grow(volume, MIB))
+    await assert_refused("no snapshot 'five'", kind.rollback(volume, "five"))
+    await assert_refused("can't be shrunk", kind.grow(volume, MIB))
     assert await kind.free(volume) and not await kind.free(volume)
     assert not path.exists()
 
 
 async def names(kind: StorageKind) -> None:
     """Check that a new disk is empty, even if it gets a name that another disk had a moment ago."""
-    for turn in range(2):
+    for attempt in range(2):
         old = await kind.allocate(100, MIB)
-        write(kind.path(old), f"old {turn}")
-        given = await kind.hand_over(old, 101)
+        write(kind.path(old), f"old {attempt}")
+        handed_over = await kind.hand_over(old, 101)
         new = await kind.allocate(100, MIB, name=old.name.rpartition("/")[2])
         assert new == old and read(kind.path(new)) == "", read(kind.path(new))
-        write(kind.path(new), f"new {turn}")
-        assert read(kind.path(given)) == f"old {turn}"
-        await kind.free(given)
+        write(kind.path(new), f"new {attempt}")
+        assert read(kind.path(handed_over)) == f"old {attempt}"
+        await kind.free(handed_over)
         other = await kind.allocate(102, MIB)
         write(kind.path(other), "other")
-        again = await kind.allocate(101, MIB, name=given.name.rpartition("/")[2])
+        again = await kind.allocate(101, MIB, name=handed_over.name.rpartition("/")[2])
         assert read(kind.path(again)) == "" and read(kind.path(other)) == "other"
         for volume in (new, other, again):
             await kind.free(volume)
@@ -95,21 +95,21 @@ async def templates(kind: StorageKind) -> None:
     assert (read(kind.path(base)), read(kind.path(clones[1]))) == ("template", "template")
     listed = {row.volid: (row.size, row.vmid) for row in kind.list_blocking()}
     assert listed == {str(base): (MIB, 100), str(clones[0]): (MIB, 101), str(clones[1]): (MIB, 101)}, listed
-    if resting := await kind.clones(base):
-        assert set(resting) == set(clones)
-        await refused("these volumes need it", kind.free(base))
-    for each in (*clones, base):
-        assert await kind.free(each)
+    if dependents := await kind.clones(base):
+        assert set(dependents) == set(clones)
+        await assert_refused("these volumes need it", kind.free(base))
+    for disk in (*clones, base):
+        assert await kind.free(disk)
 
 
 async def busy(kind: StorageKind) -> None:
     """Check that removing a disk waits for a program to close it, and is refused while QEMU has it open."""
     volume = await kind.allocate(100, MIB)
     descriptor = os.open(kind.path(volume), os.O_RDONLY)
-    closing = threading.Timer(0.5, os.close, [descriptor])
-    closing.start()
+    timer = threading.Timer(0.5, os.close, [descriptor])
+    timer.start()
     assert await kind.free(volume)
-    closing.join()
+    timer.join()
     volume = await kind.allocate(100, MIB)
     path = str(kind.path(volume))
     script = "import sys, time; open('/proc/self/comm', 'w').write('qemu-system-x86'); f = open(sys.argv[1]);"
@@ -117,7 +117,7 @@ async def busy(kind: StorageKind) -> None:
         [sys.executable, "-c", f"{script} print(flush=True); time.sleep(600)", path], stdout=subprocess.PIPE
     )
     assert holder.stdout and holder.stdout.readline()
-    await refused("is in use by QEMU", kind.free(volume))
+    await assert_refused("is in use by QEMU", kind.free(volume))
     holder.kill()
     holder.wait()
     assert await kind.free(volume)
@@ -136,8 +136,8 @@ async def odd_sizes(kind: StorageKind) -> None:
 async def checksums(kind: StorageKind) -> None:
     """Check that guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
     volume = await kind.allocate(100, MIB)
-    summed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
-    assert supports_guest_direct_io(kind.path(volume), "raw") is not summed
+    checksummed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
+    assert supports_guest_direct_io(kind.path(volume), "raw") is not checksummed
     await kind.free(volume)
 
 
@@ -145,13 +145,13 @@ async def main() -> None:
     name, settings = sys.argv[1:]
     kind = KINDS[name](StorageEntry(name, "s1", {"content": "images", **json.loads(settings)}))
     await kind.activate()
-    room = kind.status_blocking()
-    assert room.total >= room.avail > 0
+    usage = kind.status_blocking()
+    assert usage.total >= usage.avail > 0
     before = kind.list_blocking()
     assert before == [], before
-    for part in (snapshots, names, templates, busy, odd_sizes, checksums):
-        print(part.__name__, flush=True)
-        await part(kind)
+    for check in (snapshots, names, templates, busy, odd_sizes, checksums):
+        print(check.__name__, flush=True)
+        await check(kind)
         assert kind.list_blocking() == []
     print("done")
 

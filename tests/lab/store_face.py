@@ -34,35 +34,35 @@ def unavailable() -> str:
 
 
 @dataclass
-class Running:
+class Program:
     """A running program with line-based input and output."""
 
     process: asyncio.subprocess.Process
 
-    async def line(self) -> str:
+    async def read_line(self) -> str:
         """Returns the program's next line of output."""
         assert self.process.stdout is not None
         return (await asyncio.wait_for(self.process.stdout.readline(), DEADLINE_S)).decode().strip()
 
-    def tell(self, text: str) -> None:
+    def send_line(self, text: str) -> None:
         """Writes a line to the program's input."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{text}\n".encode())
 
 
 @dataclass
-class Face:
+class MountedStore:
     """The mounted file system and the store behind it."""
 
-    place: Path
-    host: ReplicaDriver
+    mount_point: Path
+    driver: ReplicaDriver
     client: StoreClient
 
     async def sh(self, script: str, *, check: bool = False) -> subprocess.CompletedProcess[str]:
         """Runs a bash script in the mount. With ``check``, it must succeed and print no errors."""
-        done = await asyncio.to_thread(
+        result = await asyncio.to_thread(
             subprocess.run,
-            ["bash", "-c", f"cd {shlex.quote(str(self.place))} && {{ {script}\n}}"],
+            ["bash", "-c", f"cd {shlex.quote(str(self.mount_point))} && {{ {script}\n}}"],
             capture_output=True,
             text=True,
             errors="replace",
@@ -71,51 +71,51 @@ class Face:
             stdin=subprocess.DEVNULL,
         )
         if check:
-            assert (done.returncode, done.stderr) == (0, ""), done
-        return done
+            assert (result.returncode, result.stderr) == (0, ""), result
+        return result
 
     @contextlib.asynccontextmanager
-    async def watched(self) -> AsyncIterator[list[tuple[str, str | None]]]:
+    async def record_versions(self) -> AsyncIterator[list[tuple[str, str | None]]]:
         """Record each version of a file that another reader sees during the block.
 
         The list has (path, content) pairs, with the content ``None`` for a removed file. It is complete when
         the block ends.
         """
         await self.client.transact([])  # the client receives all earlier changes before this answer
-        seen: list[tuple[str, str | None]] = []
-        began = asyncio.Event()
+        versions: list[tuple[str, str | None]] = []
+        watch_started = asyncio.Event()
 
         async def watch() -> None:
             changes = self.client.watch()
-            coming = asyncio.ensure_future(anext(changes))
+            next_change = asyncio.ensure_future(anext(changes))
             await asyncio.sleep(0)
-            began.set()
+            watch_started.set()
             while True:
-                change = await coming
+                change = await next_change
                 if change.path == END:
                     return
                 if not change.directory:
-                    seen.append((change.path, change.file.text if change.file else None))
-                coming = asyncio.ensure_future(anext(changes))
+                    versions.append((change.path, change.file.text if change.file else None))
+                next_change = asyncio.ensure_future(anext(changes))
 
-        watching = asyncio.create_task(watch())
-        await began.wait()
+        watcher = asyncio.create_task(watch())
+        await watch_started.wait()
         try:
-            yield seen
+            yield versions
             await self.client.write(END, b"")
-            await asyncio.wait_for(watching, DEADLINE_S)
+            await asyncio.wait_for(watcher, DEADLINE_S)
         finally:
-            watching.cancel()
+            watcher.cancel()
 
     @contextlib.asynccontextmanager
-    async def running(self, argv: list[str]) -> AsyncIterator[Running]:
+    async def running(self, argv: list[str]) -> AsyncIterator[Program]:
         """Runs a program in the mount during the block, then closes its input and waits for it to exit."""
         process = await asyncio.create_subprocess_exec(
-            "bash", "-c", f"cd {shlex.quote(str(self.place))} && exec {shlex.join(argv)}",
+            "bash", "-c", f"cd {shlex.quote(str(self.mount_point))} && exec {shlex.join(argv)}",
             stdin=subprocess.PIPE, stdout=subprocess.PIPE,
         )  # fmt: skip
         try:
-            yield Running(process)
+            yield Program(process)
             assert process.stdin is not None
             process.stdin.close()
             assert await asyncio.wait_for(process.wait(), DEADLINE_S) == 0
@@ -126,24 +126,24 @@ class Face:
 
     def lose_quorum(self) -> None:
         """Make the store leave its Corosync group, as it does when Corosync dies."""
-        self.host.feed(Left("corosync is away"))
+        self.driver.feed(Left("corosync is away"))
 
     async def regain_quorum(self) -> None:
         """Makes the store rejoin its group, and waits until it is writable."""
         writable = asyncio.Event()
-        forget = self.host.listen(lambda _: writable.set() if self.host.status.writable else None)
-        self.host.feed(MembersChanged((0, 2), frozenset({(self.host.nodeid, 0)}), time.time()))
+        unsubscribe = self.driver.listen(lambda _: writable.set() if self.driver.status.writable else None)
+        self.driver.feed(MembersChanged((0, 2), frozenset({(self.driver.nodeid, 0)}), time.time()))
         await asyncio.wait_for(writable.wait(), DEADLINE_S)
-        forget()
+        unsubscribe()
 
 
 @contextlib.asynccontextmanager
-async def mounted_store(root: Path) -> AsyncIterator[Face]:
+async def mounted_store(root: Path) -> AsyncIterator[MountedStore]:
     """Runs a writable standalone store, mounted at ``root``/pve."""
     paths = Paths.under(root)
     async with (
-        running_store(paths, node="n1", fuse=True, corosync=False) as host,
+        running_store(paths, node="n1", fuse=True, corosync=False) as driver,
         StoreClient(paths.store_socket) as client,
     ):
         await client.write("ready", b"")
-        yield Face(paths.etc_pve, host, client)
+        yield MountedStore(paths.etc_pve, driver, client)

@@ -48,13 +48,13 @@ class Step:
     fault: str
     """cut, power, freeze, thaw, fill, free, kill, start, partition, loss or heal."""
     node: str = ""
-    what: str = ""
+    target: str = ""
     """For a partition, its sides. For ``kill`` and ``start``, the daemon's name."""
     link: int | None = None
     percent: float = 0.0
 
     def __str__(self) -> str:
-        words = [self.fault, self.node, self.what, f"{self.percent:g} %" if self.percent else ""]
+        words = [self.fault, self.node, self.target, f"{self.percent:g} %" if self.percent else ""]
         words.append("" if self.link is None else f"link {self.link}")
         return f"{self.at_s:6.1f} s  " + " ".join(word for word in words if word)
 
@@ -72,7 +72,7 @@ class _Planner:
         self._random = random.Random(seed)
         self._seconds = seconds
         self._nodes = tuple(nodes)
-        self._lasting: dict[tuple[str, str], Step] = {}
+        self._end_steps: dict[tuple[str, str], Step] = {}
         """Maps (node, fault) to the step that ends the fault. Network faults use the key ("", "heal")."""
         self._boots_until = dict.fromkeys(nodes, 0.0)
 
@@ -81,59 +81,61 @@ class _Planner:
         while now < self._seconds:
             yield from self._due(now)
             if now >= calm_at:
-                yield from self._due(float("inf"), told_at=now)
+                yield from self._due(float("inf"), latest=now)
                 calm_at = now + _CALM_EVERY_S
                 now += _CALM_S
             else:
-                yield from self._begin(now)
+                yield from self._start_fault(now)
             now = round(now + self._random.uniform(0.3, 4.0), 1)
-        yield from self._due(float("inf"), told_at=self._seconds)
+        yield from self._due(float("inf"), latest=self._seconds)
 
-    def _due(self, now: float, told_at: float | None = None) -> Iterator[Step]:
+    def _due(self, now: float, latest: float | None = None) -> Iterator[Step]:
         """Yields the step that ends a fault, for each fault whose time is up."""
-        for name, end in sorted(self._lasting.items(), key=lambda item: item[1].at_s):
+        for name, end in sorted(self._end_steps.items(), key=lambda item: item[1].at_s):
             if end.at_s <= now:
-                del self._lasting[name]
-                at = round(end.at_s if told_at is None else min(end.at_s, told_at), 1)
+                del self._end_steps[name]
+                at = round(end.at_s if latest is None else min(end.at_s, latest), 1)
                 if end.fault == "power":
                     self._boots_until[end.node] = at + _BOOT_S
                 yield replace(end, at_s=at)
 
-    def _begin(self, now: float) -> Iterator[Step]:
+    def _start_fault(self, now: float) -> Iterator[Step]:
         fault = self._random.choices(list(_WEIGHTS), list(_WEIGHTS.values()))[0]
-        ends = now + min(self._random.choice((1.0, 5.0, LONGEST_S)) * self._random.uniform(0.3, 1), LONGEST_S)
+        ends_at = now + min(
+            self._random.choice((1.0, 5.0, LONGEST_S)) * self._random.uniform(0.3, 1), LONGEST_S
+        )
         if fault in ("partition", "loss"):
-            self._lasting.setdefault(("", "heal"), Step(ends, "heal"))
+            self._end_steps.setdefault(("", "heal"), Step(ends_at, "heal"))
             yield self._partition(now) if fault == "partition" else self._loss(now)
             return
         if fault == "cut" and self._random.random() < _BLACKOUT:
-            if not any(self._is_away(node, now) for node in self._nodes):
+            if not any(self._is_down(node, now) for node in self._nodes):
                 for node in self._nodes:  # this loses everything that was only in memory
-                    yield self._cut(node, now, ends)
+                    yield self._cut(node, now, ends_at)
             return
         node = self._random.choice(self._nodes)
-        has = {kind for name, kind in self._lasting if name == node}
-        if self._is_away(node, now) or fault in has or (fault == "freeze" and has):
+        active = {kind for name, kind in self._end_steps if name == node}
+        if self._is_down(node, now) or fault in active or (fault == "freeze" and active):
             return
         if fault == "cut":
-            yield self._cut(node, now, ends)
+            yield self._cut(node, now, ends_at)
             return
-        what = self._random.choice(DAEMONS) if fault == "kill" else ""
-        if fault != "kill" or what == "corosync":
-            self._lasting[node, fault] = Step(ends, _ENDS[fault], node, what)
-        yield Step(now, fault, node, what)
+        target = self._random.choice(DAEMONS) if fault == "kill" else ""
+        if fault != "kill" or target == "corosync":
+            self._end_steps[node, fault] = Step(ends_at, _ENDS[fault], node, target)
+        yield Step(now, fault, node, target)
 
-    def _is_away(self, node: str, now: float) -> bool:
+    def _is_down(self, node: str, now: float) -> bool:
         """Returns whether the node is off, frozen or booting."""
-        away = any((node, fault) in self._lasting for fault in ("cut", "freeze"))
+        away = any((node, fault) in self._end_steps for fault in ("cut", "freeze"))
         return away or now < self._boots_until[node]
 
-    def _cut(self, node: str, now: float, ends: float) -> Step:
-        for name in [name for name in self._lasting if name[0] == node]:
+    def _cut(self, node: str, now: float, ends_at: float) -> Step:
+        for name in [name for name in self._end_steps if name[0] == node]:
             # These faults end with the power cut. A boot starts Corosync, and the file that filled the disk
             # was never synced.
-            del self._lasting[name]
-        self._lasting[node, "cut"] = Step(ends, "power", node)
+            del self._end_steps[name]
+        self._end_steps[node, "cut"] = Step(ends_at, "power", node)
         return Step(now, "cut", node)
 
     def _partition(self, now: float) -> Step:
@@ -142,7 +144,7 @@ class _Planner:
         sides = self._random.choice(("|", "|", ">")).join(",".join(sorted(s)) for s in (side, others))
         if self._random.random() < 0.2:
             sides = "|".join(self._nodes)
-        return Step(now, "partition", what=sides, link=self._random.choice((None, None, 0, 1)))
+        return Step(now, "partition", target=sides, link=self._random.choice((None, None, 0, 1)))
 
     def _loss(self, now: float) -> Step:
         percent, link = self._random.choice((2, 10, 30, 60)), self._random.choice((None, 0, 1))
@@ -153,7 +155,7 @@ class _Planner:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class StepResult:
     """The timing of an executed step, and the lab's error if it failed."""
 
     step: Step
@@ -166,7 +168,7 @@ class Done:
         return f"{self.step}  (at {self.began_s:.1f} s, took {self.took_s:.1f} s){failed}"
 
 
-def carry_out(lab: Lab, steps: Sequence[Step], after: Callable[[Step], None]) -> list[Done]:
+def carry_out(lab: Lab, steps: Sequence[Step], after: Callable[[Step], None]) -> list[StepResult]:
     """Runs each step when it is due, and calls ``after`` when it has succeeded.
 
     Each node and the network have their own thread, so a slow boot does not delay the others.
@@ -176,28 +178,28 @@ def carry_out(lab: Lab, steps: Sequence[Step], after: Callable[[Step], None]) ->
     for step in steps:
         by_node.setdefault(step.node, []).append(step)
 
-    def one_node(mine: Sequence[Step]) -> list[Done]:
-        done = []
-        for step in mine:
+    def run_node(node_steps: Sequence[Step]) -> list[StepResult]:
+        records = []
+        for step in node_steps:
             time.sleep(max(0.0, start + step.at_s - time.monotonic()))
-            began, failure = time.monotonic(), ""
+            started_at, failure = time.monotonic(), ""
             try:
-                _one(lab, step)
+                _run_step(lab, step)
                 after(step)
             except KvorumError as error:
                 failure = str(error)
-            done.append(Done(step, began - start, time.monotonic() - began, failure))
-        return done
+            records.append(StepResult(step, started_at - start, time.monotonic() - started_at, failure))
+        return records
 
     with ThreadPoolExecutor(len(by_node)) as pool:
-        done = [one for some in pool.map(one_node, by_node.values()) for one in some]
-    return sorted(done, key=lambda one: one.began_s)
+        records = [record for batch in pool.map(run_node, by_node.values()) for record in batch]
+    return sorted(records, key=lambda record: record.began_s)
 
 
-def _one(lab: Lab, step: Step) -> None:
+def _run_step(lab: Lab, step: Step) -> None:
     match step.fault:
         case "partition":
-            lab.partition(step.what, step.link)
+            lab.partition(step.target, step.link)
         case "loss":
             lab.loss(step.percent, step.link)
         case "heal":
@@ -205,20 +207,20 @@ def _one(lab: Lab, step: Step) -> None:
         case "cut" | "power" | "freeze" | "thaw":
             getattr(lab, step.fault)(step.node)
         case "kill":
-            unit = shlex.quote(step.what)  # without reset-failed, systemd's restart delay grows
-            say = (
+            unit = shlex.quote(step.target)  # without reset-failed, systemd's restart delay grows
+            script = (
                 f"systemctl reset-failed {unit}; systemctl kill --signal=KILL --kill-whom=main {unit} || true"
             )
-            _say(lab, step.node, say)
+            _run_script(lab, step.node, script)
         case "start":
-            _say(lab, step.node, f"systemctl start --no-block {shlex.quote(step.what)}")
+            _run_script(lab, step.node, f"systemctl start --no-block {shlex.quote(step.target)}")
         case "fill":
-            _say(lab, step.node, _FILL)
+            _run_script(lab, step.node, _FILL)
         case "free":
-            _say(lab, step.node, f"rm -f {BALLAST}")
+            _run_script(lab, step.node, f"rm -f {BALLAST}")
         case _:
             raise ValueError(f"'{step.fault}' is not a fault of this walk")
 
 
-def _say(lab: Lab, node: str, script: str) -> None:
+def _run_script(lab: Lab, node: str, script: str) -> None:
     lab.exec(node, ["bash", "-c", script], timeout_s=_COMMAND_S, check=True)

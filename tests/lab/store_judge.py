@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 
 import store_linearizable as checker
 
-HAPPENED_NOT = ("refused", "conflict")
-_STATES = 100_000
+NO_EFFECT = ("refused", "conflict")
+_MAX_STATES = 100_000
 """The maximum number of states that the linearizability checker explores for one file."""
 
 
@@ -47,10 +47,10 @@ class Operation:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class Contents:
     """The contents of one node's store: the test folder ``chaos`` in /etc/pve, and the whole database."""
 
-    shown: Mapping[str, str]
+    mounted: Mapping[str, str]
     """The SHA-256 of each file as read through /etc/pve, by path."""
     stored: Mapping[str, tuple[str, int]]
     """The SHA-256 and version of each file in the database, by path."""
@@ -68,148 +68,156 @@ class Verdict:
 
 def operations(lines: Iterable[str]) -> tuple[list[Operation], list[str]]:
     """Parses the writers' output. Returns the operations, and a message for each duplicate answer."""
-    found: dict[str, Operation] = {}
+    by_id: dict[str, Operation] = {}
     findings = []
     for line in lines:
-        told = json.loads(line)
-        if "start" in told:
-            found[told["id"]] = Operation(**told)
-        elif found[told["id"]].end is not None:
-            findings.append(f"{told['id']} was answered twice: {line}")
+        report = json.loads(line)
+        if "start" in report:
+            by_id[report["id"]] = Operation(**report)
+        elif by_id[report["id"]].end is not None:
+            findings.append(f"{report['id']} was answered twice: {line}")
         else:
-            found[told["id"]] = replace(found[told["id"]], **told)
-    return list(found.values()), findings
+            by_id[report["id"]] = replace(by_id[report["id"]], **report)
+    return list(by_id.values()), findings
 
 
-def disagreements(nodes: Mapping[str, Held]) -> list[str]:
+def disagreements(nodes: Mapping[str, Contents]) -> list[str]:
     """Returns a message for each file that differs between the nodes.
 
     Also reports files that differ between a node's /etc/pve and its database.
     """
     findings = []
-    (first, one), *others = nodes.items()
+    (first, reference), *others = nodes.items()
     for name, node in others:
-        for path in _differing(one.stored, node.stored):
+        for path in _differing(reference.stored, node.stored):
             findings.append(
-                f"'{path}' is {one.stored.get(path)} on {first}, {node.stored.get(path)} on {name}"
+                f"'{path}' is {reference.stored.get(path)} on {first}, {node.stored.get(path)} on {name}"
             )
     for name, node in nodes.items():
         stored = {path: sha for path, (sha, _) in node.stored.items() if path.startswith("chaos/")}
-        for path in _differing(stored, node.shown):
-            shown = node.shown.get(path)
-            findings.append(f"'{path}' is {stored.get(path)} in {name}'s database, {shown} in its /etc/pve")
+        for path in _differing(stored, node.mounted):
+            mounted = node.mounted.get(path)
+            findings.append(f"'{path}' is {stored.get(path)} in {name}'s database, {mounted} in its /etc/pve")
     return findings
 
 
-def judge(asked: Sequence[Operation], held: Held) -> Verdict:
-    """Checks every answer against ``held``, the contents on which all nodes agree."""
+def judge(operations_sent: Sequence[Operation], contents: Contents) -> Verdict:
+    """Checks every answer against ``contents``, on which all nodes agree."""
     by_kind = defaultdict(list)
-    for one in asked:
-        by_kind[one.kind].append(one)
-    findings = _judge_files(by_kind["own"], by_kind["rename"], held)
-    findings += _judge_lines(by_kind["append"], held)
-    more, counts = _judge_registers(by_kind["register"] + by_kind["swap"], held)
-    counts.update(f"{one.kind} {one.outcome}" for one in asked)
-    return Verdict((*findings, *more), counts)
+    for op in operations_sent:
+        by_kind[op.kind].append(op)
+    findings = _judge_files(by_kind["own"], by_kind["rename"], contents)
+    findings += _judge_lines(by_kind["append"], contents)
+    register_findings, counts = _judge_registers(by_kind["register"] + by_kind["swap"], contents)
+    counts.update(f"{op.kind} {op.outcome}" for op in operations_sent)
+    return Verdict((*findings, *register_findings), counts)
 
 
-def _judge_files(own: Sequence[Operation], renames: Sequence[Operation], held: Held) -> list[str]:
+def _judge_files(
+    creations: Sequence[Operation], renames: Sequence[Operation], contents: Contents
+) -> list[str]:
     findings = []
-    moved = {one.source: one for one in renames}
-    known = {one.path for one in (*own, *renames)}
-    for path in held.stored:
-        if path.startswith("chaos/own/") and path not in known:
+    rename_of = {op.source: op for op in renames}
+    written = {op.path for op in (*creations, *renames)}
+    for path in contents.stored:
+        if path.startswith("chaos/own/") and path not in written:
             findings.append(f"'{path}' is there and nobody wrote it")
-    for one in own:
-        rename = moved.get(one.path)
-        places = [one.path, *([rename.path] if rename else [])]
-        there = {path: held.stored[path] for path in places if path in held.stored}
-        for path, (sha, _) in there.items():
-            if sha != one.sha:
-                findings.append(f"'{path}' is not what {one.id} wrote: {one}")
-        if one.outcome in HAPPENED_NOT and there:
-            findings.append(f"'{one.path}' was answered '{one.text}' ({one.outcome}) and is there: {one}")
-        if one.outcome == "done":
-            findings += _judge_acknowledged(one, rename, there)
+    for op in creations:
+        rename = rename_of.get(op.path)
+        paths = [op.path, *([rename.path] if rename else [])]
+        stored = {path: contents.stored[path] for path in paths if path in contents.stored}
+        for path, (sha, _) in stored.items():
+            if sha != op.sha:
+                findings.append(f"'{path}' is not what {op.id} wrote: {op}")
+        if op.outcome in NO_EFFECT and stored:
+            findings.append(f"'{op.path}' was answered '{op.text}' ({op.outcome}) and is there: {op}")
+        if op.outcome == "done":
+            findings += _judge_acknowledged(op, rename, stored)
     return findings
 
 
 def _judge_acknowledged(
-    one: Operation, rename: Operation | None, there: Mapping[str, tuple[str, int]]
+    op: Operation, rename: Operation | None, stored: Mapping[str, tuple[str, int]]
 ) -> list[str]:
-    if len(there) != 1:
-        what = "is lost" if not there else "is there under both its names"
-        return [f"'{one.path}' was acknowledged and {what}: {one}, {rename}"]
-    [(path, (_, version))] = there.items()
-    if one.version and version > one.version:
-        return [f"'{path}' was acknowledged at version {one.version} and written again at {version}: {one}"]
+    if len(stored) != 1:
+        what = "is lost" if not stored else "is there under both its names"
+        return [f"'{op.path}' was acknowledged and {what}: {op}, {rename}"]
+    [(path, (_, version))] = stored.items()
+    if op.version and version > op.version:
+        return [f"'{path}' was acknowledged at version {op.version} and written again at {version}: {op}"]
     if rename is not None and rename.outcome != "unknown":
-        due = rename.path if rename.outcome == "done" else one.path
-        if path != due:
+        expected = rename.path if rename.outcome == "done" else op.path
+        if path != expected:
             return [
-                f"the rename of '{one.path}' was answered '{rename.outcome}' and it is at '{path}': {rename}"
+                f"the rename of '{op.path}' was answered '{rename.outcome}' and it is at '{path}': {rename}"
             ]
     return []
 
 
-def _judge_lines(appends: Sequence[Operation], held: Held) -> list[str]:
+def _judge_lines(appends: Sequence[Operation], contents: Contents) -> list[str]:
     """Returns the violations in files to which the writers appended lines.
 
     Each acknowledged line must appear exactly once, in real-time order. A refused line must not appear.
     """
     findings = []
     by_path = defaultdict(dict)
-    for one in appends:
-        by_path[one.path][one.value] = one
-    for path, asked in by_path.items():
-        lines = held.texts.get(path, "").split()
-        for value, one in asked.items():
+    for op in appends:
+        by_path[op.path][op.value] = op
+    for path, by_value in by_path.items():
+        lines = contents.texts.get(path, "").split()
+        for value, op in by_value.items():
             count = lines.count(value or "")
-            if count > 1 or (count == 0 and one.outcome == "done") or (count and one.outcome in HAPPENED_NOT):
-                findings.append(f"'{path}' has the line of {one.id} {count} times: {one}")
-        if foreign := [line for line in lines if line not in asked]:
+            if count > 1 or (count == 0 and op.outcome == "done") or (count and op.outcome in NO_EFFECT):
+                findings.append(f"'{path}' has the line of {op.id} {count} times: {op}")
+        if foreign := [line for line in lines if line not in by_value]:
             findings.append(f"'{path}' has lines that nobody wrote: {foreign[:5]}")
             continue
         for number, later in enumerate(lines):
             for earlier in lines[:number]:
-                end = asked[later].end
-                if end is not None and asked[later].outcome == "done" and end < asked[earlier].start:
+                end = by_value[later].end
+                if end is not None and by_value[later].outcome == "done" and end < by_value[earlier].start:
                     findings.append(
                         f"'{path}' has {later} after {earlier}, which began when {later} had ended"
                     )
     return findings
 
 
-def _judge_registers(asked: Sequence[Operation], held: Held) -> tuple[list[str], Counter[str]]:
+def _judge_registers(
+    operations_sent: Sequence[Operation], contents: Contents
+) -> tuple[list[str], Counter[str]]:
     findings, counts = [], Counter[str]()
     by_path = defaultdict(list)
-    for one in asked:
-        if one.outcome not in HAPPENED_NOT:
-            by_path[one.path].append(one)
+    for op in operations_sent:
+        if op.outcome not in NO_EFFECT:
+            by_path[op.path].append(op)
     for path, history in by_path.items():
-        final = held.texts.get(path)
+        final = contents.texts.get(path)
         try:
-            if checker.linearizable([_as_checked(one) for one in history], final, _STATES):
+            if checker.linearizable([_as_checked(op) for op in history], final, _MAX_STATES):
                 counts["shared files decided"] += 1
             else:
-                told = "\n  ".join(str(one) for one in sorted(history, key=lambda one: one.start))
-                findings.append(f"'{path}' is not linearizable; it holds {final!r}:\n  {told}")
+                listing = "\n  ".join(str(op) for op in sorted(history, key=lambda op: op.start))
+                findings.append(f"'{path}' is not linearizable; it holds {final!r}:\n  {listing}")
         except checker.Undecided:
             counts["shared files undecided"] += 1
     return findings, counts
 
 
-def _as_checked(one: Operation) -> checker.Operation:
+def _as_checked(op: Operation) -> checker.Operation:
     """Convert an operation for the linearizability checker.
 
     The caller leaves out refused operations and conflicts. A conflict only shows that the file's version
     differed, which says nothing about its value.
     """
-    kind = "swap" if one.kind == "swap" else "write"
+    kind = "swap" if op.kind == "swap" else "write"
     return checker.Operation(
-        kind, one.start, one.end if one.outcome == "done" else None, one.value, one.expected
+        kind,
+        op.start,
+        op.end if op.outcome == "done" else None,
+        op.value,
+        op.expected,
     )
 
 
-def _differing(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
-    return sorted(path for path in {*one, *other} if one.get(path) != other.get(path))
+def _differing(left: Mapping[str, object], right: Mapping[str, object]) -> list[str]:
+    return sorted(path for path in {*left, *right} if left.get(path) != right.get(path))

@@ -30,7 +30,7 @@ EPOCH_S = 15
 
 The linearizability checker can only handle a short history for each file.
 """
-NOTHING_HAPPENED = {errno.EROFS: "refused", errno.EEXIST: "conflict"}
+OUTCOME_BY_ERRNO = {errno.EROFS: "refused", errno.EEXIST: "conflict"}
 
 
 class Writer:
@@ -47,10 +47,10 @@ class Writer:
         sys.stdin.read()
         self.ended.set()
 
-    def begin(self, name: str, kind: str, path: str, data: bytes, **more: object) -> None:
+    def begin(self, name: str, kind: str, path: str, data: bytes, **fields: object) -> None:
         """Report that an operation begins."""
-        told = {"id": name, "kind": kind, "path": path, "sha": hashlib.sha256(data).hexdigest(), **more}
-        say({**told, "start": time.monotonic()})
+        report = {"id": name, "kind": kind, "path": path, "sha": hashlib.sha256(data).hexdigest(), **fields}
+        print_json({**report, "start": time.monotonic()})
 
     def next(self) -> str:
         """Returns a unique name for an operation."""
@@ -70,20 +70,22 @@ class Writer:
         return f"chaos/{kind}/{int(time.monotonic()) // EPOCH_S}-{self.random.randint(0, 1)}"
 
 
-def say(told: dict[str, object]) -> None:
+def print_json(report: dict[str, object]) -> None:
     """Prints one JSON line with a single write, so that it arrives completely or not at all."""
-    os.write(1, json.dumps(told).encode() + b"\n")
+    os.write(1, json.dumps(report).encode() + b"\n")
 
 
-def answered(name: str, outcome: str, text: str = "", version: int = 0) -> None:
+def report_outcome(name: str, outcome: str, text: str = "", version: int = 0) -> None:
     """Report how an operation ended."""
-    say({"id": name, "end": time.monotonic(), "outcome": outcome, "text": text[:300], "version": version})
+    print_json(
+        {"id": name, "end": time.monotonic(), "outcome": outcome, "text": text[:300], "version": version}
+    )
 
 
 # --- through /etc/pve --------------------------------------------------------------------------------------
 
 
-class Files(Writer):
+class FuseWriter(Writer):
     """Creates, replaces and renames files by system calls."""
 
     def run(self) -> None:
@@ -97,23 +99,23 @@ class Files(Writer):
             elif choice < 0.8:
                 self.write(name, "register", self.shared("shared"), name.encode())
             else:  # use a private file, where a write that is applied twice would visibly undo a later one
-                mine = f"chaos/shared/{int(time.monotonic()) // EPOCH_S}-{name.partition('.')[0]}"
-                self.write(name, "register", mine, name.encode())
+                private_path = f"chaos/shared/{int(time.monotonic()) // EPOCH_S}-{name.partition('.')[0]}"
+                self.write(name, "register", private_path, name.encode())
             self.ended.wait(self.random.uniform(0.03, 0.2))
 
     def replace(self) -> None:
         """Writes a temporary file and renames it, as most programs do to replace a file."""
-        name, renaming = self.next(), self.next()
+        name, rename_name = self.next(), self.next()
         path, data = f"chaos/own/{name}", self.content(name)
         if self.write(name, "own", f"{path}.tmp", data) != "done":
             return
-        self.begin(renaming, "rename", path, data, source=f"{path}.tmp")
+        self.begin(rename_name, "rename", path, data, source=f"{path}.tmp")
         try:
             Path(f"{ROOT}/{path}.tmp").rename(f"{ROOT}/{path}")
         except OSError as error:
-            answered(renaming, NOTHING_HAPPENED.get(error.errno or 0, "unknown"), str(error))
+            report_outcome(rename_name, OUTCOME_BY_ERRNO.get(error.errno or 0, "unknown"), str(error))
         else:
-            answered(renaming, "done")
+            report_outcome(rename_name, "done")
 
     def write(self, name: str, kind: str, path: str, data: bytes) -> str:
         """Overwrite a file and return the outcome. The store commits the change, or fails, at close()."""
@@ -121,7 +123,7 @@ class Files(Writer):
         try:
             descriptor = os.open(f"{ROOT}/{path}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o640)
         except OSError as error:
-            answered(name, "refused", str(error))
+            report_outcome(name, "refused", str(error))
             return "refused"
         outcome, text = "done", ""
         try:
@@ -132,15 +134,15 @@ class Files(Writer):
             os.close(descriptor)
         except OSError as error:
             text = str(error)
-            outcome = "unknown" if outcome == "unknown" else NOTHING_HAPPENED.get(error.errno or 0, "unknown")
-        answered(name, outcome, text)
+            outcome = "unknown" if outcome == "unknown" else OUTCOME_BY_ERRNO.get(error.errno or 0, "unknown")
+        report_outcome(name, outcome, text)
         return outcome
 
 
 # --- through the store's socket ----------------------------------------------------------------------------
 
 
-class Requests(Writer):
+class SocketWriter(Writer):
     """Sends transactions, some concurrently and many with a precondition."""
 
     async def run(self) -> None:
@@ -169,14 +171,14 @@ class Requests(Writer):
     async def swap(self) -> None:
         """Replaces a shared file's value by compare-and-swap."""
         name, path = self.next(), self.shared("shared")
-        await self._changed("swap", path, name, lambda now: name.encode())
+        await self._compare_and_swap("swap", path, name, lambda current: name.encode())
 
     async def append(self) -> None:
         """Appends a line to a shared file by compare-and-swap."""
         name, path = self.next(), self.shared("lines")
-        await self._changed("append", path, name, lambda now: now + f"{name}\n".encode())
+        await self._compare_and_swap("append", path, name, lambda current: current + f"{name}\n".encode())
 
-    async def _changed(self, kind: str, path: str, name: str, new: Callable[[bytes], bytes]) -> None:
+    async def _compare_and_swap(self, kind: str, path: str, name: str, new: Callable[[bytes], bytes]) -> None:
         from kvorum.store import Expect
 
         file = self.client.read(path)
@@ -193,22 +195,22 @@ class Requests(Writer):
         try:
             version = await self.client.transact([Write(path, data)], expect, who=name, timeout=10)
         except Conflict as error:
-            answered(name, "conflict", str(error))
+            report_outcome(name, "conflict", str(error))
         except OutcomeUnknown as error:
-            answered(name, "unknown", str(error))
+            report_outcome(name, "unknown", str(error))
         except KvorumError as error:
-            answered(name, "refused", str(error))
+            report_outcome(name, "refused", str(error))
         else:
-            answered(name, "done", version=version)
+            report_outcome(name, "done", version=version)
 
 
 def main() -> None:
     """Run the writer that the command line names."""
-    name, way, seed = sys.argv[1:]
-    if way == "fuse":
-        Files(name, seed).run()
+    name, access, seed = sys.argv[1:]
+    if access == "fuse":
+        FuseWriter(name, seed).run()
     else:
-        asyncio.run(Requests(name, seed).run())
+        asyncio.run(SocketWriter(name, seed).run())
 
 
 if __name__ == "__main__":

@@ -10,17 +10,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lab_cluster import NODES, Cluster
-from store_judge import Held
+from store_judge import Contents
 
 from kvorum.core.errors import KvorumError
 
-OURS = "/usr/lib/kvorum/bin/python"
-PLACES = (("w1", "n1", "fuse"), ("w2", "n2", "socket"), ("w3", "n3", "fuse"), ("w4", "n1", "socket"))
+PYTHON = "/usr/lib/kvorum/bin/python"
+WRITERS = (("w1", "n1", "fuse"), ("w2", "n2", "socket"), ("w3", "n3", "fuse"), ("w4", "n1", "socket"))
 """The name, node and access method of each writer."""
 SOURCE = Path(__file__).with_name("store_writer.py").read_text()
 _END_S = 60.0
 
-_LOOK = """
+_READ_CONTENTS = """
 import hashlib, json, os, sqlite3, sys
 shown, texts = {}, {}
 for folder, _, names in os.walk("/etc/pve/chaos"):
@@ -57,7 +57,7 @@ asyncio.run(write())
 
 
 @dataclass(frozen=True)
-class _Running:
+class _WriterProcess:
     process: subprocess.Popen[bytes]
     thread: threading.Thread
     errors: Path
@@ -70,8 +70,8 @@ class Writers:
         self._lab = cluster.lab
         self._seed = seed
         self._log = log
-        self._lives = itertools.count(1)
-        self._running: dict[str, _Running] = {}
+        self._instances = itertools.count(1)
+        self._running: dict[str, _WriterProcess] = {}
         self._lock = threading.Lock()
         self.lines: list[str] = []
         self.died: list[str] = []
@@ -79,41 +79,41 @@ class Writers:
 
     def start(self, node: str) -> None:
         """Starts or restarts the writers of a node."""
-        for name, place, way in PLACES:
-            if place == node:
+        for name, writer_node, access in WRITERS:
+            if writer_node == node:
                 self._end(name, cut=True)
-                life = f"{name}-{next(self._lives)}"
-                argv = [OURS, "-c", SOURCE, life, way, f"{self._seed}-{life}"]
-                errors = self._log.parent / f"{life}.errors"
+                instance = f"{name}-{next(self._instances)}"
+                argv = [PYTHON, "-c", SOURCE, instance, access, f"{self._seed}-{instance}"]
+                errors = self._log.parent / f"{instance}.errors"
                 with errors.open("wb") as file:
                     process = self._lab.popen(
                         node, argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file
                     )
                 thread = threading.Thread(target=self._follow, args=(process,))
                 thread.start()
-                self._running[name] = _Running(process, thread, errors)
+                self._running[name] = _WriterProcess(process, thread, errors)
 
     def end(self) -> None:
         """Lets each writer finish its operation, and collects its last reports."""
-        for _, node, _ in PLACES:
+        for _, node, _ in WRITERS:
             assert self._lab.states()[node] == "running", node
         for name in list(self._running):
             self._end(name, cut=False)
 
     def kill(self) -> None:
         """Kills all writers."""
-        for one in self._running.values():
-            one.process.kill()
+        for writer in self._running.values():
+            writer.process.kill()
         for name in list(self._running):
             self._end(name, cut=True)
 
     def _end(self, name: str, *, cut: bool) -> None:
-        one = self._running.pop(name, None)
-        if one is None:
+        writer = self._running.pop(name, None)
+        if writer is None:
             return
-        process = one.process
+        process = writer.process
         assert process.stdin is not None and process.stdout is not None
-        early = process.poll() is not None
+        exited_early = process.poll() is not None
         process.stdin.close()
         try:
             process.wait(_END_S)
@@ -121,11 +121,11 @@ class Writers:
             process.kill()
             process.wait(_END_S)
             self.died.append(f"{name} did not end within {_END_S:g} s of being asked")
-        one.thread.join(_END_S)
+        writer.thread.join(_END_S)
         process.stdout.close()
-        if not cut and (early or process.returncode):
-            said = one.errors.read_text(errors="replace")[-2000:]
-            self.died.append(f"{name} ended by itself with {process.returncode}: {said}")
+        if not cut and (exited_early or process.returncode):
+            stderr = writer.errors.read_text(errors="replace")[-2000:]
+            self.died.append(f"{name} ended by itself with {process.returncode}: {stderr}")
 
     def _follow(self, process: subprocess.Popen[bytes]) -> None:
         assert process.stdout is not None
@@ -139,20 +139,20 @@ class Writers:
                 log.write(line)
 
 
-def writable(cluster: Cluster, timeout_s: float) -> list[str]:
+def wait_until_writable(cluster: Cluster, timeout_s: float) -> list[str]:
     """Waits until each node accepts a write with all nodes online. Returns a message for each failure."""
     findings = []
     for node in NODES:
-        argv = [OURS, "-c", _WRITABLE, node, str(timeout_s)]
+        argv = [PYTHON, "-c", _WRITABLE, node, str(timeout_s)]
         try:
-            cluster.say(node, *argv, timeout_s=timeout_s + 60)
+            cluster.run_ok(node, *argv, timeout_s=timeout_s + 60)
         except KvorumError as error:
             findings.append(f"{node} is not writable after everything was healed: {error}")
     return findings
 
 
-def look(cluster: Cluster, node: str) -> Held:
+def read_contents(cluster: Cluster, node: str) -> Contents:
     """Returns a node's contents."""
-    told = json.loads(cluster.say(node, OURS, "-c", _LOOK))
-    stored = {path: (sha, version) for path, (sha, version) in told["stored"].items()}
-    return Held(told["shown"], stored, told["texts"])
+    contents = json.loads(cluster.run_ok(node, PYTHON, "-c", _READ_CONTENTS))
+    stored = {path: (sha, version) for path, (sha, version) in contents["stored"].items()}
+    return Contents(contents["shown"], stored, contents["texts"])

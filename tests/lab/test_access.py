@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 import pyotp
 import pytest
 from lab_cluster import NODES
-from test_login import ask
+from test_login import send
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 USER, PASSWORD = "joe@pve", "correct horse"
 
@@ -30,21 +30,21 @@ class Caller:
     cluster: Cluster
     headers: dict[str, str]
 
-    def ask(
+    def send(
         self, node: str, verb: str, path: str, body: dict[str, str] | None = None
     ) -> tuple[int, str, object]:
         """Sends a request and returns status, reason and data."""
-        status, reason, text = ask(self.cluster, node, verb, f"/api2/json{path}", body, **self.headers)
+        status, reason, text = send(self.cluster, node, verb, f"/api2/json{path}", body, **self.headers)
         return status, reason, json.loads(text).get("data") if text.startswith("{") else None
 
     def status(self, node: str, verb: str, path: str, body: dict[str, str] | None = None) -> int:
-        return self.ask(node, verb, path, body)[0]
+        return self.send(node, verb, path, body)[0]
 
 
 def log_in(cluster: Cluster, node: str, **form: str) -> dict[str, str]:
     """Returns the login's answer, or an empty dict if it is refused."""
     fields = {"username": USER, "password": PASSWORD, **form}
-    status, _, text = ask(cluster, node, "POST", "/api2/json/access/ticket", fields)
+    status, _, text = send(cluster, node, "POST", "/api2/json/access/ticket", fields)
     data: dict[str, str] = json.loads(text)["data"] or {} if status == 200 else {}
     return data
 
@@ -57,7 +57,7 @@ def with_ticket(cluster: Cluster, data: dict[str, str]) -> Caller:
 @pytest.fixture
 def user(cluster: Cluster) -> Iterator[str]:
     """Creates a user of realm pve on n1, without any permissions."""
-    cluster.say("n1", "pveum", "user", "add", USER, "--password", PASSWORD)
+    cluster.run_ok("n1", "pveum", "user", "add", USER, "--password", PASSWORD)
     yield USER
     cluster.lab.recover()
     cluster.settled()
@@ -69,15 +69,15 @@ def user(cluster: Cluster) -> Iterator[str]:
 
 @pytest.mark.timeout(300)  # this test may have to form the cluster first
 def test_a_user_without_rights_sees_nothing_and_may_do_nothing(
-    cluster: Cluster, user: str, guest: Maker
+    cluster: Cluster, user: str, guest: GuestFactory
 ) -> None:
     vmid = guest("n1", "--memory", "32")
     caller = with_ticket(cluster, log_in(cluster, "n2"))
     for node in NODES:
-        status, _, rows = caller.ask(node, "GET", "/cluster/resources")
+        status, _, rows = caller.send(node, "GET", "/cluster/resources")
         assert (status, {row["type"] for row in rows}) == (200, {"node"}), rows
-        assert caller.ask(node, "GET", "/nodes/n1/qemu")[::2] == (200, [])
-        assert caller.ask(node, "GET", "/access/users")[::2][0] == 200
+        assert caller.send(node, "GET", "/nodes/n1/qemu")[::2] == (200, [])
+        assert caller.send(node, "GET", "/access/users")[::2][0] == 200
         for verb, path in (
             ("GET", f"/nodes/n1/qemu/{vmid}/config"),
             ("POST", f"/nodes/n1/qemu/{vmid}/status/start"),
@@ -86,13 +86,13 @@ def test_a_user_without_rights_sees_nothing_and_may_do_nothing(
             ("POST", "/access/users"),
         ):
             body = {"userid": "eve@pve"} if path == "/access/users" else None
-            status, reason, _ = caller.ask(node, verb, path, body)
+            status, reason, _ = caller.send(node, verb, path, body)
             assert (status, reason.startswith("Permission check failed")) == (403, True), (verb, path, reason)
     assert cluster.status("n1", vmid) == "stopped"
 
 
 def test_group_role_acl_and_pool_from_one_node_apply_on_the_others_at_once(
-    cluster: Cluster, user: str, guest: Maker
+    cluster: Cluster, user: str, guest: GuestFactory
 ) -> None:
     mine, other = guest("n3", "--memory", "32"), guest("n3", "--memory", "32")
     caller = with_ticket(cluster, log_in(cluster, "n2"))
@@ -105,23 +105,23 @@ def test_group_role_acl_and_pool_from_one_node_apply_on_the_others_at_once(
         ("pool", "modify", "web", "--vms", str(mine)),
         ("acl", "modify", "/pool/web", "--groups", "team", "--roles", "Operator"),
     ):
-        cluster.say("n1", "pveum", *words)
+        cluster.run_ok("n1", "pveum", *words)
     try:
-        status, reason, upid = caller.ask("n2", "POST", f"/nodes/n3/qemu/{mine}/status/start")
+        status, reason, upid = caller.send("n2", "POST", f"/nodes/n3/qemu/{mine}/status/start")
         assert status == 200, reason
         for node in NODES:
-            rows = caller.ask(node, "GET", "/cluster/resources?type=vm")[2]
+            rows = caller.send(node, "GET", "/cluster/resources?type=vm")[2]
             assert isinstance(rows, list) and [row["vmid"] for row in rows] == [mine], node
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{mine}/config") == 200
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{other}/config") == 403
             assert caller.status(node, "PUT", f"/nodes/n3/qemu/{mine}/config", {"name": "x"}) == 403
             assert caller.status(node, "GET", f"/nodes/n3/tasks/{upid}/log") == 200  # the user's own task
         cluster.until("n3", f"qm status {mine} | grep -q running")
-        line = audited(cluster, "n3", f"/nodes/n3/qemu/{mine}/status/start")
+        line = last_audit_entry(cluster, "n3", f"/nodes/n3/qemu/{mine}/status/start")
         assert (line["user"], line["status"], line["task"]) == (user, 200, upid)
-        refused = audited(cluster, "n3", f"/nodes/n3/qemu/{mine}/config")
+        refused = last_audit_entry(cluster, "n3", f"/nodes/n3/qemu/{mine}/config")
         assert (refused["user"], refused["status"]) == (user, 403)
-        cluster.say("n1", "pveum", "acl", "delete", "/pool/web", "--groups", "team", "--roles", "Operator")
+        cluster.run_ok("n1", "pveum", "acl", "delete", "/pool/web", "--groups", "team", "--roles", "Operator")
         for node in NODES:
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{mine}/config") == 403
     finally:
@@ -130,79 +130,81 @@ def test_group_role_acl_and_pool_from_one_node_apply_on_the_others_at_once(
         cluster.run("n1", "pveum", "pool", "delete", "web")
 
 
-def audited(cluster: Cluster, node: str, path: str) -> dict[str, object]:
+def last_audit_entry(cluster: Cluster, node: str, path: str) -> dict[str, object]:
     """Returns the last entry for a path in a node's audit log."""
-    lines = cluster.say(node, "tail", "-n", "200", "/var/log/pve/audit.log").splitlines()
-    found: list[dict[str, object]] = [line for line in map(json.loads, lines) if line["path"] == path]
-    assert found, f"nothing about {path} is in the audit log of {node}"
-    return found[-1]
+    lines = cluster.run_ok(node, "tail", "-n", "200", "/var/log/pve/audit.log").splitlines()
+    entries: list[dict[str, object]] = [line for line in map(json.loads, lines) if line["path"] == path]
+    assert entries, f"nothing about {path} is in the audit log of {node}"
+    return entries[-1]
 
 
 def test_a_token_has_its_own_rights_and_no_more_than_its_user(
-    cluster: Cluster, user: str, guest: Maker
+    cluster: Cluster, user: str, guest: GuestFactory
 ) -> None:
     vmid = guest("n1", "--memory", "32")
-    say = cluster.say
-    say("n1", "pveum", "acl", "modify", f"/vms/{vmid}", "--users", user, "--roles", "PVEVMUser")
-    made = json.loads(say("n1", "pveum", "user", "token", "add", user, "ci", "--output-format", "json"))
-    token = Caller(cluster, {"Authorization": f"PVEAPIToken={made['full-tokenid']}={made['value']}"})
+    run_ok = cluster.run_ok
+    run_ok("n1", "pveum", "acl", "modify", f"/vms/{vmid}", "--users", user, "--roles", "PVEVMUser")
+    created = json.loads(run_ok("n1", "pveum", "user", "token", "add", user, "ci", "--output-format", "json"))
+    token = Caller(cluster, {"Authorization": f"PVEAPIToken={created['full-tokenid']}={created['value']}"})
     start = f"/nodes/n1/qemu/{vmid}/status/start"
     for node in NODES:  # the user is allowed, but the token has no rights yet
         assert token.status(node, "GET", "/version") == 200
         assert token.status(node, "POST", start) == 403
-    say("n1", "pveum", "acl", "modify", f"/vms/{vmid}", "--tokens", f"{user}!ci", "--roles", "PVEVMAdmin")
-    status, reason, upid = token.ask("n3", "POST", start)
+    run_ok("n1", "pveum", "acl", "modify", f"/vms/{vmid}", "--tokens", f"{user}!ci", "--roles", "PVEVMAdmin")
+    status, reason, upid = token.send("n3", "POST", start)
     assert status == 200 and f":{user}!ci:" in str(upid), reason
     # The token's role has VM.Allocate, but its user does not.
     cluster.until("n1", f"qm status {vmid} | grep -q running")
     assert token.status("n3", "DELETE", f"/nodes/n1/qemu/{vmid}") == 403
     wrong = Caller(cluster, {"Authorization": f"PVEAPIToken={user}!ci=00000000-0000-0000-0000-000000000000"})
     assert {wrong.status(node, "GET", "/version") for node in NODES} == {401}
-    say("n1", "pveum", "user", "token", "remove", user, "ci")
+    run_ok("n1", "pveum", "user", "token", "remove", user, "ci")
     assert {token.status(node, "GET", "/version") for node in NODES} == {401}
 
 
 def test_a_removed_or_disabled_users_ticket_and_token_are_refused_at_once_everywhere(
     cluster: Cluster, user: str
 ) -> None:
-    made = json.loads(
-        cluster.say(
+    created = json.loads(
+        cluster.run_ok(
             "n1", "pveum", "user", "token", "add", user, "mine", "--privsep", "0", "--output-format", "json"
         )
     )
-    token = Caller(cluster, {"Authorization": f"PVEAPIToken={made['full-tokenid']}={made['value']}"})
+    token = Caller(cluster, {"Authorization": f"PVEAPIToken={created['full-tokenid']}={created['value']}"})
     ticket = with_ticket(cluster, log_in(cluster, "n3"))
     callers = [(caller, node) for caller in (ticket, token) for node in NODES]
     assert {caller.status(node, "GET", "/version") for caller, node in callers} == {200}
-    cluster.say("n2", "pveum", "user", "modify", user, "--enable", "0")
+    cluster.run_ok("n2", "pveum", "user", "modify", user, "--enable", "0")
     assert {caller.status(node, "GET", "/version") for caller, node in callers} == {401}
     assert log_in(cluster, "n1") == {}
-    cluster.say("n2", "pveum", "user", "modify", user, "--enable", "1")
+    cluster.run_ok("n2", "pveum", "user", "modify", user, "--enable", "1")
     assert {caller.status(node, "GET", "/version") for caller, node in callers} == {200}
-    cluster.say("n2", "pveum", "user", "delete", user)
+    cluster.run_ok("n2", "pveum", "user", "delete", user)
     assert {caller.status(node, "GET", "/version") for caller, node in callers} == {401}
     assert log_in(cluster, "n1") == {}
 
 
 def test_a_second_factor_set_on_one_node_is_asked_for_on_the_others(cluster: Cluster, user: str) -> None:
-    totp, began = pyotp.TOTP(pyotp.random_base32()), time.time()
+    totp, start = pyotp.TOTP(pyotp.random_base32()), time.time()
     caller = with_ticket(cluster, log_in(cluster, "n1"))
     form = {
         "type": "totp",
         "totp": totp.provisioning_uri(),
-        "value": totp.at(began),
+        "value": totp.at(start),
         "password": PASSWORD,
     }
-    status, reason, _ = caller.ask("n1", "POST", f"/access/tfa/{user}", form)
+    status, reason, _ = caller.send("n1", "POST", f"/access/tfa/{user}", form)
     assert status == 200, reason
-    asked = log_in(cluster, "n2")
-    assert asked.get("NeedTFA") == 1, asked
-    assert with_ticket(cluster, asked).status("n3", "GET", "/version") == 401, "a challenge is not a login"
-    wrong = log_in(cluster, "n3", **{"tfa-challenge": asked["ticket"], "password": "totp:000000"})
+    challenge = log_in(cluster, "n2")
+    assert challenge.get("NeedTFA") == 1, challenge
+    assert with_ticket(cluster, challenge).status("n3", "GET", "/version") == 401, (
+        "a challenge is not a login"
+    )
+    wrong = log_in(cluster, "n3", **{"tfa-challenge": challenge["ticket"], "password": "totp:000000"})
     assert wrong == {}
-    code = totp.at(began + 30)  # valid for the next minute: adjacent time steps are accepted
-    done = log_in(cluster, "n3", **{"tfa-challenge": asked["ticket"], "password": f"totp:{code}"})
-    assert with_ticket(cluster, done).status("n1", "GET", "/version") == 200
-    again = log_in(cluster, "n1", **{"tfa-challenge": asked["ticket"], "password": f"totp:{code}"})
-    assert again == {}, "a one-time password counts once in the cluster"
-    assert "totp" in cluster.say("n2", "pveum", "user", "tfa", "list", user)
+    code = totp.at(start + 30)  # valid for the next minute: adjacent time steps are accepted
+    login = log_in(cluster, "n3", **{"tfa-challenge": challenge["ticket"], "password": f"totp:{code}"})
+    assert with_ticket(cluster, login).status("n1", "GET", "/version") == 200
+    replay = log_in(cluster, "n1", **{"tfa-challenge": challenge["ticket"], "password": f"totp:{code}"})
+    assert replay == {}, "a one-time password is valid only once in the cluster"
+    assert "totp" in cluster.run_ok("n2", "pveum", "user", "tfa", "list", user)

@@ -25,7 +25,7 @@ from kvorum.store.replica_driver import ReplicaDriver
 pytestmark = pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-")
 
 
-class Anything:
+class AllowAll:
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return True
 
@@ -47,18 +47,20 @@ def with_a_third_vote(votes: int, expected: int, *_: object) -> Ballot:
     return Ballot(votes, 3, 1, True) if votes else Ballot(0, expected)
 
 
-async def until(host: ReplicaDriver, writable: bool, members: set[int]) -> None:
+async def until(driver: ReplicaDriver, writable: bool, members: set[int]) -> None:
     changed = asyncio.Event()
-    forget = host.listen(lambda _: changed.set())
+    unsubscribe = driver.listen(lambda _: changed.set())
     try:
         async with asyncio.timeout(30):
             while (
-                host.status.writable is not writable or host.status.members != members or host.status.changing
+                driver.status.writable is not writable
+                or driver.status.members != members
+                or driver.status.changing
             ):
                 await changed.wait()
                 changed.clear()
     finally:
-        forget()
+        unsubscribe()
 
 
 async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
@@ -77,32 +79,32 @@ async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
                 paths, node=f"n{number}", fuse=False, corosync=True, in_namespace=lambda: ring.inside(number)
             )
 
-        async with store(1) as one:
-            async with store(2) as two:
-                await until(one, True, {1, 2})
-                await until(two, True, {1, 2})
-            await until(one, True, {1})  # n1 stays writable: it has the third vote
+        async with store(1) as n1:
+            async with store(2) as n2:
+                await until(n1, True, {1, 2})
+                await until(n2, True, {1, 2})
+            await until(n1, True, {1})  # n1 stays writable: it has the third vote
             async with StoreClient(tmp_path / "n1" / "run" / "store.sock") as client:
                 await client.write("only-n1-knows", b"1")
 
-        async with store(2) as two, StoreClient(tmp_path / "n2" / "run" / "store.sock") as client:
-            await until(two, False, {2})
+        async with store(2) as n2, StoreClient(tmp_path / "n2" / "run" / "store.sock") as client:
+            await until(n2, False, {2})
             with pytest.raises(NoQuorum):
                 await client.write("f", b"1")
-            context = Context(client, Services(), Identity("root@pam"), Anything())
-            said = await adoption.waiting_for(context, NoParameters())
-            assert said.startswith("waiting for n1, last seen together at 20")
+            context = Context(client, Services(), Identity("root@pam"), AllowAll())
+            message = await adoption.waiting_for(context, NoParameters())
+            assert message.startswith("waiting for n1, last seen together at 20")
             log = Log()
             work = await adoption.adopt(context, Adopt(yes=True))
             await asyncio.wait_for(work.run(log), 30)
-            assert said in log.text and "the cluster continues with the configuration of n2" in log.text
+            assert message in log.text and "the cluster continues with the configuration of n2" in log.text
             assert "an administrator allowed this partition to continue" in caplog.text
             await client.write("f", b"1")
             with pytest.raises(Conflict, match="nothing to adopt"):
                 await adoption.waiting_for(context, NoParameters())
 
-            async with store(1) as one:  # n1 was not lost after all: both must end in the same state
-                await until(one, True, {1, 2})
-                await until(two, True, {1, 2})
+            async with store(1) as n1:  # n1 was not lost after all: both must end in the same state
+                await until(n1, True, {1, 2})
+                await until(n2, True, {1, 2})
                 await client.write("together", b"1")
-                assert one.root == two.root
+                assert n1.root == n2.root

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 import requests
-from lab_cluster import Cluster, Maker, address
+from lab_cluster import Cluster, GuestFactory, address
 from proxmoxer import ProxmoxAPI
 from proxmoxer.core import AuthenticationError, ResourceException
 
@@ -19,9 +19,9 @@ QUERY = {"timeframe": "hour", "schedule": "*/15", "hostname": "198.18.10.2", "pa
 """Values for parameters that must be given."""
 STREAMS = ("/events", "websocket")
 """Parts of the paths of streaming methods. These methods are skipped, because they have their own tests."""
-ON_PURPOSE = frozenset({"/kvorum/cluster/adopt"})
+FAIL_BY_DESIGN = frozenset({"/kvorum/cluster/adopt"})
 """Paths that return an error by design when the cluster is healthy."""
-RUNNING = ("/agent/", "/screenshot")
+NEED_RUNNING_GUEST = ("/agent/", "/screenshot")
 """Parts of the paths that need a running guest. test_guest_agent.py and test_consoles.py cover them."""
 
 
@@ -43,7 +43,7 @@ def fill(method: Method, values: dict[str, str]) -> str | None:
 
 
 def test_no_get_method_returns_a_server_error(
-    cluster: Cluster, guest: Maker, connect: Callable[[str], ProxmoxAPI]
+    cluster: Cluster, guest: GuestFactory, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     vmid = guest("n2", "--scsi0", "local:1")
     client = connect("n1")
@@ -60,31 +60,31 @@ def test_no_get_method_returns_a_server_error(
         "realm": "pam",
         "roleid": "Administrator",
     } | ({"upid": tasks[0]["upid"]} if tasks else {})
-    wrong, asked = [], 0
+    errors, request_count = [], 0
     for method in GETS:
         path = fill(method, values)
-        if path is None or any(word in path for word in (*STREAMS, *RUNNING)):
+        if path is None or any(word in path for word in (*STREAMS, *NEED_RUNNING_GUEST)):
             continue
         fields = {field.alias or name: field for name, field in method.parameters.model_fields.items()}
         needed = [n for n, f in fields.items() if f.is_required() and f"{{{n}}}" not in method.path]
         if any(name not in QUERY for name in needed):
             continue
-        asked += 1
+        request_count += 1
         try:
             client(path.lstrip("/")).get(**{name: QUERY[name] for name in needed})
         except ResourceException as error:
-            if error.status_code >= 500 and path not in ON_PURPOSE:
-                wrong.append(f"{path}: {error}")
-    assert not wrong, "\n".join(wrong)
-    assert asked > 90, "the walk has lost its way"
+            if error.status_code >= 500 and path not in FAIL_BY_DESIGN:
+                errors.append(f"{path}: {error}")
+    assert not errors, "\n".join(errors)
+    assert request_count > 90, "too many GET methods were skipped"
 
 
 def test_a_nodes_services_journal_and_time_zone_can_be_read_and_managed(
     cluster: Cluster, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     node = connect("n1").nodes("n2")
-    found = {row["service"]: row for row in node.services.get()}
-    assert found["pvedaemon"]["state"] == "running" and found["pvedaemon"]["unit-state"] == "enabled"
+    services = {row["service"]: row for row in node.services.get()}
+    assert services["pvedaemon"]["state"] == "running" and services["pvedaemon"]["unit-state"] == "enabled"
     assert node.services("corosync").state.get()["active-state"] == "active"
     upid = node.services("systemd-journald").restart.post()
     cluster.until(
@@ -98,9 +98,9 @@ def test_a_nodes_services_journal_and_time_zone_can_be_read_and_managed(
     assert [row["n"] for row in rows] == list(range(1, len(rows) + 1)) and rows and "n2 " in rows[0]["t"]
     before = node.time.get()["timezone"]
     node.time.put(timezone="Asia/Kolkata")
-    told = node.time.get()
-    assert (told["timezone"], told["localtime"] - told["time"]) == ("Asia/Kolkata", 19800)
-    assert cluster.say("n2", "date", "+%z").strip() == "+0530"
+    clock = node.time.get()
+    assert (clock["timezone"], clock["localtime"] - clock["time"]) == ("Asia/Kolkata", 19800)
+    assert cluster.run_ok("n2", "date", "+%z").strip() == "+0530"
     node.time.put(timezone=before)
 
 
@@ -120,7 +120,7 @@ def test_a_network_change_stays_pending_and_can_be_reverted(
 ) -> None:
     node = connect("n3").nodes("n1")
     node.network.post(iface="vmbr9", type="bridge", cidr="192.0.2.1/24", autostart=1)
-    assert "iface vmbr9 inet static" in cluster.say("n1", "cat", "/etc/network/interfaces.new")
+    assert "iface vmbr9 inet static" in cluster.run_ok("n1", "cat", "/etc/network/interfaces.new")
     assert "vmbr9" in {row["iface"] for row in node.network.get()}
     assert cluster.run("n1", "ip", "link", "show", "vmbr9").returncode != 0, "nothing is applied yet"
     with pytest.raises(ResourceException, match="is not an address with a prefix length"):
@@ -138,61 +138,63 @@ def test_metrics_are_scraped_and_history_begins(
     ticket = client.get_tokens()[0]
     host = address(cluster.lab, "n2", 0)
     url = f"https://{host}:8006/metrics"
-    answer = requests.get(url, cookies={"PVEAuthCookie": ticket}, verify=False, timeout=30)
-    assert answer.status_code == 200 and answer.headers["Content-Type"].startswith("text/plain")
-    assert "kvorum_quorate 1.0" in answer.text and 'kvorum_node_uptime_seconds{node="n2"}' in answer.text
+    response = requests.get(url, cookies={"PVEAuthCookie": ticket}, verify=False, timeout=30)
+    assert response.status_code == 200 and response.headers["Content-Type"].startswith("text/plain")
+    assert "kvorum_quorate 1.0" in response.text and 'kvorum_node_uptime_seconds{node="n2"}' in response.text
     assert requests.get(url, verify=False, timeout=30).status_code == 401
     picture = (
         f"https://{address(cluster.lab, 'n1', 0)}:8006/api2/png/nodes/n2/rrd?ds=cpu,loadavg&timeframe=hour"
     )
-    answer = requests.get(picture, cookies={"PVEAuthCookie": ticket}, verify=False, timeout=30)
-    assert answer.status_code == 200 and answer.headers["Content-Type"] == "image/png"
-    assert answer.content.startswith(b"\x89PNG") and answer.content.endswith(b"IEND\xaeB`\x82")
+    response = requests.get(picture, cookies={"PVEAuthCookie": ticket}, verify=False, timeout=30)
+    assert response.status_code == 200 and response.headers["Content-Type"] == "image/png"
+    assert response.content.startswith(b"\x89PNG") and response.content.endswith(b"IEND\xaeB`\x82")
 
 
 def test_one_bulk_action_on_a_third_node_handles_guests_of_two_nodes(
-    cluster: Cluster, guest: Maker, connect: Callable[[str], ProxmoxAPI]
+    cluster: Cluster, guest: GuestFactory, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
-    here, there = guest("n1", "--memory", "32"), guest("n2", "--memory", "32")
+    on_n1, on_n2 = guest("n1", "--memory", "32"), guest("n2", "--memory", "32")
     client = connect("n3")
 
-    def bulk(action: str, **given: object) -> str:
-        upid = client(f"cluster/bulk-action/guest/{action}").post(vms=f"{here},{there}", **given)
-        told = f"/nodes/n3/tasks/{upid}/status --output-format json"
-        cluster.until("n3", f"pvesh get {told} | grep -q exitstatus")
-        ended: dict[str, str] = client.nodes("n3").tasks(upid).status.get()
-        return ended["exitstatus"]
+    def bulk(action: str, **options: object) -> str:
+        upid = client(f"cluster/bulk-action/guest/{action}").post(vms=f"{on_n1},{on_n2}", **options)
+        status_query = f"/nodes/n3/tasks/{upid}/status --output-format json"
+        cluster.until("n3", f"pvesh get {status_query} | grep -q exitstatus")
+        status: dict[str, str] = client.nodes("n3").tasks(upid).status.get()
+        return status["exitstatus"]
 
     assert bulk("start") == "OK"
-    assert [cluster.status("n1", here), cluster.status("n2", there)] == ["running", "running"]
+    assert [cluster.status("n1", on_n1), cluster.status("n2", on_n2)] == ["running", "running"]
     assert bulk("suspend") == "OK"
-    assert client.nodes("n2").qemu(there).status.current.get()["qmpstatus"] == "paused"
+    assert client.nodes("n2").qemu(on_n2).status.current.get()["qmpstatus"] == "paused"
     assert bulk("start") == "OK"
     assert bulk("migrate", target="n1", online=1) == "OK"
-    assert cluster.owner(there) == ["n1"]
+    assert cluster.owner(on_n2) == ["n1"]
     assert bulk("shutdown", timeout=0) == "OK"
-    assert [cluster.status("n1", here), cluster.status("n1", there)] == ["stopped", "stopped"]
+    assert [cluster.status("n1", on_n1), cluster.status("n1", on_n2)] == ["stopped", "stopped"]
 
 
 def test_backups_on_another_node_are_pruned(cluster: Cluster, connect: Callable[[str], ProxmoxAPI]) -> None:
     for day in ("2026_05_01", "2026_05_02"):
         name = f"/var/lib/vz/dump/vzdump-qemu-9900-{day}-01_00_00.vma"
-        cluster.say("n2", "sh", "-c", f"mkdir -p /var/lib/vz/dump && echo x > {name}")
+        cluster.run_ok("n2", "sh", "-c", f"mkdir -p /var/lib/vz/dump && echo x > {name}")
     storage = connect("n1").nodes("n2").storage("local")
     marks = storage.prunebackups.get(vmid=9900, **{"prune-backups": "keep-last=1"})
     assert [row["mark"] for row in marks] == ["keep", "remove"]
     upid = storage.prunebackups.delete(vmid=9900, **{"prune-backups": "keep-last=1"})
     cluster.until("n1", f"pvesh get /nodes/n2/tasks/{upid}/status --output-format json | grep -q '\"OK\"'")
-    left = cluster.say("n2", "sh", "-c", "ls /var/lib/vz/dump | grep 9900; rm /var/lib/vz/dump/*9900*")
-    assert left.split() == ["vzdump-qemu-9900-2026_05_02-01_00_00.vma"]
+    remaining = cluster.run_ok(
+        "n2", "sh", "-c", "ls /var/lib/vz/dump | grep 9900; rm /var/lib/vz/dump/*9900*"
+    )
+    assert remaining.split() == ["vzdump-qemu-9900-2026_05_02-01_00_00.vma"]
 
 
 def test_history_is_on_disk_when_the_daemon_has_ended(
     cluster: Cluster, connect: Callable[[str], ProxmoxAPI]
 ) -> None:
     cluster.until("n3", "test -s /run/kvorum/rrd/pve-node-9.0/n3")
-    cluster.say("n3", "systemctl", "restart", "pvedaemon")
-    saved = cluster.say("n3", "stat", "-c", "%s", "/var/lib/kvorum/rrd/pve-node-9.0/n3")
+    cluster.run_ok("n3", "systemctl", "restart", "pvedaemon")
+    saved = cluster.run_ok("n3", "stat", "-c", "%s", "/var/lib/kvorum/rrd/pve-node-9.0/n3")
     assert int(saved) > 10_000
     cluster.settled()
     assert len(connect("n1").nodes("n3").rrddata.get(timeframe="day")) == 70

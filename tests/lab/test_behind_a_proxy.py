@@ -22,12 +22,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
-from lab_cluster import NODES, Cluster, Maker, address
+from lab_cluster import NODES, Cluster, GuestFactory, address
 from lab_http import session
 from playwright.sync_api import expect, sync_playwright
 
 NAME = "cloud.example.test"
-PERSISTS = {"connection", "keep-alive", "transfer-encoding", "upgrade", "host", "te", "trailer"}
+HOP_BY_HOP = {"connection", "keep-alive", "transfer-encoding", "upgrade", "host", "te", "trailer"}
 DEADLINE_S = 20
 
 
@@ -59,15 +59,15 @@ class ReverseProxy:
     async def _open(self) -> int:
         opened = session(self._lab, auto_decompress=False)
         self._client = await self._stack.enter_async_context(opened)
-        runner = web.ServerRunner(web.Server(self._relay_websocket), shutdown_timeout=1.0)
+        runner = web.ServerRunner(web.Server(self._relay), shutdown_timeout=1.0)
         await runner.setup()
         self._stack.push_async_callback(runner.cleanup)
-        listening = socket.create_server(("127.0.0.1", 0))
-        await web.SockSite(runner, listening, ssl_context=self._context).start()
-        return int(listening.getsockname()[1])
+        listener = socket.create_server(("127.0.0.1", 0))
+        await web.SockSite(runner, listener, ssl_context=self._context).start()
+        return int(listener.getsockname()[1])
 
-    async def _relay_websocket(self, request: web.BaseRequest) -> web.StreamResponse:
-        headers = [(n, v) for n, v in request.headers.items() if n.lower() not in PERSISTS]
+    async def _relay(self, request: web.BaseRequest) -> web.StreamResponse:
+        headers = [(n, v) for n, v in request.headers.items() if n.lower() not in HOP_BY_HOP]
         headers += [
             ("X-Forwarded-For", "203.0.113.7"),
             ("X-Forwarded-Proto", "https"),
@@ -81,15 +81,15 @@ class ReverseProxy:
             headers=headers,
             data=request.content if request.body_exists else None,
             allow_redirects=False,
-        ) as answer:
-            passed = web.StreamResponse(status=answer.status, reason=answer.reason)
-            for name, value in answer.headers.items():
-                if name.lower() not in PERSISTS:
-                    passed.headers.add(name, value)
-            await passed.prepare(request)
-            async for chunk in answer.content.iter_any():
-                await passed.write(chunk)
-            return passed
+        ) as response:
+            relayed = web.StreamResponse(status=response.status, reason=response.reason)
+            for name, value in response.headers.items():
+                if name.lower() not in HOP_BY_HOP:
+                    relayed.headers.add(name, value)
+            await relayed.prepare(request)
+            async for chunk in response.content.iter_any():
+                await relayed.write(chunk)
+            return relayed
 
 
 def _write_certificate(file: Path) -> None:
@@ -111,9 +111,9 @@ def _write_certificate(file: Path) -> None:
 
 @pytest.fixture(params=[True, False], ids=["host kept", "host replaced"])
 def proxy(cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[ReverseProxy]:
-    it = ReverseProxy(cluster, "n1", tmp_path, keep_host=request.param)
-    yield it
-    it.close()
+    reverse_proxy = ReverseProxy(cluster, "n1", tmp_path, keep_host=request.param)
+    yield reverse_proxy
+    reverse_proxy.close()
 
 
 class Client:
@@ -122,25 +122,25 @@ class Client:
     def __init__(self, session: aiohttp.ClientSession, base: str) -> None:
         self.session, self.base, self.csrf = session, base, ""
 
-    async def ask(self, verb: str, path: str, form: dict[str, str] | None = None, csrf: bool = True) -> Any:
+    async def send(self, verb: str, path: str, form: dict[str, str] | None = None, csrf: bool = True) -> Any:
         headers = {"CSRFPreventionToken": self.csrf} if csrf and verb != "GET" else {}
         url = f"{self.base}/api2/json{path}"
-        async with self.session.request(verb, url, data=form, headers=headers) as answer:
-            body = await answer.json()
-            return body["data"] if answer.status == 200 else (answer.status, answer.reason)
+        async with self.session.request(verb, url, data=form, headers=headers) as response:
+            body = await response.json()
+            return body["data"] if response.status == 200 else (response.status, response.reason)
 
 
 @contextlib.asynccontextmanager
 async def logged_in(proxy: ReverseProxy, password: str) -> AsyncIterator[Client]:
-    trusting = ssl.create_default_context(cafile=str(proxy.certificate))
-    connector = aiohttp.TCPConnector(ssl=trusting, resolver=_Resolver())
+    tls = ssl.create_default_context(cafile=str(proxy.certificate))
+    connector = aiohttp.TCPConnector(ssl=tls, resolver=_Resolver())
     async with aiohttp.ClientSession(
         connector=connector,
         cookie_jar=aiohttp.CookieJar(quote_cookie=False),
         timeout=aiohttp.ClientTimeout(total=DEADLINE_S),
     ) as session:
         client = Client(session, f"https://{NAME}:{proxy.port}")
-        data = await client.ask("POST", "/access/ticket", {"username": "root@pam", "password": password})
+        data = await client.send("POST", "/access/ticket", {"username": "root@pam", "password": password})
         client.csrf = data["CSRFPreventionToken"]
         session.headers["Cookie"] = f"PVEAuthCookie={data['ticket']}"
         yield client
@@ -157,32 +157,34 @@ class _Resolver(aiohttp.abc.AbstractResolver):
 
 
 async def test_login_changes_tasks_and_other_nodes_through_a_proxy(
-    cluster: Cluster, guest: Maker, proxy: ReverseProxy
+    cluster: Cluster, guest: GuestFactory, proxy: ReverseProxy
 ) -> None:
     vmid = await asyncio.to_thread(guest, "n2", "--memory", "32")
     async with logged_in(proxy, cluster.lab.password) as client:
         assert {
-            row["name"] for row in await client.ask("GET", "/cluster/status") if row["type"] == "node"
+            row["name"] for row in await client.send("GET", "/cluster/status") if row["type"] == "node"
         } == set(NODES)
         for node in NODES:
-            assert (await client.ask("GET", f"/nodes/{node}/status"))["uptime"] > 0
+            assert (await client.send("GET", f"/nodes/{node}/status"))["uptime"] > 0
         path = f"/nodes/n2/qemu/{vmid}/config"
-        refused = await client.ask("PUT", path, {"name": "proxied"}, csrf=False)
+        refused = await client.send("PUT", path, {"name": "proxied"}, csrf=False)
         assert refused == (401, "Permission denied - invalid csrf token")
-        assert await client.ask("PUT", path, {"name": "proxied"}) is None
-        assert (await client.ask("GET", path))["name"] == "proxied"
-        upid = await client.ask("POST", f"/nodes/n2/qemu/{vmid}/status/start")
+        assert await client.send("PUT", path, {"name": "proxied"}) is None
+        assert (await client.send("GET", path))["name"] == "proxied"
+        upid = await client.send("POST", f"/nodes/n2/qemu/{vmid}/status/start")
         url = f"{client.base}/api2/events?task={upid}"
         lines = b""
         async with client.session.get(url) as stream:
             async for line in stream.content:
                 lines += line
         assert b"event: end" in lines and b'"OK"' in lines
-        log = await client.ask("GET", f"/nodes/n2/tasks/{upid}/log")
+        log = await client.send("GET", f"/nodes/n2/tasks/{upid}/log")
         assert log[-1]["t"] == "TASK OK"
-    audit = await asyncio.to_thread(cluster.say, "n2", "tail", "-n", "50", "/var/log/pve/audit.log")
+    audit = await asyncio.to_thread(cluster.run_ok, "n2", "tail", "-n", "50", "/var/log/pve/audit.log")
     written = [json.loads(line) for line in audit.splitlines() if f"/qemu/{vmid}/config" in line]
-    assert written and not any("203.0.113.7" in json.dumps(line) for line in written), "a header is believed"
+    assert written and not any("203.0.113.7" in json.dumps(line) for line in written), (
+        "X-Forwarded-For is trusted"
+    )
 
 
 async def test_events_come_through_a_proxy_as_they_happen(cluster: Cluster, proxy: ReverseProxy) -> None:
@@ -192,11 +194,11 @@ async def test_events_come_through_a_proxy_as_they_happen(cluster: Cluster, prox
     ):
         await _until(stream, b"event: hello")
         loop = asyncio.get_running_loop()
-        wrote = loop.time()
-        await asyncio.to_thread(cluster.say, "n3", "sh", "-c", "echo 1 > /etc/pve/nodes/n3/proxied")
+        written_at = loop.time()
+        await asyncio.to_thread(cluster.run_ok, "n3", "sh", "-c", "echo 1 > /etc/pve/nodes/n3/proxied")
         await _until(stream, b"nodes/n3/proxied")
-        assert loop.time() - wrote < 5
-    await asyncio.to_thread(cluster.say, "n3", "rm", "/etc/pve/nodes/n3/proxied")
+        assert loop.time() - written_at < 5
+    await asyncio.to_thread(cluster.run_ok, "n3", "rm", "/etc/pve/nodes/n3/proxied")
 
 
 async def _until(stream: aiohttp.ClientResponse, word: bytes) -> None:
@@ -208,15 +210,17 @@ async def _until(stream: aiohttp.ClientResponse, word: bytes) -> None:
 
 
 def test_the_page_works_through_a_proxy(cluster: Cluster, proxy: ReverseProxy) -> None:
-    complaints: list[str] = []
+    page_errors: list[str] = []
     rules = f"--host-resolver-rules=MAP {NAME} 127.0.0.1"
     with sync_playwright() as playwright:
         browser = chromium.start(playwright, rules)
         context = browser.new_context(ignore_https_errors=True, locale="en-US")
         context.set_default_timeout(DEADLINE_MS)
         page = context.new_page()
-        page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.on("console", lambda it: "Content Security" in it.text and complaints.append(it.text))
+        page.on("pageerror", lambda error: page_errors.append(str(error)))
+        page.on(
+            "console", lambda message: "Content Security" in message.text and page_errors.append(message.text)
+        )
         page.goto(f"https://{NAME}:{proxy.port}/")
         page.locator("#password").fill(cluster.lab.password)
         page.keyboard.press("Enter")
@@ -228,4 +232,4 @@ def test_the_page_works_through_a_proxy(cluster: Cluster, proxy: ReverseProxy) -
         expect(page.locator("#main h1")).to_be_visible(timeout=DEADLINE_MS)
         assert page.url.startswith(f"https://{NAME}:{proxy.port}/")
         browser.close()
-    assert complaints == []
+    assert page_errors == []

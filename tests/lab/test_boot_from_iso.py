@@ -12,15 +12,15 @@ from urllib.parse import quote
 
 import pycdlib
 import pytest
-from test_login import ask, log_in
+from test_login import log_in, send
 from test_migration import wait_count
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 pytestmark = pytest.mark.timeout(240)
 
-_SAYS = bytes.fromhex(
+_PRINT_LOOP = bytes.fromhex(
     "fc"  # cld
     "e80000 5b"  # call the next instruction; pop bx (the address of this code)
     "83c323"  # add bx, 0x23 (the address of the text)
@@ -36,16 +36,16 @@ _SAYS = bytes.fromhex(
 """Machine code that prints a text on the first serial port at each timer tick. The text follows the code."""
 
 
-def system(number: int) -> bytes:
+def boot_code(number: int) -> bytes:
     """Returns position-independent BIOS boot code that prints "count NUMBER" forever."""
-    return _SAYS + b"count %d\r\n\0" % number
+    return _PRINT_LOOP + b"count %d\r\n\0" % number
 
 
 def bootable(number: int) -> bytes:
-    """Returns an ISO image (El Torito, no emulation) that boots ``system``."""
+    """Returns an ISO image (El Torito, no emulation) that boots ``boot_code``."""
     disc, written = pycdlib.PyCdlib(), io.BytesIO()
     disc.new()
-    code = system(number).ljust(2048, b"\0")
+    code = boot_code(number).ljust(2048, b"\0")
     disc.add_fp(io.BytesIO(code), len(code), "/BOOT.;1")
     disc.add_eltorito("/BOOT.;1", bootcatfile="/BOOT.CAT;1")
     disc.write_fp(written)
@@ -64,33 +64,33 @@ def upload(cluster: Cluster, name: str, content: bytes) -> None:
         "Cookie": f"PVEAuthCookie={quote(data['ticket'], safe='')}",
         "CSRFPreventionToken": data["CSRFPreventionToken"],
     }
-    status, reason, answer = ask(
+    status, reason, answer = send(
         cluster, "n1", "POST", "/api2/json/nodes/n1/storage/local/upload", body, **headers
     )
     assert status == 200, reason
     task = f"pvesh get /nodes/n1/tasks/{json.loads(answer)['data']}/status --output-format json"
     cluster.until("n1", f"{task} | grep -q stopped")
-    assert '"OK"' in cluster.say("n1", "sh", "-c", task)
+    assert '"OK"' in cluster.run_ok("n1", "sh", "-c", task)
 
 
 def test_a_guest_boots_from_an_uploaded_iso_that_keeps_its_owner_and_mode(
-    cluster: Cluster, guest: Maker
+    cluster: Cluster, guest: GuestFactory
 ) -> None:
     for number in (17, 18):
         upload(cluster, f"boot{number}.iso", bootable(number))
     images = [f"/var/lib/vz/template/iso/boot{number}.iso" for number in (17, 18)]
-    before = cluster.say("n1", "stat", "--format", "%U %a", *images)
+    before = cluster.run_ok("n1", "stat", "--format", "%U %a", *images)
     vmid = guest(
         "n1", "--ide2", "local:iso/boot17.iso,media=cdrom", "--boot", "order=ide2", "--serial0", "socket"
     )
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     assert wait_count(cluster, "n1", vmid) == 17
-    cluster.say("n1", "qm", "set", str(vmid), "--ide2", "local:iso/boot18.iso,media=cdrom")
-    cluster.say("n1", "qm", "reset", str(vmid))
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--ide2", "local:iso/boot18.iso,media=cdrom")
+    cluster.run_ok("n1", "qm", "reset", str(vmid))
     cluster.until("n1", f"ls -l /proc/{cluster.pid('n1', vmid)}/fd | grep -q boot18.iso")
-    opened = cluster.say("n1", "ls", "-l", f"/proc/{cluster.pid('n1', vmid)}/fd")
+    opened = cluster.run_ok("n1", "ls", "-l", f"/proc/{cluster.pid('n1', vmid)}/fd")
     assert "boot17.iso" not in opened
-    cluster.say("n1", "qm", "stop", str(vmid))
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "stop", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     assert wait_count(cluster, "n1", vmid) == 18
-    assert cluster.say("n1", "stat", "--format", "%U %a", *images) == before
+    assert cluster.run_ok("n1", "stat", "--format", "%U %a", *images) == before

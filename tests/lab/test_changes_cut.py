@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import pytest
-from change_cases import CHANGES, Case, every, sample
+from change_cases import CHANGES, Case, all_cases, sample
 from change_walk import Walk
 from depth import thorough
 from lab_cluster import Cluster
@@ -31,28 +31,28 @@ ONLY = os.environ.get("KVORUM_WALK_ONLY", "")
 SAMPLED = 3
 
 
-def walk(lab: Lab, chosen: list[Case]) -> None:
-    it = Walk(Cluster(lab))
-    for case in chosen:
-        begun = time.monotonic()
+def walk(lab: Lab, cases: list[Case]) -> None:
+    walker = Walk(Cluster(lab))
+    for case in cases:
+        start = time.monotonic()
         print(f"seed {SEED}: {case}", flush=True)
-        said = it.carry_out(case)
-        last = said.strip().splitlines()[-1:] or ["-"]
-        print(f"  {time.monotonic() - begun:.1f} s: {last[0]}", flush=True)
+        output = walker.run_case(case)
+        last = output.strip().splitlines()[-1:] or ["-"]
+        print(f"  {time.monotonic() - start:.1f} s: {last[0]}", flush=True)
 
 
-@pytest.mark.skipif(SOAK or bool(ONLY), reason="all of them are walked")
+@pytest.mark.skipif(SOAK or bool(ONLY), reason="the other test runs the cases")
 @pytest.mark.timeout(600)
 @thorough
 def test_a_sample_of_faults_leaves_all_or_nothing(make_lab: Callable[[Plan], Lab]) -> None:
     walk(make_lab(Plan(3)), sample(SEED, SAMPLED))
 
 
-@pytest.mark.skipif(not (SOAK or ONLY), reason="KVORUM_SOAK=1 walks them all")
+@pytest.mark.skipif(not (SOAK or ONLY), reason="KVORUM_SOAK=1 runs all cases")
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.timeout(14400)
 def test_every_fault_leaves_all_or_nothing(make_lab: Callable[[Plan], Lab], change: str) -> None:
-    chosen = [case for case in every(SEED, change) if ONLY in str(case)]
-    if not chosen:
-        pytest.skip("none of this change")
-    walk(make_lab(Plan(3)), chosen)
+    cases = [case for case in all_cases(SEED, change) if ONLY in str(case)]
+    if not cases:
+        pytest.skip("no case of this change is selected")
+    walk(make_lab(Plan(3)), cases)

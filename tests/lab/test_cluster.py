@@ -16,7 +16,7 @@ def test_every_node_sees_all_nodes_and_quorum(cluster: Cluster) -> None:
         assert isinstance(rows, list)
         assert rows[0]["type"] == "cluster" and rows[0]["quorate"] == 1 and rows[0]["nodes"] == 3
         assert sorted(row["name"] for row in rows[1:] if row["online"]) == ["n1", "n2", "n3"]
-        text = cluster.say(node, "pvecm", "status")
+        text = cluster.run_ok(node, "pvecm", "status")
         assert "Total votes:      3" in text and "Quorum:           2  " in text
 
 
@@ -24,13 +24,13 @@ def test_all_nodes_have_certificates_of_one_authority(cluster: Cluster) -> None:
     authority = "/etc/pve/pve-root-ca.pem"
     for node in NODES:
         certificate = f"/etc/pve/nodes/{node}/pve-ssl.pem"
-        checked = cluster.say("n1", "openssl", "verify", "-CAfile", authority, certificate)
+        checked = cluster.run_ok("n1", "openssl", "verify", "-CAfile", authority, certificate)
         assert checked.rstrip().endswith("OK")
 
 
 def test_corosync_runs_the_configuration_of_the_store(cluster: Cluster) -> None:
     copies = {
-        cluster.say(node, "cat", path)
+        cluster.run_ok(node, "cat", path)
         for node in NODES
         for path in ("/etc/corosync/corosync.conf", "/etc/pve/corosync.conf")
     }
@@ -44,6 +44,6 @@ def test_a_second_create_and_a_second_join_are_refused_with_all_reasons(cluster:
     assert "cluster config '/etc/pve/corosync.conf' already exists" in again
     joined = cluster.run("n2", "pvecm", "add", address(cluster.lab, "n1", 0), input="x\n")
     assert joined.returncode != 0
-    said = joined.stdout + joined.stderr
-    assert "Check if node may join a cluster failed!" in said
-    assert "authentication key '/etc/corosync/authkey' already exists" in said
+    output = joined.stdout + joined.stderr
+    assert "Check if node may join a cluster failed!" in output
+    assert "authentication key '/etc/corosync/authkey' already exists" in output

@@ -35,17 +35,17 @@ pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavaila
 
 @pytest.fixture
 def ring() -> Iterator[object]:
-    with rings.corosync_ring(3) as made:
-        yield made
+    with rings.corosync_ring(3) as ring:
+        yield ring
 
 
-def ours(ring: object, number: int) -> str:
+def our_status(ring: object, number: int) -> str:
     with ring.inside(number):
         text = status_block(read_cluster_view(), time.time())
     return text[text.index("Quorum information") :]
 
 
-def theirs(ring: object, number: int) -> str:
+def quorumtool_status(ring: object, number: int) -> str:
     """Returns corosync-quorumtool's output. Its exit status (2 if quorate, otherwise 1) is ignored."""
     return ring.run(number, "sh", "-c", "corosync-quorumtool -siH || true")
 
@@ -55,14 +55,14 @@ def undated(text: str) -> str:
 
 
 def test_status_matches_corosync_quorumtool_exactly(ring: object) -> None:
-    assert undated(ours(ring, 2)) == undated(theirs(ring, 2))
+    assert undated(our_status(ring, 2)) == undated(quorumtool_status(ring, 2))
     ring.kill(3)
     ring.wait_members(2, [1, 2])
-    assert undated(ours(ring, 2)) == undated(theirs(ring, 2))
+    assert undated(our_status(ring, 2)) == undated(quorumtool_status(ring, 2))
     ring.kill(1)
     ring.wait_members(2, [2])
-    alone = ours(ring, 2)
-    assert undated(alone) == undated(theirs(ring, 2))
+    alone = our_status(ring, 2)
+    assert undated(alone) == undated(quorumtool_status(ring, 2))
     assert "Activity blocked" in alone
     with ring.inside(2):
         view = read_cluster_view()

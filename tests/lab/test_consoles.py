@@ -22,7 +22,7 @@ from test_migration import GUEST_OS, boot
 from kvorum.guests.console import rfb
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 pytestmark = pytest.mark.timeout(360)
 Socket = aiohttp.ClientWebSocketResponse
@@ -53,19 +53,19 @@ class Browser:
         }
 
     async def post(self, path: str, **form: str) -> dict[str, Any]:
-        async with self.client.post(f"{self._base}/json{path}", data=form, headers=self._headers) as answer:
-            assert answer.status == 200, await answer.text()
-            data: dict[str, Any] = (await answer.json())["data"]
+        async with self.client.post(f"{self._base}/json{path}", data=form, headers=self._headers) as response:
+            assert response.status == 200, await response.text()
+            data: dict[str, Any] = (await response.json())["data"]
         return data
 
     async def refused(self, path: str, **form: str) -> tuple[int, str]:
-        async with self.client.post(f"{self._base}/json{path}", data=form, headers=self._headers) as answer:
-            return answer.status, (await answer.json())["message"].strip()
+        async with self.client.post(f"{self._base}/json{path}", data=form, headers=self._headers) as response:
+            return response.status, (await response.json())["message"].strip()
 
     async def picture(self, path: str) -> bytes:
-        async with self.client.get(f"{self._base}/png{path}", headers=self._headers) as answer:
-            assert (answer.status, answer.content_type) == (200, "image/png")
-            return await answer.read()
+        async with self.client.get(f"{self._base}/png{path}", headers=self._headers) as response:
+            assert (response.status, response.content_type) == (200, "image/png")
+            return await response.read()
 
     @asynccontextmanager
     async def console(self, guest: str, offer: dict[str, Any]) -> AsyncIterator[Socket]:
@@ -83,16 +83,16 @@ class Browser:
 async def framebuffer(console: Socket, password: str) -> tuple[int, int]:
     """Logs in as noVNC does, and returns the width and height."""
 
-    async def more() -> bytes | None:
+    async def receive() -> bytes | None:
         message = await console.receive()
         assert message.type is aiohttp.WSMsgType.BINARY, message
         return bytes(message.data)
 
-    server = rfb.ByteStream(more)
+    server = rfb.ByteStream(receive)
     assert await server.exactly(12) == rfb.VERSION
     await console.send_bytes(rfb.VERSION)
-    offered = await server.exactly((await server.exactly(1))[0])
-    assert offered[0] == rfb.PASSWORD
+    auth_types = await server.exactly((await server.exactly(1))[0])
+    assert auth_types[0] == rfb.PASSWORD
     await console.send_bytes(bytes([rfb.PASSWORD]))
     await console.send_bytes(rfb.response(await server.exactly(16), password))
     assert await server.exactly(4) == bytes(4)
@@ -101,7 +101,7 @@ async def framebuffer(console: Socket, password: str) -> tuple[int, int]:
     return width, height
 
 
-async def closing(console: Socket) -> str:
+async def close_reason(console: Socket) -> str:
     """Reads until the websocket closes, and returns the reason."""
     async with asyncio.timeout(60):
         while (message := await console.receive()).type is aiohttp.WSMsgType.BINARY:
@@ -111,23 +111,25 @@ async def closing(console: Socket) -> str:
 
 
 async def until(console: Socket, text: bytes) -> None:
-    seen = b""
+    received = b""
     async with asyncio.timeout(60):
-        while text not in seen:
-            seen += await console.receive_bytes()
+        while text not in received:
+            received += await console.receive_bytes()
 
 
-def test_a_display_is_seen_through_another_node(cluster: Cluster, guest: Maker) -> None:
+def test_a_display_is_seen_through_another_node(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n2", "--memory", "64")
-    cluster.say("n2", "qm", "set", str(vmid), "--vga", "std")
-    cluster.say("n2", "qm", "start", str(vmid))
-    cluster.say("n1", "pvesh", "create", "/access/users", "--userid", "eve@pve", "--password", "eve-eve-eve")
-    cluster.say("n1", "pvesh", "set", "/access/acl", "--path", f"/vms/{vmid}", "--users", "eve@pve",
-                "--roles", "PVEAuditor")  # fmt: skip
+    cluster.run_ok("n2", "qm", "set", str(vmid), "--vga", "std")
+    cluster.run_ok("n2", "qm", "start", str(vmid))
+    cluster.run_ok(
+        "n1", "pvesh", "create", "/access/users", "--userid", "eve@pve", "--password", "eve-eve-eve"
+    )
+    cluster.run_ok("n1", "pvesh", "set", "/access/acl", "--path", f"/vms/{vmid}", "--users", "eve@pve",
+                   "--roles", "PVEAuditor")  # fmt: skip
     try:
         asyncio.run(_display(cluster, vmid))
     finally:
-        cluster.say("n1", "pvesh", "delete", "/access/users/eve@pve")
+        cluster.run_ok("n1", "pvesh", "delete", "/access/users/eve@pve")
 
 
 async def _display(cluster: Cluster, vmid: int) -> None:
@@ -154,19 +156,19 @@ async def _display(cluster: Cluster, vmid: int) -> None:
             async with eve.console(path, third):
                 pass
         assert denied.value.status == 403
-        status, said = await root.refused(f"{path}/spiceproxy")
-        assert status == 500 and "SPICE needs 'vga: qxl'" in said
+        status, message = await root.refused(f"{path}/spiceproxy")
+        assert status == 500 and "SPICE needs 'vga: qxl'" in message
         assert (await root.refused(f"{path}/termproxy"))[1].startswith(f"VM {vmid} has no serial port")
 
-        owned = cluster.say("n2", "sh", "-c", f"find /run/qemu-server -name '{vmid}.*' ! -user root")
-        assert owned == "", "nothing of a console is another's than root's"
+        owned = cluster.run_ok("n2", "sh", "-c", f"find /run/qemu-server -name '{vmid}.*' ! -user root")
+        assert owned == "", "all console files belong to root"
         await root.post(f"{path}/status/stop")
-        reasons = {await closing(console) for console in (first, second)}
+        reasons = {await close_reason(console) for console in (first, second)}
     assert reasons == {f"VM {vmid} is off (stopped by request)"}
 
 
 def test_a_serial_console_is_shared_and_names_the_new_node_after_a_migration(
-    cluster: Cluster, guest: Maker
+    cluster: Cluster, guest: GuestFactory
 ) -> None:
     vmid = guest("n1", *GUEST_OS)
     boot(cluster, vmid)
@@ -188,17 +190,17 @@ async def _serial(cluster: Cluster, vmid: int) -> None:
         with cluster.lab.popen("n1", ["qm", "terminal", str(vmid)], stdin=subprocess.PIPE,
                                stdout=subprocess.PIPE, stderr=subprocess.PIPE) as terminal:  # fmt: skip
             assert terminal.stdout and terminal.stdin
-            seen = b""
-            while b"count " not in seen:
-                seen += await asyncio.to_thread(terminal.stdout.read1)
+            received = b""
+            while b"count " not in received:
+                received += await asyncio.to_thread(terminal.stdout.read1)
             terminal.stdin.write(b"\x0f")
             terminal.stdin.flush()
             assert await asyncio.to_thread(terminal.wait, 30) == 0
-        moved = asyncio.create_task(
-            asyncio.to_thread(cluster.say, "n1", "qm", "migrate", str(vmid), "n3", "--online", "1")
+        migration = asyncio.create_task(
+            asyncio.to_thread(cluster.run_ok, "n1", "qm", "migrate", str(vmid), "n3", "--online", "1")
         )
-        reasons = {await closing(console) for console in consoles}
-        await moved
+        reasons = {await close_reason(console) for console in consoles}
+        await migration
         assert reasons == {f"VM {vmid} has moved to node 'n3'; open the console again"}
         path = f"/nodes/n3/qemu/{vmid}"
         offer = await root.post(f"{path}/termproxy")
@@ -207,15 +209,15 @@ async def _serial(cluster: Cluster, vmid: int) -> None:
             await until(console, b"count ")
 
 
-def test_waiting_for_a_guest_ends_when_it_is_off(cluster: Cluster, guest: Maker) -> None:
+def test_waiting_for_a_guest_ends_when_it_is_off(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     assert f"VM {vmid} is still running after 1 s" in cluster.fails(
         "n1", "qm", "wait", str(vmid), "--timeout", "1"
     )
     with cluster.lab.popen("n1", ["qm", "wait", str(vmid)], stdin=subprocess.DEVNULL) as waiting:
-        cluster.say("n1", "qm", "stop", str(vmid))
+        cluster.run_ok("n1", "qm", "stop", str(vmid))
         assert waiting.wait(30) == 0
     assert "does not exist" in cluster.fails("n1", "qm", "wait", "7999")
-    states = json.loads(cluster.say("n1", "pvesh", "get", "/nodes/n1/tasks", "--output-format", "json"))
-    assert all(task["type"] != "qmwait" for task in states)
+    tasks = json.loads(cluster.run_ok("n1", "pvesh", "get", "/nodes/n1/tasks", "--output-format", "json"))
+    assert all(task["type"] != "qmwait" for task in tasks)

@@ -45,8 +45,8 @@ pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavaila
 
 @pytest.fixture
 def ring() -> Iterator[object]:
-    with rings.corosync_ring(3) as made:
-        yield made
+    with rings.corosync_ring(3) as ring:
+        yield ring
 
 
 class Log:
@@ -57,27 +57,27 @@ class Log:
         self.changes: list[tuple[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]]] = []
         self.rings: list[tuple[RingId, tuple[int, ...]]] = []
         self.gone: list[CorosyncGone] = []
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def open(self, ring: object, number: int) -> Cpg:
         with ring.inside(number):
             cpg = Cpg(
-                on_message=lambda nodeid, _pid, data: self._note(self.messages, (nodeid, data)),
-                on_group_change=lambda *change: self._note(self.changes, change),
-                on_totem_change=lambda *change: self._note(self.rings, change),
+                on_message=lambda nodeid, _pid, data: self._record(self.messages, (nodeid, data)),
+                on_group_change=lambda *change: self._record(self.changes, change),
+                on_totem_change=lambda *change: self._record(self.rings, change),
             )
-        cpg.attach(lambda error: self._note(self.gone, error))
+        cpg.attach(lambda error: self._record(self.gone, error))
         return cpg
 
-    def _note(self, where: list[object], what: object) -> None:
-        where.append(what)
-        self._news.set()
+    def _record(self, events: list[object], event: object) -> None:
+        events.append(event)
+        self._changed.set()
 
     async def until(self, condition: Callable[[], object], timeout: float = 20.0) -> None:
         async with asyncio.timeout(timeout):
             while not condition():
-                self._news.clear()
-                await self._news.wait()
+                self._changed.clear()
+                await self._changed.wait()
 
 
 async def test_every_member_gets_all_messages_in_one_order(ring: object) -> None:
@@ -92,29 +92,29 @@ async def test_every_member_gets_all_messages_in_one_order(ring: object) -> None
     assert members[2].local_nodeid == 2
     assert [a.nodeid for a in members[1].members("kv-order")] == [1, 2, 3]
 
-    async def talk(number: int) -> None:
+    async def send_all(number: int) -> None:
         for count in range(100):
             await members[number].send(f"{number}:{count}".encode())
 
-    await asyncio.gather(*(talk(number) for number in members))
+    await asyncio.gather(*(send_all(number) for number in members))
     for log in logs.values():
         await log.until(lambda log=log: len(log.messages) == 300)
     assert logs[1].messages == logs[2].messages == logs[3].messages
     assert [m for n, m in logs[1].messages if n == 2] == [f"2:{c}".encode() for c in range(100)]
     await members[3].leave("kv-order")
     await logs[1].until(lambda: logs[1].changes[-1][1])
-    (left,) = logs[1].changes[-1][1]
-    assert (left.address.nodeid, left.reason) == (3, Reason.LEAVE)
+    (departure,) = logs[1].changes[-1][1]
+    assert (departure.address.nodeid, departure.reason) == (3, Reason.LEAVE)
     for cpg in members.values():
         cpg.close()
 
 
 async def test_large_messages_arrive_whole_and_larger_ones_are_refused(ring: object) -> None:
-    here, there = Log(), Log()
-    with here.open(ring, 1) as sender, there.open(ring, 2) as receiver:
+    sender_log, receiver_log = Log(), Log()
+    with sender_log.open(ring, 1) as sender, receiver_log.open(ring, 2) as receiver:
         await sender.join("kv-large")
         await receiver.join("kv-large")
-        await here.until(lambda: here.changes and len(here.changes[-1][0]) == 2)
+        await sender_log.until(lambda: sender_log.changes and len(sender_log.changes[-1][0]) == 2)
         largest = sender.max_message_bytes
         assert 900_000 < largest <= 1 << 20
         assert sender.flow_controlled is False
@@ -122,24 +122,24 @@ async def test_large_messages_arrive_whole_and_larger_ones_are_refused(ring: obj
         for _ in range(5):
             await sender.send(data)
         await sender.send(b"")
-        await there.until(lambda: len(there.messages) == 6)
-        assert [m for _, m in there.messages] == [data] * 5 + [b""]
+        await receiver_log.until(lambda: len(receiver_log.messages) == 6)
+        assert [m for _, m in receiver_log.messages] == [data] * 5 + [b""]
         with pytest.raises(CorosyncError, match="too large") as caught:
             await sender.send(b"x" * (largest + 1))
         assert caught.value.name == "CS_ERR_TOO_BIG"
 
 
-async def test_a_flood_is_held_back_and_nothing_is_lost(ring: object) -> None:
+async def test_a_full_queue_blocks_the_sender_and_loses_nothing(ring: object) -> None:
     """Send messages until Corosync's queue is full, and check that all of them arrive.
 
     The test freezes a peer, which stops Corosync's token. So the queue fills up even on a fast machine.
     """
-    here, there = Log(), Log()
+    sender_log, receiver_log = Log(), Log()
     ring.set_token(20_000)
-    with here.open(ring, 1) as sender, there.open(ring, 3) as receiver:
+    with sender_log.open(ring, 1) as sender, receiver_log.open(ring, 3) as receiver:
         await sender.join("kv-flood")
         await receiver.join("kv-flood")
-        await here.until(lambda: here.changes and len(here.changes[-1][0]) == 2)
+        await sender_log.until(lambda: sender_log.changes and len(sender_log.changes[-1][0]) == 2)
         ring.freeze(2)
         sent = 0
         with pytest.raises(CorosyncBusy):
@@ -149,35 +149,35 @@ async def test_a_flood_is_held_back_and_nothing_is_lost(ring: object) -> None:
         waiting = asyncio.create_task(sender.send(sent.to_bytes(4, "big") * 4096, timeout=60))
         ring.thaw(2)
         await waiting
-        await there.until(lambda: len(there.messages) == sent + 1, timeout=60)
-        assert [int.from_bytes(m[:4], "big") for _, m in there.messages] == list(range(sent + 1))
+        await receiver_log.until(lambda: len(receiver_log.messages) == sent + 1, timeout=60)
+        assert [int.from_bytes(m[:4], "big") for _, m in receiver_log.messages] == list(range(sent + 1))
 
 
 async def test_a_dead_node_is_reported_as_a_group_change_with_its_reason(ring: object) -> None:
-    here, there = Log(), Log()
-    with here.open(ring, 1) as stays, there.open(ring, 3) as dies:
-        await stays.join("kv-death")
-        await dies.join("kv-death")
-        await here.until(lambda: here.changes and len(here.changes[-1][0]) == 2)
+    survivor_log, victim_log = Log(), Log()
+    with survivor_log.open(ring, 1) as survivor, victim_log.open(ring, 3) as victim:
+        await survivor.join("kv-death")
+        await victim.join("kv-death")
+        await survivor_log.until(lambda: survivor_log.changes and len(survivor_log.changes[-1][0]) == 2)
         ring.kill(3)
-        await here.until(lambda: here.changes[-1][1])
-        (left,) = here.changes[-1][1]
-        assert (left.address.nodeid, left.reason) == (3, Reason.NODEDOWN)
-        await here.until(lambda: here.rings[-1][1] == (1, 2))
-        assert here.rings[-1][0].seq > here.rings[0][0].seq
-        await there.until(lambda: there.gone)
-        assert dies.closed and dies.fileno == -1
+        await survivor_log.until(lambda: survivor_log.changes[-1][1])
+        (departure,) = survivor_log.changes[-1][1]
+        assert (departure.address.nodeid, departure.reason) == (3, Reason.NODEDOWN)
+        await survivor_log.until(lambda: survivor_log.rings[-1][1] == (1, 2))
+        assert survivor_log.rings[-1][0].seq > survivor_log.rings[0][0].seq
+        await victim_log.until(lambda: victim_log.gone)
+        assert victim.closed and victim.fileno == -1
 
 
 @pytest.mark.parametrize("end", ["kill", "stop"])
 async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) -> None:
     logs: list[list[CorosyncGone]] = []
-    told = asyncio.Event()
+    notified = asyncio.Event()
 
     def watch(handle: Cpg | Quorum | Votequorum | Cmap | Cfg) -> None:
-        seen: list[CorosyncGone] = []
-        logs.append(seen)
-        handle.attach(lambda error: (seen.append(error), told.set()))
+        errors: list[CorosyncGone] = []
+        logs.append(errors)
+        handle.attach(lambda error: (errors.append(error), notified.set()))
 
     with ring.inside(2):
         handles = [
@@ -192,8 +192,8 @@ async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) 
     getattr(ring, end)(2)
     async with asyncio.timeout(10):
         while not all(logs):
-            told.clear()
-            await told.wait()
+            notified.clear()
+            await notified.wait()
     for handle in handles:
         with pytest.raises(CorosyncGone):
             handle.dispatch() if not handle.closed else handle._require_open()
@@ -201,13 +201,13 @@ async def test_every_handle_reports_corosyncs_exit_once(ring: object, end: str) 
         handles[2].info()
     with ring.inside(2), pytest.raises(CorosyncGone, match="does not answer"):
         Votequorum()
-    assert [len(seen) for seen in logs] == [1] * 5
+    assert [len(errors) for errors in logs] == [1] * 5
 
 
 async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
     states: asyncio.Queue[tuple[bool, tuple[int, ...]]] = asyncio.Queue()
     with ring.inside(1):
-        quorum = Quorum(on_quorum_change=lambda yes, _ring, nodes: states.put_nowait((yes, nodes)))
+        quorum = Quorum(on_quorum_change=lambda quorate, _ring, nodes: states.put_nowait((quorate, nodes)))
         votes = Votequorum()
     assert quorum.has_provider and quorum.quorate
     quorum.attach(lambda _error: None)
@@ -235,13 +235,13 @@ async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
 
 
 def test_votequorum_reports_each_nodes_votes_and_changes(ring: object) -> None:
-    seen: list[dict[int, int]] = []
+    changes: list[dict[int, int]] = []
     with ring.inside(1):
-        votes = Votequorum(on_quorum_change=lambda _yes, nodes: seen.append(dict(nodes)))
+        votes = Votequorum(on_quorum_change=lambda _yes, nodes: changes.append(dict(nodes)))
     with votes:
         votes.track()
         votes.dispatch()
-        assert seen == [{1: 1, 2: 1, 3: 1}]
+        assert changes == [{1: 1, 2: 1, 3: 1}]
         assert [votes.info(n).votes for n in (1, 2, 3)] == [1, 1, 1]
 
 
@@ -300,15 +300,15 @@ def test_a_reload_brings_new_votes_and_a_killed_node_leaves(ring: object) -> Non
 
 async def test_messages_arrive_after_a_frozen_peer_is_dropped(ring: object) -> None:
     """Send messages while node 3 is frozen. They must arrive after Corosync has dropped that node."""
-    here, there = Log(), Log()
-    with here.open(ring, 1) as sender, there.open(ring, 2) as receiver:
+    sender_log, receiver_log = Log(), Log()
+    with sender_log.open(ring, 1) as sender, receiver_log.open(ring, 2) as receiver:
         await sender.join("kv-frozen")
         await receiver.join("kv-frozen")
-        await here.until(lambda: here.changes and len(here.changes[-1][0]) == 2)
+        await sender_log.until(lambda: sender_log.changes and len(sender_log.changes[-1][0]) == 2)
         ring.freeze(3)
         for count in range(200):
             await sender.send(bytes([count]), timeout=20)
-        await there.until(lambda: len(there.messages) == 200)
-        await here.until(lambda: here.rings[-1][1] == (1, 2))
+        await receiver_log.until(lambda: len(receiver_log.messages) == 200)
+        await sender_log.until(lambda: sender_log.rings[-1][1] == (1, 2))
         ring.thaw(3)
-        await here.until(lambda: here.rings[-1][1] == (1, 2, 3))
+        await sender_log.until(lambda: sender_log.rings[-1][1] == (1, 2, 3))

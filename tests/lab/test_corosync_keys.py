@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.timeout(180),
 ]
 
-SAID = {
+IGNORED_WITH_LOG = {
     "system.allow_knet_handle_fallback": "yes",
     "system.move_to_root_cgroup": "no",
     "system.priority": "min",
@@ -35,13 +35,13 @@ SAID = {
     "totem.version": "3",
 }
 """Settings that a reload ignores, with a message in Corosync's log."""
-UNSAID = {
+IGNORED_SILENTLY = {
     "quorum.allow_downscale": "1",
     "quorum.last_man_standing": "1",
     "quorum.wait_for_all": "1",
 }
 """Settings that a reload ignores silently. votequorum's flags change only after a restart."""
-TAKEN = {
+APPLIED = {
     "totem.block_unlisted_ips": "no",
     "totem.cancel_token_hold_on_retransmit": "yes",
     "totem.consensus": "3000",
@@ -81,7 +81,7 @@ def with_settings(text: str, settings: Mapping[str, str]) -> str:
     return text
 
 
-def put(ring: Ring, settings: Mapping[str, str]) -> str:
+def write_settings(ring: Ring, settings: Mapping[str, str]) -> str:
     ring.config_version += 1
     text = with_settings(ring.config(), settings)
     for node in ring.nodes.values():
@@ -94,7 +94,7 @@ def reload(ring: Ring) -> None:
         cfg.reload()
 
 
-def in_force(ring: Ring) -> dict[str, object]:
+def runtime_settings(ring: Ring) -> dict[str, object]:
     with ring.inside(1), Cmap() as cmap, Votequorum() as votes:
         return {**cmap.items("runtime.config."), "flags": votes.info().flags}
 
@@ -111,41 +111,46 @@ def restart(ring: Ring) -> None:
 def test_settings_that_a_reload_logs_as_ignored_are_in_the_table() -> None:
     with corosync_ring(1) as ring:
         old = Configuration.read(ring.config())
-        put(ring, SAID)
+        write_settings(ring, IGNORED_WITH_LOG)
         reload(ring)
-        said = set(
+        logged = set(
             re.findall(r"Modified entry '([\w.]+)' in corosync.conf cannot be changed", ring.output(1))
         )
-        assert said == SAID.keys() <= AT_START.keys()
+        assert logged == IGNORED_WITH_LOG.keys() <= AT_START.keys()
         unread = {"totem.version"}  # our parser rejects any other value before the comparison
-        told = ignored_changes(
-            old, Configuration.read(put(ring, {k: v for k, v in SAID.items() if k not in unread}))
+        warnings = ignored_changes(
+            old,
+            Configuration.read(
+                write_settings(ring, {k: v for k, v in IGNORED_WITH_LOG.items() if k not in unread})
+            ),
         )
-        assert {line.split(" ")[0] for line in told} == SAID.keys() - unread
+        assert {line.split(" ")[0] for line in warnings} == IGNORED_WITH_LOG.keys() - unread
 
 
 def test_settings_that_a_reload_silently_ignores_are_in_the_table() -> None:
     with corosync_ring(1) as ring:
-        before = in_force(ring)
-        put(ring, UNSAID)
+        before = runtime_settings(ring)
+        write_settings(ring, IGNORED_SILENTLY)
         reload(ring)
-        assert in_force(ring) == before
+        assert runtime_settings(ring) == before
         restart(ring)
-        assert in_force(ring) != before and UNSAID.keys() <= AT_START.keys()
+        assert runtime_settings(ring) != before and IGNORED_SILENTLY.keys() <= AT_START.keys()
 
 
 def test_settings_that_a_reload_applies_are_not_in_the_table() -> None:
     with corosync_ring(1) as ring:
-        before = in_force(ring)
+        before = runtime_settings(ring)
         old = Configuration.read(ring.config())
-        new = Configuration.read(put(ring, TAKEN))
+        new = Configuration.read(write_settings(ring, APPLIED))
         reload(ring)
-        now = in_force(ring)
-        keys = [f"runtime.config.{key}" for key in TAKEN]
-        assert [key for key in keys if now[key] == before[key]] == [] and ignored_changes(old, new) == []
+        after_reload = runtime_settings(ring)
+        keys = [f"runtime.config.{key}" for key in APPLIED]
+        assert [key for key in keys if after_reload[key] == before[key]] == [] and ignored_changes(
+            old, new
+        ) == []
         restart(ring)
-        again = in_force(ring)
-        assert [key for key in keys if now[key] != again[key]] == []
+        after_restart = runtime_settings(ring)
+        assert [key for key in keys if after_reload[key] != after_restart[key]] == []
 
 
 @pytest.mark.parametrize(("key", "value"), [("knet_transport", "sctp"), ("mcastport", "5500")])

@@ -15,7 +15,7 @@ from kvorum.lab.plan import Plan
 
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = int(os.environ.get("KVORUM_KILL_SEED", random.SystemRandom().randrange(1 << 32)))
-LONG_S = 3.0
+CREATE_S = 3.0
 """Roughly the duration of ``pvecm create``."""
 
 
@@ -24,7 +24,7 @@ LONG_S = 3.0
 def test_a_creation_whose_daemon_is_killed_is_undone_or_done(
     make_lab: Callable[[Plan], Lab], number: int
 ) -> None:
-    delay_s = random.Random(f"{SEED} {number}").random() * LONG_S
+    delay_s = random.Random(f"{SEED} {number}").random() * CREATE_S
     print(f"KVORUM_KILL_SEED={SEED}, number {number}: killed after {delay_s * 1000:.0f} ms")
     cluster = Cluster(make_lab(Plan(1)))
     create = ("pvecm", "create", "walk", "--link0", address(cluster.lab, "n1", 0))
@@ -32,18 +32,18 @@ def test_a_creation_whose_daemon_is_killed_is_undone_or_done(
     cluster.until("n1", f"{active} && pvesh get /version >/dev/null", 60)
     with cluster.following("n1", *create) as creating:
         time.sleep(delay_s)
-        cluster.say("n1", "systemctl", "kill", "-s", "KILL", "--kill-whom=main", "pvedaemon")
+        cluster.run_ok("n1", "systemctl", "kill", "-s", "KILL", "--kill-whom=main", "pvedaemon")
         creating.end()
     cluster.until("n1", f"{active} && pvesh get /version >/dev/null", 60)
     cluster.until("n1", "[ ! -e /var/lib/kvorum/cluster-change.json ]", 90)
     files = ("/etc/pve/corosync.conf", "/etc/corosync/corosync.conf", "/etc/corosync/authkey")
-    there = [cluster.run("n1", "test", "-e", file).returncode == 0 for file in files]
-    assert len(set(there)) == 1, dict(zip(files, there, strict=True))
+    exists = [cluster.run("n1", "test", "-e", file).returncode == 0 for file in files]
+    assert len(set(exists)) == 1, dict(zip(files, exists, strict=True))
     running = cluster.run("n1", "systemctl", "-q", "is-active", "corosync").returncode == 0
-    assert running == there[0]
+    assert running == exists[0]
     print("  the cluster is there" if running else "  as before")
     if not running:
-        cluster.say("n1", *create)
+        cluster.run_ok("n1", *create)
     cluster.settled(["n1"])
-    assert "Quorate:          Yes" in cluster.say("n1", "pvecm", "status")
+    assert "Quorate:          Yes" in cluster.run_ok("n1", "pvecm", "status")
     cluster.create("n1", 100, "--memory", "32")

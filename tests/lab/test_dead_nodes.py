@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 from lab_cluster import NODES
-from test_login import ask, log_in
+from test_login import log_in, send
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster
 
-SOON_S = 3.0
+ANSWER_LIMIT_S = 3.0
 Answer = tuple[int, str, str]
 
 
@@ -31,7 +31,7 @@ def cookie(cluster: Cluster) -> str:
 
 
 @pytest.fixture
-def slow(cluster: Cluster) -> Iterator[str]:
+def hanging_path(cluster: Cluster) -> Iterator[str]:
     """An API path on n3 that hangs if the test freezes n3's pvedaemon but leaves its pveproxy running."""
     yield "/api2/json/nodes/n3/syslog"
     cluster.lab.recover()
@@ -41,21 +41,22 @@ def slow(cluster: Cluster) -> Iterator[str]:
 
 def timed(cluster: Cluster, path: str, cookie: str, node: str = "n1") -> tuple[Answer, float]:
     """Sends one request, and returns the answer and its arrival time."""
-    answer = ask(cluster, node, "GET", path, Cookie=cookie)
+    answer = send(cluster, node, "GET", path, Cookie=cookie)
     return answer, time.monotonic()
 
 
-def soon(cluster: Cluster, killed: Callable[[], float]) -> None:
-    """Check that the slowest answer after a fault takes less than ``SOON_S``.
+def assert_answers_in_time(cluster: Cluster, inject_fault: Callable[[], float]) -> None:
+    """Check that the slowest answer after a fault takes less than ``ANSWER_LIMIT_S``.
 
-    ``killed`` injects the fault and returns that time. It gets three tries, because the host may be busy.
+    ``inject_fault`` injects the fault and returns the slowest answer's duration. It gets three tries,
+    because the host may be busy.
     """
-    slowest_s = [killed()]
-    while slowest_s[-1] >= SOON_S:
+    slowest_s = [inject_fault()]
+    while slowest_s[-1] >= ANSWER_LIMIT_S:
         assert len(slowest_s) < 3, slowest_s
         cluster.lab.recover()
         cluster.settled()
-        slowest_s.append(killed())
+        slowest_s.append(inject_fault())
     print(f"the slowest answers came after {slowest_s} s")
 
 
@@ -65,42 +66,44 @@ def test_a_request_for_a_dead_node_is_595_with_its_name_within_three_seconds(
 ) -> None:
     path = "/api2/json/nodes/n3/status"
 
-    def killed() -> float:
-        assert ask(cluster, "n1", "GET", path, Cookie=cookie)[0] == 200  # opens a pooled connection
+    def inject_fault() -> float:
+        assert send(cluster, "n1", "GET", path, Cookie=cookie)[0] == 200  # opens a pooled connection
         getattr(cluster.lab, fault)("n3")
         slowest_s = 0.0
         for _ in range(3):  # on the pooled connection, then on new ones
-            began = time.monotonic()
-            (status, reason, _), came = timed(cluster, path, cookie)
+            start = time.monotonic()
+            (status, reason, _), answered_at = timed(cluster, path, cookie)
             assert (status, "node 'n3'" in reason) == (595, True), (status, reason)
-            slowest_s = max(slowest_s, came - began)
+            slowest_s = max(slowest_s, answered_at - start)
         return slowest_s
 
-    soon(cluster, killed)
+    assert_answers_in_time(cluster, inject_fault)
 
 
 @pytest.mark.parametrize("fault", ["cut", "freeze"])
 def test_a_request_that_began_before_is_595_within_three_seconds_of_the_death(
-    cluster: Cluster, cookie: str, slow: str, fault: str
+    cluster: Cluster, cookie: str, hanging_path: str, fault: str
 ) -> None:
-    def killed() -> float:
-        cluster.say("n3", "systemctl", "kill", "-s", "STOP", "--kill-whom=main", "pvedaemon")
+    def inject_fault() -> float:
+        cluster.run_ok("n3", "systemctl", "kill", "-s", "STOP", "--kill-whom=main", "pvedaemon")
         slowest_s = 0.0
         with ThreadPoolExecutor(4) as pool:
-            asked: list[Future[tuple[Answer, float]]] = [
-                pool.submit(timed, cluster, slow, cookie, node) for node in ("n1", "n1", "n2")
+            futures: list[Future[tuple[Answer, float]]] = [
+                pool.submit(timed, cluster, hanging_path, cookie, node) for node in ("n1", "n1", "n2")
             ]
             time.sleep(4)  # requests keep waiting as long as n3 answers liveness probes
-            assert not any(one.done() for one in asked), [one.result() for one in asked if one.done()]
+            assert not any(future.done() for future in futures), [
+                future.result() for future in futures if future.done()
+            ]
             getattr(cluster.lab, fault)("n3")
-            died = time.monotonic()  # taken afterwards: the lab's own delay must not count
-            for one in asked:
-                (status, reason, _), came = one.result(30)
+            died_at = time.monotonic()  # taken afterwards: the lab's own delay must not count
+            for future in futures:
+                (status, reason, _), answered_at = future.result(30)
                 assert (status, "node 'n3'" in reason) == (595, True), (status, reason)
-                slowest_s = max(slowest_s, came - died)
+                slowest_s = max(slowest_s, answered_at - died_at)
         return slowest_s
 
-    soon(cluster, killed)
+    assert_answers_in_time(cluster, inject_fault)
 
 
 @pytest.mark.parametrize("fault", ["cut", "freeze"])
@@ -109,9 +112,9 @@ def test_the_page_keeps_working_on_the_other_nodes(
 ) -> None:
     """Check that n1 and n2 keep answering the page's requests while n3 fails."""
     getattr(cluster.lab, fault)("n3")
-    died, slowest = time.monotonic(), 0.0
+    died_at, slowest = time.monotonic(), 0.0
     offline: set[str] = set()
-    while len(offline) < 2 or time.monotonic() - died < 8:
+    while len(offline) < 2 or time.monotonic() - died_at < 8:
         for node in NODES[:2]:
             for path in (
                 "/",
@@ -119,17 +122,17 @@ def test_the_page_keeps_working_on_the_other_nodes(
                 "/api2/json/cluster/status",
                 "/api2/json/nodes",
             ):
-                began = time.monotonic()
-                status, reason, body = ask(cluster, node, "GET", path, Cookie=cookie)
-                slowest = max(slowest, time.monotonic() - began)
+                start = time.monotonic()
+                status, reason, body = send(cluster, node, "GET", path, Cookie=cookie)
+                slowest = max(slowest, time.monotonic() - start)
                 assert status == 200, (node, path, reason)
                 if path.endswith("/nodes"):
                     rows = {row["node"]: row["status"] for row in json.loads(body)["data"]}
                     if rows["n3"] != "online":
                         offline.add(node)
-        assert time.monotonic() - died < 60, "n3 is still shown online"
+        assert time.monotonic() - died_at < 60, "n3 is still shown online"
     record(f"{fault}: slowest answer {slowest * 1000:.0f} ms")
-    assert slowest < SOON_S
+    assert slowest < ANSWER_LIMIT_S
 
 
 def test_the_first_write_request_reaches_a_rebooted_node(cluster: Cluster) -> None:
@@ -138,26 +141,26 @@ def test_the_first_write_request_reaches_a_rebooted_node(cluster: Cluster) -> No
     The other nodes still hold connections to n3, and don't know that these connections are dead.
     """
     change = ("pvesh", "create", "/nodes/n3/services/pveproxy/reload")
-    cluster.say("n1", *change)
+    cluster.run_ok("n1", *change)
     cluster.lab.cut("n3")
     cluster.lab.power("n3")
     cluster.settled()
-    cluster.say("n1", *change)
+    cluster.run_ok("n1", *change)
 
 
 def test_a_dead_nodes_tasks_stay_in_the_lists(cluster: Cluster, cookie: str) -> None:
     """Check the task lists of the cluster and of a dead node. The other nodes serve both from memory."""
-    cluster.say("n3", "pvesh", "create", "/nodes/n3/services/pveproxy/reload")
+    cluster.run_ok("n3", "pvesh", "create", "/nodes/n3/services/pveproxy/reload")
     listed = cluster.get("n3", "/nodes/n3/tasks")
     assert isinstance(listed, list)
     upid = listed[0]["upid"]
     cluster.until("n1", f"pvesh get /cluster/tasks --output-format json | grep -q '{upid}'")
     cluster.lab.cut("n3")
     for path in ("/api2/json/cluster/tasks", "/api2/json/nodes/n3/tasks"):
-        end = time.monotonic() + 30
+        deadline = time.monotonic() + 30
         while True:
-            status, reason, body = ask(cluster, "n1", "GET", path, Cookie=cookie)
-            if status == 200 or time.monotonic() > end:
+            status, reason, body = send(cluster, "n1", "GET", path, Cookie=cookie)
+            if status == 200 or time.monotonic() > deadline:
                 break
         assert status == 200, (path, reason)
         assert upid in {row["upid"] for row in json.loads(body)["data"]}, path

@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 @thorough
 def test_the_demonstration_moves_a_guest_to_every_node_and_back_and_loses_nothing(cluster: Cluster) -> None:
     kvorum = Path(sys.executable).with_name("kvorum")
-    place = cluster.lab.places.state.parent
-    argv = [kvorum, "lab", "--dir", place, "demo", "--json"]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=400, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    report = json.loads(done.stdout)
+    lab_dir = cluster.lab.places.state.parent
+    argv = [kvorum, "lab", "--dir", lab_dir, "demo", "--json"]
+    result = subprocess.run(argv, capture_output=True, text=True, timeout=400, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    report = json.loads(result.stdout)
     assert report["good"] and report["counted"] > 0
     assert (report["counts_lost"], report["counts_repeated"]) == (0, 0)
     assert {leg["target"] for leg in report["legs"]} == {"n1", "n2", "n3"}

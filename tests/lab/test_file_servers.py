@@ -62,7 +62,7 @@ MIB = 1 << 20
 def network(change):
     subprocess.run(["tc", "qdisc", change, "dev", "lo", "root", "netem", "loss", "100%"], check=True)
 
-async def said(work):
+async def error_of(work):
     try:
         await work
     except KvorumError as error:
@@ -75,33 +75,33 @@ async def main():
     storages = Storages(store, Paths.under(Path("/tmp/node")))
     entry = storages.config().get(name)
     for _ in range(20):  # the kernel's SMB server begins to listen a moment after its daemon
-        told = {"first": (await storages.state(entry, DEADLINE_S)).error}
-        if not told["first"]:
+        report = {"first": (await storages.state(entry, DEADLINE_S)).error}
+        if not report["first"]:
             break
         await asyncio.sleep(1)
-    if told["first"]:
-        sys.exit(told["first"])
+    if report["first"]:
+        sys.exit(report["first"])
     kind = storages.get(name)
     volume = await kind.allocate(100, 4 * MIB, "qcow2")
     await kind.snapshot(volume, "before")
-    told["files"] = [str(path) for path in Path("/srv", name).rglob("*.qcow2")]
+    report["files"] = [str(path) for path in Path("/srv", name).rglob("*.qcow2")]
     network("add")
     try:
-        told["silent"] = (await storages.state(entry, DEADLINE_S)).error
-        told["list"] = await said(storages.content(name))
-        told["allocate"] = await said(kind.allocate(100, MIB))
+        report["silent"] = (await storages.state(entry, DEADLINE_S)).error
+        report["list"] = await error_of(storages.content(name))
+        report["allocate"] = await error_of(kind.allocate(100, MIB))
     finally:
         network("delete")
     while (await storages.state(entry, DEADLINE_S)).error:
         await asyncio.sleep(0.1)
-    told["size"] = await kind.size(volume)
-    told["freed"] = await kind.free(volume)
+    report["size"] = await kind.size(volume)
+    report["freed"] = await kind.free(volume)
     await store.write("storage.cfg", "dir: local\\n\\tpath /tmp\\n")
     await storages.release_mounts()
     while f" /mnt/pve/{name} " in Path("/proc/self/mountinfo").read_text():
         await asyncio.sleep(0.1)
         await storages.release_mounts()
-    print(json.dumps(told))
+    print(json.dumps(report))
 
 asyncio.run(main())
 """
@@ -123,12 +123,12 @@ def smb_server(boot_real_kernel: Callable[[], Vm]) -> Vm:
 
 def check_cycle(machine: Vm, name: str) -> None:
     """Uses a storage, disconnects and reconnects its server, and removes the storage."""
-    told: dict[str, Any] = json.loads(machine.python(CYCLE, name, CONFIG, timeout_s=300.0))
-    print(told)
-    assert told["files"] == [f"/srv/{name}/images/100/vm-100-disk-0.qcow2"]
+    report: dict[str, Any] = json.loads(machine.python(CYCLE, name, CONFIG, timeout_s=300.0))
+    print(report)
+    assert report["files"] == [f"/srv/{name}/images/100/vm-100-disk-0.qcow2"]
     for step in ("silent", "list", "allocate"):
-        assert f"'{name}' does not answer; check the server '127.0.0.1'" in told[step]
-    assert told["size"] == 4 << 20 and told["freed"]
+        assert f"'{name}' does not answer; check the server '127.0.0.1'" in report[step]
+    assert report["size"] == 4 << 20 and report["freed"]
 
 
 def test_an_nfs_storage_is_inactive_without_its_server_and_recovers(nfs_server: Vm) -> None:

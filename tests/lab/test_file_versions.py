@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 import store_face
-from store_face import Face
+from store_face import MountedStore
 
 from kvorum.store import Delete, Operation, Rename, Write
 
@@ -89,42 +89,44 @@ The file starts with the content ``OLD``. ``None`` means that the file does not 
 
 
 @pytest.mark.parametrize("name", REPLACED)
-async def test_others_see_exactly_these_versions(face: Face, tmp_path: Path, name: str) -> None:
+async def test_others_see_exactly_these_versions(mounted: MountedStore, tmp_path: Path, name: str) -> None:
     script, versions = REPLACED[name]
-    await face.sh("echo old > f", check=True)
-    async with face.watched() as seen:
-        await face.sh(f"TMP={shlex.quote(str(tmp_path))}\n{script}", check=True)
+    await mounted.sh("echo old > f", check=True)
+    async with mounted.record_versions() as committed:
+        await mounted.sh(f"TMP={shlex.quote(str(tmp_path))}\n{script}", check=True)
     passwd = Path("/etc/passwd").read_text()
-    assert [content for path, content in seen if path == "f"] == [
+    assert [content for path, content in committed if path == "f"] == [
         passwd if version == "PASSWD" else version for version in versions
     ]
-    assert [path for path in face.client.names("") if path not in ("f", "g", "ready", store_face.END)] == [
+    assert [path for path in mounted.client.names("") if path not in ("f", "g", "ready", store_face.END)] == [
         "nodes",
         "priv",
-    ], "nothing is left beside it"
+    ], "no temporary file is left"
 
 
-async def test_a_new_file_with_an_explicit_time_is_one_version(face: Face) -> None:
-    async with face.watched() as seen:
-        await face.sh("touch -d @1000000000 f; stat -c %Y f", check=True)
-    assert seen == [("f", "")]
-    file = face.client.read("f")
+async def test_a_new_file_with_an_explicit_time_is_one_version(mounted: MountedStore) -> None:
+    async with mounted.record_versions() as committed:
+        await mounted.sh("touch -d @1000000000 f; stat -c %Y f", check=True)
+    assert committed == [("f", "")]
+    file = mounted.client.read("f")
     assert file is not None and file.mtime == 1_000_000_000
 
 
-async def test_the_history_names_the_program_that_made_a_change(face: Face) -> None:
-    await face.sh("cp /etc/hostname f; rm f", check=True)
-    revisions = await face.client.history("f")
+async def test_the_history_names_the_program_that_made_a_change(mounted: MountedStore) -> None:
+    await mounted.sh("cp /etc/hostname f; rm f", check=True)
+    revisions = await mounted.client.history("f")
     assert [revision.who.split(" pid ")[0] for revision in revisions] == ["uid 0", "uid 0"]
     assert [revision.who.rpartition(" ")[2] for revision in revisions] == ["rm", "cp"]
 
 
-async def test_an_open_file_stays_readable_when_it_is_replaced_or_removed(face: Face) -> None:
-    await face.sh("head -c 400000 /dev/zero > f; echo new > g", check=True)
-    done = await face.sh("exec 3<f; head -c 1000 <&3 | wc -c; mv g f; cat <&3 | wc -c; cat f", check=True)
-    assert done.stdout == "1000\n399000\nnew\n"
-    done = await face.sh("exec 3<f; rm f; cat <&3; stat -L -c '%s %h' /dev/fd/3", check=True)
-    assert done.stdout == "new\n4 0\n"
+async def test_an_open_file_stays_readable_when_it_is_replaced_or_removed(mounted: MountedStore) -> None:
+    await mounted.sh("head -c 400000 /dev/zero > f; echo new > g", check=True)
+    result = await mounted.sh(
+        "exec 3<f; head -c 1000 <&3 | wc -c; mv g f; cat <&3 | wc -c; cat f", check=True
+    )
+    assert result.stdout == "1000\n399000\nnew\n"
+    result = await mounted.sh("exec 3<f; rm f; cat <&3; stat -L -c '%s %h' /dev/fd/3", check=True)
+    assert result.stdout == "new\n4 0\n"
 
 
 READER = """
@@ -145,35 +147,35 @@ print(len(rest), set(rest) == {0}, os.fstat(f).st_size, open("f").read(), flush=
     ids=["renamed over", "written", "removed and made anew"],
 )
 async def test_an_open_file_stays_readable_when_another_node_replaces_it(
-    face: Face, operations: list[Operation]
+    mounted: MountedStore, operations: list[Operation]
 ) -> None:
     """Replace an open file through the store's socket.
 
     The file system treats this like a change from another node.
     """
-    await face.client.transact([Write("f", bytes(400_000)), Write("g", b"new\n")])
-    async with face.running([sys.executable, "-c", READER]) as process:
-        assert await process.line() == "1000"
-        await face.client.transact(operations)
-        process.tell("go")
-        assert await process.line() == "399000 True 400000 new"
+    await mounted.client.transact([Write("f", bytes(400_000)), Write("g", b"new\n")])
+    async with mounted.running([sys.executable, "-c", READER]) as process:
+        assert await process.read_line() == "1000"
+        await mounted.client.transact(operations)
+        process.send_line("go")
+        assert await process.read_line() == "399000 True 400000 new"
 
 
-async def test_a_file_open_for_writing_shows_another_nodes_change(face: Face) -> None:
-    await face.client.write("f", b"old\n")
+async def test_a_file_open_for_writing_shows_another_nodes_change(mounted: MountedStore) -> None:
+    await mounted.client.write("f", b"old\n")
     script = (
         "import os, sys\nf = os.open('f', os.O_RDWR)\nprint(os.read(f, 9), flush=True)\n"
         "sys.stdin.readline()\nprint(os.pread(f, 9, 0), flush=True)\n"
         "os.pwrite(f, b'N', 0)\nos.close(f)\nprint('closed', flush=True)\n"
     )
-    async with face.running([sys.executable, "-c", script]) as process:
-        assert await process.line() == r"b'old\n'"
-        await face.client.write("f", b"new\n")
-        await face.sh("cat f", check=True)  # now the kernel's cache is invalidated or refreshed
-        process.tell("go")
-        assert await process.line() == r"b'new\n'"
-        assert await process.line() == "closed"
-    file = face.client.read("f")
+    async with mounted.running([sys.executable, "-c", script]) as process:
+        assert await process.read_line() == r"b'old\n'"
+        await mounted.client.write("f", b"new\n")
+        await mounted.sh("cat f", check=True)  # now the kernel's cache is invalidated or refreshed
+        process.send_line("go")
+        assert await process.read_line() == r"b'new\n'"
+        assert await process.read_line() == "closed"
+    file = mounted.client.read("f")
     assert file is not None and file.text == "New\n"
 
 
@@ -183,13 +185,13 @@ async def test_a_file_open_for_writing_shows_another_nodes_change(face: Face) ->
 EDITED = "edited\n"
 
 
-def at_terminal(argv: list[str], place: Path, home: Path, steps: list[tuple[bytes, bytes]]) -> bytes:
+def at_terminal(argv: list[str], directory: Path, home: Path, steps: list[tuple[bytes, bytes]]) -> bytes:
     """Run a program in a terminal and return all its output.
 
     Each step is a pair of a text to wait for and the keys to type next.
     """
     program, terminal = pty.openpty()
-    shell = f"stty rows 24 cols 80; cd {shlex.quote(str(place))} && exec {shlex.join(argv)}"
+    shell = f"stty rows 24 cols 80; cd {shlex.quote(str(directory))} && exec {shlex.join(argv)}"
     process = subprocess.Popen(
         ["bash", "-c", shell],
         stdin=terminal,
@@ -199,22 +201,22 @@ def at_terminal(argv: list[str], place: Path, home: Path, steps: list[tuple[byte
         env={"PATH": os.environ["PATH"], "HOME": str(home), "TERM": "xterm", "LC_ALL": "C"},
     )
     os.close(terminal)
-    shown = b""
-    until = time.monotonic() + store_face.DEADLINE_S
+    output = b""
+    deadline = time.monotonic() + store_face.DEADLINE_S
     try:
         for awaited, typed in [*steps, (b"", b"")]:
-            since = len(shown)
-            while not awaited or awaited not in shown[since:]:
-                ready, _, _ = select.select([program], [], [], max(0.0, until - time.monotonic()))
-                assert ready, f"{argv[0]} did not show {awaited!r}:\n{shown.decode(errors='replace')}"
+            since = len(output)
+            while not awaited or awaited not in output[since:]:
+                ready, _, _ = select.select([program], [], [], max(0.0, deadline - time.monotonic()))
+                assert ready, f"{argv[0]} did not show {awaited!r}:\n{output.decode(errors='replace')}"
                 try:
-                    shown += os.read(program, 65536)
+                    output += os.read(program, 65536)
                 except OSError:  # the terminal's other end is closed: the program has ended
                     break
             if typed:
                 os.write(program, typed)
-        assert process.wait(max(0.1, until - time.monotonic())) == 0, shown
-        return shown
+        assert process.wait(max(0.1, deadline - time.monotonic())) == 0, output
+        return output
     finally:
         process.kill()
         process.wait()
@@ -222,43 +224,43 @@ def at_terminal(argv: list[str], place: Path, home: Path, steps: list[tuple[byte
 
 
 def _editor(*names: str) -> str | None:
-    return next((found for name in names if (found := shutil.which(name))), None)
+    return next((path for name in names if (path := shutil.which(name))), None)
 
 
 VIM, NANO = _editor("vim", "vim.tiny"), _editor("nano")
 
 
 @pytest.mark.skipif(VIM is None, reason="vim is not installed: packaging/host-packages names it")
-async def test_vim_writes_the_file_once(face: Face, tmp_path: Path) -> None:
+async def test_vim_writes_the_file_once(mounted: MountedStore, tmp_path: Path) -> None:
     """Edit a file with Vim, which first renames it to a backup.
 
     Vim makes no backups below /tmp by default. The test clears ``backupskip``, so that Vim behaves as it does
     in /etc/pve.
     """
     assert VIM is not None
-    await face.sh("echo old > f", check=True)
-    async with face.watched() as seen:
+    await mounted.sh("echo old > f", check=True)
+    async with mounted.record_versions() as committed:
         steps = [(b"old", b":s/old/edited/\r"), (b"edited", b":wq\r")]
         argv = [VIM, "+set backupskip=", "f"]
-        await asyncio.to_thread(at_terminal, argv, face.place, tmp_path, steps)
-    assert [content for path, content in seen if path == "f"] == [None, EDITED]
-    assert face.client.names("") == ("f", "nodes", "priv", "ready", store_face.END), "no swap, no backup"
+        await asyncio.to_thread(at_terminal, argv, mounted.mount_point, tmp_path, steps)
+    assert [content for path, content in committed if path == "f"] == [None, EDITED]
+    assert mounted.client.names("") == ("f", "nodes", "priv", "ready", store_face.END), "no swap, no backup"
 
 
 @pytest.mark.skipif(NANO is None, reason="nano is not installed: packaging/host-packages names it")
-async def test_nano_writes_the_file_once(face: Face, tmp_path: Path) -> None:
+async def test_nano_writes_the_file_once(mounted: MountedStore, tmp_path: Path) -> None:
     assert NANO is not None
-    await face.sh("echo old > f", check=True)
-    async with face.watched() as seen:
+    await mounted.sh("echo old > f", check=True)
+    async with mounted.record_versions() as committed:
         steps = [
             (b"old", b"\x0bedited"),
             (b"edited", b"\x0f"),
             (b"File Name to Write", b"\r"),
             (b"Wrote", b"\x18"),
         ]
-        await asyncio.to_thread(at_terminal, [NANO, "f"], face.place, tmp_path, steps)
-    assert [content for path, content in seen if path == "f"] == [EDITED]
-    assert face.client.names("") == ("f", "nodes", "priv", "ready", store_face.END)
+        await asyncio.to_thread(at_terminal, [NANO, "f"], mounted.mount_point, tmp_path, steps)
+    assert [content for path, content in committed if path == "f"] == [EDITED]
+    assert mounted.client.names("") == ("f", "nodes", "priv", "ready", store_face.END)
 
 
 CALLS = {
@@ -278,10 +280,12 @@ os.write(f, b"edi"); os.write(f, b"ted\\n"); os.fsync(f); os.close(f)
 
 
 @pytest.mark.parametrize(("editor", "versions"), [("vim", [None, EDITED]), ("nano", [EDITED])])
-async def test_the_system_calls_of_editors(face: Face, editor: str, versions: list[str | None]) -> None:
+async def test_the_system_calls_of_editors(
+    mounted: MountedStore, editor: str, versions: list[str | None]
+) -> None:
     """Replays traced system calls of vim (backupcopy=auto) and nano, for machines without these editors."""
-    await face.sh("echo old > f", check=True)
-    async with face.watched() as seen:
-        await face.sh(python(CALLS[editor]), check=True)
-    assert [content for path, content in seen if path == "f"] == versions
-    assert face.client.names("") == ("f", "nodes", "priv", "ready", store_face.END)
+    await mounted.sh("echo old > f", check=True)
+    async with mounted.record_versions() as committed:
+        await mounted.sh(python(CALLS[editor]), check=True)
+    assert [content for path, content in committed if path == "f"] == versions
+    assert mounted.client.names("") == ("f", "nodes", "priv", "ready", store_face.END)

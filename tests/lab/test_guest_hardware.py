@@ -11,23 +11,25 @@ from lab_cluster import SHARED
 from test_migration import GUEST_OS, boot, wait_count
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 pytestmark = pytest.mark.timeout(300)
 UEFI = ("--machine", "q35", "--bios", "ovmf")
 
 
-def beside(cluster: Cluster, node: str, vmid: int) -> list[str]:
+def scope_programs(cluster: Cluster, node: str, vmid: int) -> list[str]:
     """Returns the programs in the guest's systemd scope that run under the guest's uid."""
-    listed = cluster.say(node, "systemctl", "show", f"{vmid}.scope", "--property", "ControlGroup", "--value")
+    listed = cluster.run_ok(
+        node, "systemctl", "show", f"{vmid}.scope", "--property", "ControlGroup", "--value"
+    )
     script = f"for p in $(cat /sys/fs/cgroup{listed.strip()}/cgroup.procs); do ps -o uid=,comm= -p $p; done"
-    rows = [row.split() for row in cluster.say(node, "sh", "-c", script).splitlines()]
+    rows = [row.split() for row in cluster.run_ok(node, "sh", "-c", script).splitlines()]
     return sorted(name for uid, name in rows if int(uid) == 0x7000_0000 + vmid)
 
 
 def digest(cluster: Cluster, node: str, vmid: int, key: str) -> str:
     """Returns a checksum of one of the guest's local volumes, ignoring trailing zeros."""
-    lines = cluster.say(node, "qm", "config", str(vmid)).splitlines()
+    lines = cluster.run_ok(node, "qm", "config", str(vmid)).splitlines()
     volume = dict(line.split(": ", 1) for line in lines)[key].partition(",")[0]
     path = f"/var/lib/vz/images/{volume.partition(':')[2]}"
     script = """
@@ -35,142 +37,148 @@ import hashlib, sys
 with open(sys.argv[1], "rb") as file:
     print(hashlib.sha256(file.read().rstrip(bytes(1))).hexdigest())
 """
-    return cluster.say(node, "python3", "-c", script, path)
+    return cluster.run_ok(node, "python3", "-c", script, path)
 
 
-def test_a_uefi_guest_with_tpm_rng_and_watchdog_counts_and_migrates(cluster: Cluster, guest: Maker) -> None:
+def test_a_uefi_guest_with_tpm_rng_and_watchdog_counts_and_migrates(
+    cluster: Cluster, guest: GuestFactory
+) -> None:
     vmid = guest(
         "n1", *GUEST_OS, *UEFI, "--efidisk0", f"{SHARED}:1,efitype=4m",
         "--tpmstate0", f"{SHARED}:1,version=v2.0", "--rng0", "source=/dev/urandom",
         "--watchdog", "model=i6300esb,action=reset", "--agent", "1",
     )  # fmt: skip
     boot(cluster, vmid)
-    assert beside(cluster, "n1", vmid) == ["qemu-system-x86", "swtpm"]
+    assert scope_programs(cluster, "n1", vmid) == ["qemu-system-x86", "swtpm"]
     before = wait_count(cluster, "n1", vmid)
-    cluster.say("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", timeout_s=180)
+    cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", timeout_s=180)
     assert wait_count(cluster, "n2", vmid) > before
-    assert beside(cluster, "n2", vmid) == ["qemu-system-x86", "swtpm"]
-    cluster.say("n1", "sh", "-c", f"! pgrep -u {0x7000_0000 + vmid}")
-    shown = cluster.say("n2", "qm", "monitor", str(vmid), "info tpm")
-    assert "tpm-tis" in shown and "emulator" in shown
+    assert scope_programs(cluster, "n2", vmid) == ["qemu-system-x86", "swtpm"]
+    cluster.run_ok("n1", "sh", "-c", f"! pgrep -u {0x7000_0000 + vmid}")
+    output = cluster.run_ok("n2", "qm", "monitor", str(vmid), "info tpm")
+    assert "tpm-tis" in output and "emulator" in output
 
 
-def test_efi_variables_and_tpm_state_migrate_with_the_guest(cluster: Cluster, guest: Maker) -> None:
+def test_efi_variables_and_tpm_state_migrate_with_the_guest(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest(
         "n1", *UEFI, "--memory", "128", "--efidisk0", "local:1,efitype=4m,pre-enrolled-keys=1",
         "--tpmstate0", "local:1,version=v2.0",
     )  # fmt: skip
     new = {key: digest(cluster, "n1", vmid, key) for key in ("efidisk0", "tpmstate0")}
-    cluster.say("n1", "qm", "start", str(vmid))
-    cluster.say("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
+    cluster.run_ok("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
     assert cluster.traces("n1", vmid) == []
-    cluster.say("n2", "qm", "stop", str(vmid))
-    kept = {key: digest(cluster, "n2", vmid, key) for key in new}
-    assert kept["tpmstate0"] != new["tpmstate0"], "the TPM has its seeds, which came with the memory"
-    cluster.say("n2", "qm", "migrate", str(vmid), "n3")
-    assert {key: digest(cluster, "n3", vmid, key) for key in kept} == kept
-    cluster.say("n3", "qm", "start", str(vmid))
+    cluster.run_ok("n2", "qm", "stop", str(vmid))
+    digests = {key: digest(cluster, "n2", vmid, key) for key in new}
+    assert digests["tpmstate0"] != new["tpmstate0"], "the TPM's state migrated with the memory"
+    cluster.run_ok("n2", "qm", "migrate", str(vmid), "n3")
+    assert {key: digest(cluster, "n3", vmid, key) for key in digests} == digests
+    cluster.run_ok("n3", "qm", "start", str(vmid))
     assert cluster.status("n3", vmid) == "running"
 
 
 @pytest.fixture
 def bt(cluster: Cluster) -> Iterator[str]:
     """A storage on n1's btrfs file system."""
-    cluster.say("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", "--content", "images")
+    cluster.run_ok("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", "--content", "images")
     yield "bt"
-    cluster.say("n1", "pvesm", "remove", "bt")
+    cluster.run_ok("n1", "pvesm", "remove", "bt")
 
 
 def test_efi_variables_and_tpm_state_are_rolled_back_with_the_guest(
-    cluster: Cluster, bt: str, guest: Maker
+    cluster: Cluster, bt: str, guest: GuestFactory
 ) -> None:
     vmid = guest("n1", *UEFI, "--memory", "128", "--efidisk0", f"{bt}:1,efitype=4m",
                  "--tpmstate0", f"{bt}:1,version=v2.0")  # fmt: skip
     number, images = str(vmid), f"/mnt/btrfs/images/{vmid}"
-    cluster.say("n1", "qm", "start", number)
-    cluster.say("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
-    cluster.say("n1", "qm", "snapshot", number, "two")
+    cluster.run_ok("n1", "qm", "start", number)
+    cluster.run_ok("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
+    cluster.run_ok("n1", "qm", "snapshot", number, "two")
     refused = cluster.fails("n1", "qm", "disk", "move", number, "tpmstate0", "local")
     assert "can't move the state of the TPM while VM" in refused
-    cluster.say("n1", "qm", "stop", number)
-    cluster.say("n1", "qm", "snapshot", number, "three")
+    cluster.run_ok("n1", "qm", "stop", number)
+    cluster.run_ok("n1", "qm", "snapshot", number, "three")
     sums = ("sh", "-c", f"sha256sum {images}/vm-{vmid}-disk-?/disk.raw")
-    then = cluster.say("n1", *sums)
-    assert then.count("disk.raw") == 2
-    each = f"for f in {images}/vm-{vmid}-disk-?/disk.raw"
-    spoil = f"{each}; do echo x | dd of=$f conv=notrunc status=none; done"
-    cluster.say("n1", "sh", "-c", spoil)
-    assert cluster.say("n1", *sums) != then
-    cluster.say("n1", "qm", "rollback", number, "three")
-    assert cluster.say("n1", *sums) == then
+    at_snapshot = cluster.run_ok("n1", *sums)
+    assert at_snapshot.count("disk.raw") == 2
+    loop = f"for f in {images}/vm-{vmid}-disk-?/disk.raw"
+    corrupt = f"{loop}; do echo x | dd of=$f conv=notrunc status=none; done"
+    cluster.run_ok("n1", "sh", "-c", corrupt)
+    assert cluster.run_ok("n1", *sums) != at_snapshot
+    cluster.run_ok("n1", "qm", "rollback", number, "three")
+    assert cluster.run_ok("n1", *sums) == at_snapshot
 
-    cluster.say("n1", "qm", "rollback", number, "one")
-    assert beside(cluster, "n1", vmid) == ["qemu-system-x86", "swtpm"]
-    assert "running" in cluster.say("n1", "qm", "monitor", number, "info status")
-    cluster.say("n1", "qm", "rollback", number, "two", "--start", "1")
-    assert "emulator" in cluster.say("n1", "qm", "monitor", number, "info tpm")
+    cluster.run_ok("n1", "qm", "rollback", number, "one")
+    assert scope_programs(cluster, "n1", vmid) == ["qemu-system-x86", "swtpm"]
+    assert "running" in cluster.run_ok("n1", "qm", "monitor", number, "info status")
+    cluster.run_ok("n1", "qm", "rollback", number, "two", "--start", "1")
+    assert "emulator" in cluster.run_ok("n1", "qm", "monitor", number, "info tpm")
 
 
-def test_variables_in_qcow2_and_a_raw_tpm_are_in_the_snapshot(cluster: Cluster, guest: Maker) -> None:
+def test_variables_in_qcow2_and_a_raw_tpm_are_in_the_snapshot(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1", *UEFI, "--memory", "128", "--efidisk0", "local:1,efitype=4m,format=qcow2")
     number = str(vmid)
-    cluster.say("n1", "qm", "start", number)
-    cluster.say("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
+    cluster.run_ok("n1", "qm", "start", number)
+    cluster.run_ok("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
     image = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.qcow2"
-    assert " one " in cluster.say("n1", "qemu-img", "snapshot", "-U", "-l", image)
-    cluster.say("n1", "qm", "rollback", number, "one")
-    assert "running" in cluster.say("n1", "qm", "monitor", number, "info status")
-    cluster.say("n1", "qm", "delsnapshot", number, "one")
-    assert " one " not in cluster.say("n1", "qemu-img", "snapshot", "-U", "-l", image)
-    cluster.say("n1", "qm", "stop", number)
-    cluster.say("n1", "qm", "set", number, "--tpmstate0", "local:1,version=v2.0")
-    cluster.say("n1", "qm", "start", number)
-    cluster.say("n1", "qm", "suspend", number)  # so the firmware writes nothing between snapshot and checksum
-    cluster.say("n1", "qm", "snapshot", number, "two")
-    then = digest(cluster, "n1", vmid, "tpmstate0")
-    cluster.say("n1", "qm", "stop", number)
+    assert " one " in cluster.run_ok("n1", "qemu-img", "snapshot", "-U", "-l", image)
+    cluster.run_ok("n1", "qm", "rollback", number, "one")
+    assert "running" in cluster.run_ok("n1", "qm", "monitor", number, "info status")
+    cluster.run_ok("n1", "qm", "delsnapshot", number, "one")
+    assert " one " not in cluster.run_ok("n1", "qemu-img", "snapshot", "-U", "-l", image)
+    cluster.run_ok("n1", "qm", "stop", number)
+    cluster.run_ok("n1", "qm", "set", number, "--tpmstate0", "local:1,version=v2.0")
+    cluster.run_ok("n1", "qm", "start", number)
+    cluster.run_ok(
+        "n1", "qm", "suspend", number
+    )  # so the firmware writes nothing between snapshot and checksum
+    cluster.run_ok("n1", "qm", "snapshot", number, "two")
+    at_snapshot = digest(cluster, "n1", vmid, "tpmstate0")
+    cluster.run_ok("n1", "qm", "stop", number)
     state = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-1.raw"
-    cluster.say("n1", "dd", "if=/dev/zero", f"of={state}", "bs=1M", "count=4", "conv=notrunc", "status=none")
-    cluster.say("n1", "qm", "rollback", number, "two")
-    assert digest(cluster, "n1", vmid, "tpmstate0") == then
-    cluster.say("n1", "qm", "start", number)
-    assert "emulator" in cluster.say("n1", "qm", "monitor", number, "info tpm")
+    cluster.run_ok(
+        "n1", "dd", "if=/dev/zero", f"of={state}", "bs=1M", "count=4", "conv=notrunc", "status=none"
+    )
+    cluster.run_ok("n1", "qm", "rollback", number, "two")
+    assert digest(cluster, "n1", vmid, "tpmstate0") == at_snapshot
+    cluster.run_ok("n1", "qm", "start", number)
+    assert "emulator" in cluster.run_ok("n1", "qm", "monitor", number, "info tpm")
 
 
-def test_hot_plugged_cpus_and_memory_survive_a_migration(cluster: Cluster, guest: Maker) -> None:
+def test_hot_plugged_cpus_and_memory_survive_a_migration(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest(
         "n1", *GUEST_OS[2:], "--memory", "1024", "--hotplug", "cpu,memory,disk,network",
         "--sockets", "2", "--vcpus", "1", "--agent", "1", "--cpulimit", "1.5",
     )  # fmt: skip
     boot(cluster, vmid)
     cluster.until("n1", f"qm guest cmd {vmid} ping", timeout_s=60)
-    blocks = seen(cluster, "n1", vmid, "get-memory-blocks")
-    cluster.say("n1", "qm", "set", str(vmid), "--vcpus", "2", "--memory", "1536")
+    blocks = memory_blocks(cluster, "n1", vmid, "get-memory-blocks")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--vcpus", "2", "--memory", "1536")
     assert cpus(cluster, "n1", vmid) == 2
-    assert seen(cluster, "n1", vmid, "get-memory-blocks", more_than=blocks) == blocks * 3 // 2
-    assert "new" not in cluster.say("n1", "qm", "pending", str(vmid))
+    assert memory_blocks(cluster, "n1", vmid, "get-memory-blocks", more_than=blocks) == blocks * 3 // 2
+    assert "new" not in cluster.run_ok("n1", "qm", "pending", str(vmid))
 
     assert limits(cluster, "n1", vmid) == (1_500_000, 100)
-    cluster.say("n1", "qm", "set", str(vmid), "--cpulimit", "0.5", "--cpuunits", "77")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--cpulimit", "0.5", "--cpuunits", "77")
     assert limits(cluster, "n1", vmid) == (500_000, 77)
-    carried = "cpu" in cluster.say("n1", "cat", "/sys/fs/cgroup/cgroup.controllers").split()
+    has_cpu_controller = "cpu" in cluster.run_ok("n1", "cat", "/sys/fs/cgroup/cgroup.controllers").split()
     status = cluster.get("n1", f"/nodes/n1/qemu/{vmid}/status/current")
     assert isinstance(status, dict)
-    assert ("kvorum-limits" in status) == (not carried)
+    assert ("kvorum-limits" in status) == (not has_cpu_controller)
 
-    cluster.say("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", timeout_s=180)
+    cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2", "--online", "1", timeout_s=180)
     assert cpus(cluster, "n2", vmid) == 2
-    assert seen(cluster, "n2", vmid, "get-memory-blocks") == blocks * 3 // 2
+    assert memory_blocks(cluster, "n2", vmid, "get-memory-blocks") == blocks * 3 // 2
     assert "without KVM" in cluster.fails("n2", "qm", "set", str(vmid), "--vcpus", "1")
-    assert "cur vcpus: 2\nnew vcpus: 1\n" in cluster.say("n2", "qm", "pending", str(vmid))
+    assert "cur vcpus: 2\nnew vcpus: 1\n" in cluster.run_ok("n2", "qm", "pending", str(vmid))
 
 
 def limits(cluster: Cluster, node: str, vmid: int) -> tuple[int, ...]:
     """Returns the CPU quota (microseconds per second) and the CPU weight of the guest's systemd scope."""
     unit = f"/org/freedesktop/systemd1/unit/_{ord(str(vmid)[0]):x}{str(vmid)[1:]}_2escope"
-    ask = ("busctl", "get-property", "org.freedesktop.systemd1", unit, "org.freedesktop.systemd1.Scope")
-    shown = cluster.say(node, *ask, "CPUQuotaPerSecUSec", "CPUWeight")
-    return tuple(int(word) for word in shown.split() if word.isdigit())
+    command = ("busctl", "get-property", "org.freedesktop.systemd1", unit, "org.freedesktop.systemd1.Scope")
+    output = cluster.run_ok(node, *command, "CPUQuotaPerSecUSec", "CPUWeight")
+    return tuple(int(word) for word in output.split() if word.isdigit())
 
 
 def cpus(cluster: Cluster, node: str, vmid: int) -> int:
@@ -178,11 +186,11 @@ def cpus(cluster: Cluster, node: str, vmid: int) -> int:
 
     The guest can't be asked, because its kernel accepts a hot-plugged CPU only under a hypervisor it knows.
     """
-    return cluster.say(node, "qm", "monitor", str(vmid), "info cpus").count("CPU #")
+    return cluster.run_ok(node, "qm", "monitor", str(vmid), "info cpus").count("CPU #")
 
 
-def seen(cluster: Cluster, node: str, vmid: int, what: str, *, more_than: int = 0) -> int:
+def memory_blocks(cluster: Cluster, node: str, vmid: int, command: str, *, more_than: int = 0) -> int:
     """Waits until the agent reports more than ``more_than`` memory blocks, and returns their number."""
-    script = f"test $(qm guest cmd {vmid} {what} | grep -c phys-index) -gt {more_than}"
+    script = f"test $(qm guest cmd {vmid} {command} | grep -c phys-index) -gt {more_than}"
     cluster.until(node, script, timeout_s=60)
-    return len(json.loads(cluster.say(node, "qm", "guest", "cmd", str(vmid), what)))
+    return len(json.loads(cluster.run_ok(node, "qm", "guest", "cmd", str(vmid), command)))

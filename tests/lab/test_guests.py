@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 
 @pytest.mark.parametrize(
-    ("line", "said", "starts"),
+    ("line", "expected", "starts"),
     [
         ("cores: many", ["'cores'", "1 to 4096"], False),
         ("bios: coreboot", ["'bios'", "seabios", "ovmf"], False),
@@ -25,18 +25,18 @@ if TYPE_CHECKING:
     ],
 )
 def test_an_invalid_line_is_reported_with_the_allowed_values(
-    cluster: Cluster, guest: Maker, line: str, said: list[str], starts: bool
+    cluster: Cluster, guest: GuestFactory, line: str, expected: list[str], starts: bool
 ) -> None:
     vmid = guest("n1")
     path = f"/etc/pve/nodes/n1/qemu-server/{vmid}.conf"
-    before = cluster.say("n1", "cat", path)
-    cluster.say("n1", "sh", "-c", f"echo '{line}' >> {path}")
+    before = cluster.run_ok("n1", "cat", path)
+    cluster.run_ok("n1", "sh", "-c", f"echo '{line}' >> {path}")
     try:
-        text = (cluster.say if starts else cluster.fails)("n1", "qm", "start", str(vmid))
+        text = (cluster.run_ok if starts else cluster.fails)("n1", "qm", "start", str(vmid))
         number = before.count("\n") + 1
         assert f"qemu-server/{vmid}.conf line {number}" in text
-        assert all(word in text for word in said), text
-        assert str(vmid) in cluster.say("n1", "qm", "list")
+        assert all(word in text for word in expected), text
+        assert str(vmid) in cluster.run_ok("n1", "qm", "list")
         if not starts:
             assert cluster.traces("n1", vmid) == []
     finally:
@@ -44,7 +44,7 @@ def test_an_invalid_line_is_reported_with_the_allowed_values(
 
 
 @pytest.mark.parametrize(
-    ("storage", "said"),
+    ("storage", "expected"),
     [
         ("dir: broken\n\tpath\n", ["storage.cfg line", "'path'"]),
         ("dir: broken\n\tpath /mnt/x\n\tpaht /y\n", ["storage.cfg line", "'paht'", "'path'"]),
@@ -52,42 +52,44 @@ def test_an_invalid_line_is_reported_with_the_allowed_values(
     ],
 )
 def test_an_invalid_storage_is_reported_and_the_others_work(
-    cluster: Cluster, storage: str, said: list[str]
+    cluster: Cluster, storage: str, expected: list[str]
 ) -> None:
-    before = cluster.say("n1", "cat", "/etc/pve/storage.cfg")
+    before = cluster.run_ok("n1", "cat", "/etc/pve/storage.cfg")
     cluster.lab.exec("n1", ["tee", "-a", "/etc/pve/storage.cfg"], input=f"\n{storage}", check=True)
     try:
         text = cluster.fails("n1", "pvesm", "alloc", "broken", "8999", "", "1G")
-        assert all(word in text for word in said), text
-        assert "active" in cluster.say("n1", "pvesm", "status", "--storage", "local")
+        assert all(word in text for word in expected), text
+        assert "active" in cluster.run_ok("n1", "pvesm", "status", "--storage", "local")
     finally:
         cluster.lab.exec("n1", ["tee", "/etc/pve/storage.cfg"], input=before, check=True)
 
 
 @pytest.mark.parametrize("source", ["/etc/os-release", "/etc", "/nowhere", "/dev/null"])
 def test_importing_a_non_image_is_refused_before_anything_is_written(
-    cluster: Cluster, guest: Maker, source: str
+    cluster: Cluster, guest: GuestFactory, source: str
 ) -> None:
     vmid = guest("n1")
-    before = cluster.say("n1", "cat", f"/etc/pve/qemu-server/{vmid}.conf")
+    before = cluster.run_ok("n1", "cat", f"/etc/pve/qemu-server/{vmid}.conf")
     text = cluster.fails("n1", "qm", "importdisk", str(vmid), source, "local")
     assert source in text
     assert cluster.traces("n1", vmid) == []
-    assert cluster.say("n1", "cat", f"/etc/pve/qemu-server/{vmid}.conf") == before
+    assert cluster.run_ok("n1", "cat", f"/etc/pve/qemu-server/{vmid}.conf") == before
 
 
-def test_an_image_with_a_backing_file_is_refused(cluster: Cluster, guest: Maker) -> None:
+def test_an_image_with_a_backing_file_is_refused(cluster: Cluster, guest: GuestFactory) -> None:
     """Import an image that has a backing file. Such an image could let a guest read any file on the node."""
     vmid = guest("n1")
     image = "/root/trojan.qcow2"
-    cluster.say("n1", "qemu-img", "create", "-q", "-f", "qcow2", "-b", "/etc/shadow", "-F", "raw", image)
+    cluster.run_ok("n1", "qemu-img", "create", "-q", "-f", "qcow2", "-b", "/etc/shadow", "-F", "raw", image)
     assert "needs another file as its base ('/etc/shadow')" in cluster.fails(
         "n1", "qm", "importdisk", str(vmid), image, "local"
     )
     assert cluster.traces("n1", vmid) == []
 
 
-def test_a_missing_bridge_is_reported_and_leaves_nothing_behind(cluster: Cluster, guest: Maker) -> None:
+def test_a_missing_bridge_is_reported_and_leaves_nothing_behind(
+    cluster: Cluster, guest: GuestFactory
+) -> None:
     vmid = guest("n1", "--net0", "virtio,bridge=vmbr77")
     assert "vmbr77" in cluster.fails("n1", "qm", "start", str(vmid))
     assert cluster.status("n1", vmid) == "stopped"
@@ -118,7 +120,7 @@ with socket.socket(socket.AF_UNIX) as stream:
 
 
 @pytest.mark.parametrize(
-    ("number", "words", "told"),
+    ("number", "last_output", "message"),
     [
         (
             9,
@@ -130,35 +132,39 @@ with socket.socket(socket.AF_UNIX) as stream:
     ids=["killed", "aborted"],
 )
 def test_a_crash_is_logged_within_a_second_with_its_last_output(
-    cluster: Cluster, guest: Maker, number: int, words: str, told: str
+    cluster: Cluster, guest: GuestFactory, number: int, last_output: str, message: str
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01", "--net0", "virtio,bridge=vmbr0")
     logged_s, event_s = [], []
     # The event gets an extra second, because the daemon looks for changes only once a second.
     while not logged_s or logged_s[-1] > 1.0 or event_s[-1] > 2.0:
-        assert len(logged_s) < 3, f"late three times, so not for a busy host: {logged_s}, {event_s}"
-        cluster.say("n1", "qm", "start", str(vmid))
+        assert len(logged_s) < 3, f"late in three tries: {logged_s}, {event_s}"
+        cluster.run_ok("n1", "qm", "start", str(vmid))
         pid = cluster.pid("n1", vmid)
-        assert f"tap{vmid}i0" in cluster.say("n1", "ls", "/sys/class/net/vmbr0/brif")
-        assert cluster.say("n1", "cat", f"/sys/class/net/tap{vmid}i0/address").startswith("fe:")
-        seen = cluster.say("n1", "python3", "-c", _CRASH, str(vmid), str(number), words)
-        died, later_s = map(float, seen.split())
-        line = f"VM {vmid}: QEMU (pid {pid}) {told}"
-        journal = cluster.say("n1", "journalctl", "--no-pager", "-u", "pvedaemon", "-o", "json", "-n", "200")
+        assert f"tap{vmid}i0" in cluster.run_ok("n1", "ls", "/sys/class/net/vmbr0/brif")
+        assert cluster.run_ok("n1", "cat", f"/sys/class/net/tap{vmid}i0/address").startswith("fe:")
+        output = cluster.run_ok("n1", "python3", "-c", _CRASH, str(vmid), str(number), last_output)
+        died, later_s = map(float, output.split())
+        line = f"VM {vmid}: QEMU (pid {pid}) {message}"
+        journal = cluster.run_ok(
+            "n1", "journalctl", "--no-pager", "-u", "pvedaemon", "-o", "json", "-n", "200"
+        )
         entries = [json.loads(text) for text in journal.splitlines()]
-        logged = [int(each["__REALTIME_TIMESTAMP"]) / 1e6 for each in entries if line in str(each["MESSAGE"])]
+        logged = [
+            int(entry["__REALTIME_TIMESTAMP"]) / 1e6 for entry in entries if line in str(entry["MESSAGE"])
+        ]
         assert len(logged) == 1, journal
         logged_s.append(logged[0] - died)
         event_s.append(later_s)
     cluster.until("n2", f"pvesh get /cluster/log --output-format json | grep -qF '{line}'")
     assert cluster.traces("n1", vmid) == [f"/var/lib/vz/images/{vmid}"]
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     assert cluster.status("n1", vmid) == "running"
 
 
-def test_a_stale_lock_is_reported_and_removed_by_unlock(cluster: Cluster, guest: Maker) -> None:
+def test_a_stale_lock_is_reported_and_removed_by_unlock(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1")
-    cluster.say("n1", "sh", "-c", f"echo 'lock: backup' >> /etc/pve/qemu-server/{vmid}.conf")
+    cluster.run_ok("n1", "sh", "-c", f"echo 'lock: backup' >> /etc/pve/qemu-server/{vmid}.conf")
     assert "VM is locked (backup)" in cluster.fails("n1", "qm", "start", str(vmid))
-    cluster.say("n1", "qm", "unlock", str(vmid))
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "unlock", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))

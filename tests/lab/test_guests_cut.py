@@ -39,29 +39,29 @@ def walk(make_module_lab: Callable[[Plan], Lab]) -> Walk:
     return Walk(Cluster(make_module_lab(Plan(1, lossy=True))))
 
 
-def carry_out(walk: Walk, cases: Iterable[Case]) -> None:
+def run_cases(walk: Walk, cases: Iterable[Case]) -> None:
     for case in cases:
-        begun = time.monotonic()
+        start = time.monotonic()
         print(f"seed {SEED}: {case}", flush=True)
-        outcome = walk.carry_out(case)
-        print(f"  {time.monotonic() - begun:.1f} s: {outcome}", flush=True)
+        outcome = walk.run_case(case)
+        print(f"  {time.monotonic() - start:.1f} s: {outcome}", flush=True)
 
 
-@pytest.mark.skipif(SOAK or bool(ONLY), reason="all of them are walked")
+@pytest.mark.skipif(SOAK or bool(ONLY), reason="the other test runs the cases")
 @pytest.mark.timeout(300)
 @thorough
 def test_a_sample_of_power_cuts_leaves_the_guest_consistent(walk: Walk) -> None:
-    carry_out(walk, walk.sample(SEED, SAMPLED))
+    run_cases(walk, walk.sample(SEED, SAMPLED))
 
 
-@pytest.mark.skipif(not (SOAK or ONLY), reason="KVORUM_SOAK=1 walks them all")
+@pytest.mark.skipif(not (SOAK or ONLY), reason="KVORUM_SOAK=1 runs all cases")
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.timeout(3600)
 def test_every_power_cut_leaves_the_guest_consistent(walk: Walk, change: str) -> None:
-    cases = [case for case in walk.every(change) if ONLY in str(case)]
-    first, after = (len(cases) * each // int(PARTS) for each in (int(PART) - 1, int(PART)))
+    cases = [case for case in walk.all_cases(change) if ONLY in str(case)]
+    first, after = (len(cases) * part // int(PARTS) for part in (int(PART) - 1, int(PART)))
     cases = cases[first:after]
-    print(f"{first + 1} to {after} of {len(walk.every(change))}", flush=True)
+    print(f"{first + 1} to {after} of {len(walk.all_cases(change))}", flush=True)
     if not cases:
-        pytest.skip("none of this change")
-    carry_out(walk, cases)
+        pytest.skip("no case of this change is selected")
+    run_cases(walk, cases)

@@ -31,32 +31,32 @@ asyncio.run(main())
 
 
 @pytest.fixture(scope="module")
-def ha(formed: Cluster) -> Iterator[Cluster]:
+def ha(session_cluster: Cluster) -> Iterator[Cluster]:
     """The cluster with HA on all nodes, and one HA guest on n3 with a shared disk."""
-    cluster = formed
+    cluster = session_cluster
     for node in NODES:
-        cluster.say(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
+        cluster.run_ok(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
     disk = ("--virtio0", f"{SHARED}:0.0157,format=raw")
-    cluster.say("n3", "qm", "create", str(VMID), "--memory", "32", "--startup", "down=1", *disk)
-    cluster.say("n3", "ha-manager", "add", f"vm:{VMID}")
+    cluster.run_ok("n3", "qm", "create", str(VMID), "--memory", "32", "--startup", "down=1", *disk)
+    cluster.run_ok("n3", "ha-manager", "add", f"vm:{VMID}")
     cluster.until("n3", f"qm status {VMID} | grep -q running")
     try:
         yield cluster
     finally:
-        cluster.say("n1", "ha-manager", "remove", f"vm:{VMID}")
+        cluster.run_ok("n1", "ha-manager", "remove", f"vm:{VMID}")
         for node in NODES:
-            cluster.say(node, "systemctl", "disable", "-q", "--now", *DAEMONS)
+            cluster.run_ok(node, "systemctl", "disable", "-q", "--now", *DAEMONS)
         cluster.remove(VMID)
-        cluster.say("n1", "sh", "-c", "rm -rf /etc/pve/ha/*")
+        cluster.run_ok("n1", "sh", "-c", "rm -rf /etc/pve/ha/*")
         for node in NODES:
-            cluster.say(node, "/usr/lib/kvorum/bin/python", "-c", EXPIRE_REPORTS)
+            cluster.run_ok(node, "/usr/lib/kvorum/bin/python", "-c", EXPIRE_REPORTS)
         cluster.until("n1", "test \"$(ha-manager status)\" = 'quorum OK'", timeout_s=60)
 
 
-def home(cluster: Cluster) -> str:
+def assigned_node(cluster: Cluster) -> str:
     """Returns the node to which the manager has assigned the guest."""
     running = next(m["name"] for m in cluster.lab.status()["machines"] if m["state"] == "running")
-    status = json.loads(cluster.say(running, "cat", "/etc/pve/ha/manager_status"))
+    status = json.loads(cluster.run_ok(running, "cat", "/etc/pve/ha/manager_status"))
     return str(status["service_status"][f"vm:{VMID}"]["node"])
 
 
@@ -64,38 +64,38 @@ def runs_on(cluster: Cluster) -> list[str]:
     """Returns the nodes that have a QEMU process for the guest."""
     command = f"pgrep -f '[q]emu-system.*{VMID}' >/dev/null && echo yes || true"
     running = {m["name"] for m in cluster.lab.status()["machines"] if m["state"] == "running"}
-    return [node for node in NODES if node in running and cluster.say(node, "sh", "-c", command).strip()]
+    return [node for node in NODES if node in running and cluster.run_ok(node, "sh", "-c", command).strip()]
 
 
-def test_a_guest_that_crashes_is_started_again_where_it_was(ha: Cluster) -> None:
-    node = home(ha)
+def test_a_crashed_guest_is_restarted_on_the_same_node(ha: Cluster) -> None:
+    node = assigned_node(ha)
     pid = ha.pid(node, VMID)
-    ha.say(node, "kill", "-9", str(pid))
+    ha.run_ok(node, "kill", "-9", str(pid))
     ha.until(node, f"qm status {VMID} | grep -q running && ! kill -0 {pid} 2>/dev/null")
-    assert home(ha) == node
+    assert assigned_node(ha) == node
 
 
 def test_a_move_by_qm_goes_through_ha(ha: Cluster) -> None:
-    node = home(ha)
+    node = assigned_node(ha)
     target = "n2" if node != "n2" else "n3"
-    ha.say(node, "qm", "migrate", str(VMID), target, "--online", "1")
+    ha.run_ok(node, "qm", "migrate", str(VMID), target, "--online", "1")
     ha.until(target, f"qm status {VMID} | grep -q running", timeout_s=60)
     ha.until_gone(node, f"/run/qemu-server/{VMID}.pid")
     assert runs_on(ha) == [target]
 
 
-def bring_to(cluster: Cluster, node: str) -> None:
+def move_guest_to(cluster: Cluster, node: str) -> None:
     """Moves the guest to ``node`` and waits until it runs there."""
     cluster.until(node, f"ha-manager status | grep -q 'vm:{VMID} (.*, started)'", timeout_s=60)
-    if home(cluster) != node:
-        cluster.say(node, "ha-manager", "migrate", str(VMID), node)
-    there = (
+    if assigned_node(cluster) != node:
+        cluster.run_ok(node, "ha-manager", "migrate", str(VMID), node)
+    started = (
         f"ha-manager status | grep -q 'vm:{VMID} ({node}, started)' && test -e /run/qemu-server/{VMID}.pid"
     )
-    cluster.until(node, there, timeout_s=60)
+    cluster.until(node, started, timeout_s=60)
 
 
-def runs_elsewhere(cluster: Cluster, lost: str) -> None:
+def wait_for_failover(cluster: Cluster, lost: str) -> None:
     """Wait until another node has taken over the guest from the node ``lost``."""
     node = next(name for name in NODES if name != lost)
     cluster.until(
@@ -106,35 +106,35 @@ def runs_elsewhere(cluster: Cluster, lost: str) -> None:
     )
 
 
-def back(cluster: Cluster) -> None:
+def wait_for_recovery(cluster: Cluster) -> None:
     """Waits until all nodes are back in the cluster and exactly one runs the guest."""
-    end = time.monotonic() + 90
-    while not all(up(cluster, node) for node in NODES):  # the lab has no event for it
-        assert time.monotonic() < end
+    deadline = time.monotonic() + 90
+    while not all(is_up(cluster, node) for node in NODES):  # the lab has no event for it
+        assert time.monotonic() < deadline
         time.sleep(0.2)
     cluster.settled(timeout_s=90)
     cluster.until_gone("n1", "/etc/pve/ha/fence/*", timeout_s=60)
     cluster.until("n1", f"ha-manager status | grep -q 'vm:{VMID} .*, started)'", timeout_s=90)
-    while not (found := runs_on(cluster)):  # the node that was reset is about to start the guest
-        assert time.monotonic() < end + 90
+    while not (nodes := runs_on(cluster)):  # the node that was reset is about to start the guest
+        assert time.monotonic() < deadline + 90
         time.sleep(0.2)
-    assert len(found) == 1
+    assert len(nodes) == 1
 
 
 def test_daemon_restarts_and_a_hung_guest_cause_no_guest_restart_or_reset(ha: Cluster) -> None:
     node = "n2"
-    bring_to(ha, node)
+    move_guest_to(ha, node)
     pid, before = ha.pid(node, VMID), resets(ha, node)
-    ha.say(node, "kill", "-STOP", str(pid))
-    ha.say(node, "systemctl", "kill", "-s", "KILL", "pvedaemon", *DAEMONS)
+    ha.run_ok(node, "kill", "-STOP", str(pid))
+    ha.run_ok(node, "systemctl", "kill", "-s", "KILL", "pvedaemon", *DAEMONS)
     ha.until(
         node,
         f"systemctl -q is-active pvedaemon {' '.join(DAEMONS)} && ha-manager status | grep -q 'vm:{VMID}'",
     )
-    ha.say(node, "kill", "-CONT", str(pid))
+    ha.run_ok(node, "kill", "-CONT", str(pid))
     ha.until(node, f"ha-manager status | grep -q 'vm:{VMID} ({node}, started)'")
     for daemon in ("pve-ha-lrm", "pve-ha-crm"):
-        ha.say(node, "systemctl", "restart", daemon)
+        ha.run_ok(node, "systemctl", "restart", daemon)
         ha.until(node, f"ha-manager status | grep -q 'vm:{VMID} ({node}, started)'")
         ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'")
     assert ha.pid(node, VMID) == pid
@@ -142,82 +142,82 @@ def test_daemon_restarts_and_a_hung_guest_cause_no_guest_restart_or_reset(ha: Cl
 
 
 def test_a_fence_agent_switches_a_lost_node_off_and_on_again(ha: Cluster) -> None:
-    bring_to(ha, "n3")
+    move_guest_to(ha, "n3")
     device = ("--node", "n3", "--agent", "fence_lab", "--options", "plug=n3", "--password", "secret")
-    ha.say("n1", "ha-manager", "fence-set", "n3-power", *device)
-    assert " on " in ha.say("n2", "ha-manager", "fence-test", "n3")
+    ha.run_ok("n1", "ha-manager", "fence-set", "n3-power", *device)
+    assert " on " in ha.run_ok("n2", "ha-manager", "fence-test", "n3")
     try:
         ha.lab.cut("n3")
-        runs_elsewhere(ha, "n3")
+        wait_for_failover(ha, "n3")
         ha.until("n1", "grep -q 'n3 was switched off by n3-power' /etc/pve/.clusterlog")
-        back(ha)  # only HA can have powered the node on
+        wait_for_recovery(ha)  # only HA can have powered the node on
     finally:
-        ha.say("n1", "ha-manager", "fence-remove", "n3-power")
+        ha.run_ok("n1", "ha-manager", "fence-remove", "n3-power")
 
 
 def test_the_guests_of_a_master_without_power_run_elsewhere(ha: Cluster) -> None:
     lost = "n1"
-    bring_to(ha, lost)
+    move_guest_to(ha, lost)
     rest = [node for node in NODES if node != lost]
     ha.lab.cut(lost)
-    runs_elsewhere(ha, lost)
+    wait_for_failover(ha, lost)
     assert len(runs_on(ha)) == 1
-    log = ha.say(rest[0], "cat", "/etc/pve/.clusterlog")
+    log = ha.run_ok(rest[0], "cat", "/etc/pve/.clusterlog")
     assert f"vm:{VMID} is recovered from {lost}" in log
     ha.lab.power(lost)
-    back(ha)
+    wait_for_recovery(ha)
 
 
 def test_a_node_that_is_cut_off_is_reset_before_its_guest_runs_elsewhere(ha: Cluster) -> None:
-    bring_to(ha, "n3")
+    move_guest_to(ha, "n3")
     before = resets(ha, "n3")
     ha.lab.partition("n1,n2|n3")
-    runs_elsewhere(ha, "n3")
+    wait_for_failover(ha, "n3")
     assert resets(ha, "n3") > before
     ha.lab.heal()
-    back(ha)
+    wait_for_recovery(ha)
 
 
 def test_a_node_whose_system_disk_is_read_only_loses_its_guest(ha: Cluster) -> None:
-    bring_to(ha, "n3")
+    move_guest_to(ha, "n3")
     before = resets(ha, "n3")
-    ha.say("n3", "touch", "/run/before-the-reboot")
+    ha.run_ok("n3", "touch", "/run/before-the-reboot")
     folder = "/var/lib/kvorum"
-    ha.say("n3", "sh", "-c", f"mount --bind {folder} {folder} && mount -o remount,bind,ro {folder}")
-    end = time.monotonic() + 120
-    while resets(ha, "n3") == before or not booted(ha, "n3"):  # the lab has no event for it
-        assert time.monotonic() < end
+    ha.run_ok("n3", "sh", "-c", f"mount --bind {folder} {folder} && mount -o remount,bind,ro {folder}")
+    deadline = time.monotonic() + 120
+    while resets(ha, "n3") == before or not has_rebooted(ha, "n3"):  # the lab has no event for it
+        assert time.monotonic() < deadline
         time.sleep(0.2)
-    back(ha)
+    wait_for_recovery(ha)
 
 
 def test_after_a_full_outage_the_guest_of_a_node_that_stays_off_runs_elsewhere(ha: Cluster) -> None:
-    bring_to(ha, "n3")
+    move_guest_to(ha, "n3")
     for node in NODES:
         ha.lab.cut(node)
     for node in ("n1", "n2"):
         ha.lab.power(node)
-    runs_elsewhere(ha, "n3")
+    wait_for_failover(ha, "n3")
     ha.lab.power("n3")
-    back(ha)
+    wait_for_recovery(ha)
 
 
 def test_a_frozen_node_is_reset_and_its_guest_runs_once(ha: Cluster) -> None:
-    node = home(ha)
+    node = assigned_node(ha)
     before = resets(ha, node)
     ha.lab.freeze(node)
-    end = time.monotonic() + 60
-    while resets(ha, node) == before or not up(ha, node):  # the lab has no event for it
-        assert time.monotonic() < end
+    deadline = time.monotonic() + 60
+    while resets(ha, node) == before or not is_up(ha, node):  # the lab has no event for it
+        assert time.monotonic() < deadline
         time.sleep(0.2)
     ha.settled(timeout_s=90)
     ha.until(node, f"ha-manager status | grep -q 'vm:{VMID}.*started'", timeout_s=90)
     assert len(runs_on(ha)) == 1
 
 
-def booted(cluster: Cluster, node: str) -> bool:
+def has_rebooted(cluster: Cluster, node: str) -> bool:
     """Returns whether the node is running and has rebooted since the test created /run/before-the-reboot."""
-    if not up(cluster, node):
+    if not is_up(cluster, node):
         return False
     try:
         return cluster.run(node, "test", "!", "-e", "/run/before-the-reboot").returncode == 0
@@ -225,7 +225,7 @@ def booted(cluster: Cluster, node: str) -> bool:
         return False  # the node is shutting down
 
 
-def up(cluster: Cluster, node: str) -> bool:
+def is_up(cluster: Cluster, node: str) -> bool:
     """Returns whether the node's machine is running."""
     return any(m["name"] == node and m["state"] == "running" for m in cluster.lab.status()["machines"])
 
@@ -236,20 +236,20 @@ def resets(cluster: Cluster, node: str) -> int:
 
 
 def test_guests_wait_for_a_node_that_reboots_and_leave_one_that_is_switched_off(ha: Cluster) -> None:
-    node = home(ha)
+    node = assigned_node(ha)
     other = next(name for name in NODES if name != node)
-    ha.say(node, "touch", "/run/before-the-reboot")
+    ha.run_ok(node, "touch", "/run/before-the-reboot")
     ha.run(node, "systemctl", "reboot")
-    end = time.monotonic() + 90
-    while not booted(ha, node):
-        assert time.monotonic() < end
+    deadline = time.monotonic() + 90
+    while not has_rebooted(ha, node):
+        assert time.monotonic() < deadline
         time.sleep(0.2)
     ha.settled(timeout_s=90)
     ha.until(node, f"qm status {VMID} | grep -q running", timeout_s=60)
     assert runs_on(ha) == [node]
     ha.run(node, "systemctl", "poweroff")
     ha.until(other, f"! test -e /etc/pve/nodes/{node}/qemu-server/{VMID}.conf", timeout_s=90)
-    target = home(ha)
+    target = assigned_node(ha)
     ha.until(target, f"qm status {VMID} | grep -q running")
     ha.lab.power(node)
     ha.settled(timeout_s=90)
@@ -257,35 +257,35 @@ def test_guests_wait_for_a_node_that_reboots_and_leave_one_that_is_switched_off(
 
 
 def test_a_guest_with_local_disks_is_recovered_from_its_replica(ha: Cluster) -> None:
-    bring_to(ha, "n3")
+    move_guest_to(ha, "n3")
     vmid, job = VMID + 1, f"{VMID + 1}-0"
     disk = ("--scsi0", "local:0.0625,format=qcow2")
-    ha.say("n3", "qm", "create", str(vmid), "--memory", "32", "--startup", "down=1", *disk)
+    ha.run_ok("n3", "qm", "create", str(vmid), "--memory", "32", "--startup", "down=1", *disk)
     assert "No other node has a replica of scsi0" in ha.fails("n3", "ha-manager", "add", str(vmid))
-    image = ha.say("n3", "pvesm", "path", f"local:{vmid}/vm-{vmid}-disk-0.qcow2").strip()
-    ha.say("n3", "qemu-io", "-f", "qcow2", "-c", "write -P 7 0 32M", image)
-    ha.say("n3", "pvesr", "create-local-job", job, "n2", "--schedule", "*:*:0/2")
-    ha.say("n3", "pvesr", "run", job)
-    ha.say("n3", "ha-manager", "add", str(vmid))
+    image = ha.run_ok("n3", "pvesm", "path", f"local:{vmid}/vm-{vmid}-disk-0.qcow2").strip()
+    ha.run_ok("n3", "qemu-io", "-f", "qcow2", "-c", "write -P 7 0 32M", image)
+    ha.run_ok("n3", "pvesr", "create-local-job", job, "n2", "--schedule", "*:*:0/2")
+    ha.run_ok("n3", "pvesr", "run", job)
+    ha.run_ok("n3", "ha-manager", "add", str(vmid))
     ha.until("n3", f"qm status {vmid} | grep -q running")
     try:
         ha.lab.cut("n3")
-        runs_elsewhere(ha, "n3")  # the guest with a shared disk
+        wait_for_failover(ha, "n3")  # the guest with a shared disk
         ha.until("n2", f"qm status {vmid} | grep -q running", timeout_s=90)
-        told = f"vm:{vmid} continues from its replica on n2.* s before node n3 failed are lost"
-        ha.until("n1", f"grep -q '{told}' /etc/pve/.clusterlog")
+        message = f"vm:{vmid} continues from its replica on n2.* s before node n3 failed are lost"
+        ha.until("n1", f"grep -q '{message}' /etc/pve/.clusterlog")
         assert f"vm:{vmid} continued from its replica" in ha.run("n1", "ha-manager", "status").stderr
         ha.lab.power("n3")
-        back(ha)
+        wait_for_recovery(ha)
         # The job now replicates from n2 to n3, and sends only the differences.
         ha.until("n2", f"pvesr run {job}", timeout_s=60)
         ha.until("n2", f"test ! -e /etc/pve/ha/failover/{vmid}")
-        assert f"local:{vmid}/vm-{vmid}-replica-0-scsi0" in ha.say("n3", "qm", "disk", "leftovers")
-        assert "sending 0.0 of" in ha.say("n2", "pvesr", "run", job)
-        ha.say("n3", "qm", "disk", "cleanup", "--last-state", str(vmid))
-        assert f"VM {vmid}" not in ha.say("n3", "qm", "disk", "leftovers")
+        assert f"local:{vmid}/vm-{vmid}-replica-0-scsi0" in ha.run_ok("n3", "qm", "disk", "leftovers")
+        assert "sending 0.0 of" in ha.run_ok("n2", "pvesr", "run", job)
+        ha.run_ok("n3", "qm", "disk", "cleanup", "--last-state", str(vmid))
+        assert f"VM {vmid}" not in ha.run_ok("n3", "qm", "disk", "leftovers")
     finally:
-        ha.say("n1", "ha-manager", "remove", f"vm:{vmid}")
-        ha.say("n1", "pvesr", "delete", job)
+        ha.run_ok("n1", "ha-manager", "remove", f"vm:{vmid}")
+        ha.run_ok("n1", "pvesr", "delete", job)
         ha.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
         ha.remove(vmid)

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from lab_cluster import SHARED, Cluster, Maker
+from lab_cluster import SHARED, Cluster, GuestFactory
 
 
 @pytest.fixture
 def clean(cluster: Cluster) -> Iterator[Cluster]:
     """The cluster. After the test, its HA configuration is removed before the test's guests are removed."""
     yield cluster
-    cluster.say(
+    cluster.run_ok(
         "n1", "sh", "-c", "rm -f /etc/pve/ha/resources.cfg /etc/pve/ha/rules.cfg /etc/pve/ha/groups.cfg"
     )
 
 
 @pytest.mark.timeout(300)
-def test_ha_is_configured_by_commands(guest: Maker, clean: Cluster) -> None:
+def test_ha_is_configured_by_commands(guest: GuestFactory, clean: Cluster) -> None:
     cluster = clean
 
     def manage(*words: str, node: str = "n1") -> str:
-        return cluster.say(node, "ha-manager", *words)
+        return cluster.run_ok(node, "ha-manager", *words)
 
     def refused(*words: str) -> str:
         return cluster.fails("n1", "ha-manager", *words)
@@ -40,9 +40,9 @@ def test_ha_is_configured_by_commands(guest: Maker, clean: Cluster) -> None:
         f"vm:{web}\n\tstate started\n\nvm:{dns}\n\tcomment name server\n\tmax_restart 2\n\tstate stopped\n\n"
     )
     manage("set", str(dns), "--state", "started", "--delete", "comment", "--max_relocate", "0", node="n3")
-    shown = manage("status")
-    assert f"service vm:{web} (n1, queued)\n" in shown
-    assert "lrm n3 (unable to read lrm status)\n" in shown
+    output = manage("status")
+    assert f"service vm:{web} (n1, queued)\n" in output
+    assert "lrm n3 (unable to read lrm status)\n" in output
     assert "full cluster state:\n{" in manage("status", "--verbose")
     assert "is managed by HA" in cluster.fails("n1", "qm", "destroy", str(web))
 
@@ -76,14 +76,14 @@ def test_ha_is_configured_by_commands(guest: Maker, clean: Cluster) -> None:
         ("crm-command", "arm-ha"),
     ):
         assert "No HA daemon runs" in refused(*order), order
-    cluster.say("n1", "qm", "start", str(web))
+    cluster.run_ok("n1", "qm", "start", str(web))
     assert cluster.status("n1", web) == "running"
-    cluster.say("n1", "qm", "stop", str(web))
+    cluster.run_ok("n1", "qm", "stop", str(web))
 
     # removing everything keeps the hand-written comment
-    cluster.say("n1", "sh", "-c", "echo '# rack 7' >> /etc/pve/ha/resources.cfg")
+    cluster.run_ok("n1", "sh", "-c", "echo '# rack 7' >> /etc/pve/ha/resources.cfg")
     manage("remove", str(dns))
     manage("groupremove", "rack")
-    cluster.say("n1", "qm", "destroy", str(web), "--purge")
+    cluster.run_ok("n1", "qm", "destroy", str(web), "--purge")
     assert manage("config") == manage("rules", "config") == ""
-    assert cluster.say("n2", "cat", "/etc/pve/ha/resources.cfg").strip() == "# rack 7"
+    assert cluster.run_ok("n2", "cat", "/etc/pve/ha/resources.cfg").strip() == "# rack 7"

@@ -71,16 +71,16 @@ class Guest:
 
     def wait_line(self, pattern: str, deadline_s: float = BOOT_DEADLINE_S) -> re.Match[str]:
         """Waits for the next line that matches ``pattern``. Records every line in ``lines``."""
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         assert self.process.stdout is not None
         while True:
-            *whole, self._text = self._text.split(b"\n")
-            for index, line in enumerate(whole):
+            *complete, self._text = self._text.split(b"\n")
+            for index, line in enumerate(complete):
                 self.lines.append(line.decode("ascii", "replace").strip("\r"))
                 if match := re.search(pattern, self.lines[-1]):
-                    self._text = b"\n".join([*whole[index + 1 :], self._text])
+                    self._text = b"\n".join([*complete[index + 1 :], self._text])
                     return match
-            ready, _, _ = select.select([self.process.stdout], [], [], max(0, end - time.monotonic()))
+            ready, _, _ = select.select([self.process.stdout], [], [], max(0, deadline - time.monotonic()))
             assert ready, f"no line with '{pattern}' within {deadline_s} s; last: {self.lines[-5:]}"
             more = self.process.stdout.read1(65536)  # type: ignore[attr-defined]
             assert more, f"QEMU ended before a line with '{pattern}'; last: {self.lines[-5:]}"
@@ -90,11 +90,11 @@ class Guest:
         """Returns all counter values that the guest has printed on its serial console so far."""
         return [int(m[1]) for line in self.lines if (m := re.search(r"^count (\d+)$", line))]
 
-    def answer(self) -> dict[str, object]:
+    def http_status(self) -> dict[str, object]:
         """Returns the guest's status from its HTTP server."""
         with urllib.request.urlopen(f"http://127.0.0.1:{self.http}/", timeout=20) as reply:
-            told: dict[str, object] = json.load(reply)
-            return told
+            status: dict[str, object] = json.load(reply)
+            return status
 
     def close(self) -> None:
         self.process.kill()
@@ -130,30 +130,30 @@ def sequence(disk: Path, offset: int) -> ring.Sequence:
     subprocess.run(["qemu-img", "convert", "-O", "raw", str(disk), str(raw)], check=True)
     with raw.open("rb") as content:
         content.seek(offset)
-        found = ring.read_sequence(content.read(ring.RING_BYTES))
-    assert found is not None
-    return found
+        values = ring.read_sequence(content.read(ring.RING_BYTES))
+    assert values is not None
+    return values
 
 
 def test_the_guest_counts_five_times_a_second_and_skips_nothing(guest: Guest) -> None:
     last = int(guest.wait_line(r"^count (\d+)$")[1])
     took_s: list[float] = []
     while not took_s or took_s[-1] >= 8:  # allow three tries on a busy host
-        began, last = time.monotonic(), last + 25
+        start, last = time.monotonic(), last + 25
         guest.wait_line(rf"^count {last}$", 30)
-        took_s.append(time.monotonic() - began)
+        took_s.append(time.monotonic() - start)
         assert sum(took_s) > 4.5 * len(took_s) and len(took_s) <= 3, took_s
     counts = guest.counts()
     assert counts == list(range(1, last + 1))
 
 
 def test_the_guest_reports_its_count_and_disks_over_http(guest: Guest) -> None:
-    shown = int(guest.wait_line(r"^count (\d+)$")[1])
-    told = guest.answer()
-    assert isinstance(told["count"], int) and told["count"] >= shown
-    assert isinstance(told["disks"], dict)
-    assert set(told["disks"]) == {"vda2", "vdb"}
-    assert all(disk["error"] == 0 for disk in told["disks"].values())
+    printed = int(guest.wait_line(r"^count (\d+)$")[1])
+    status = guest.http_status()
+    assert isinstance(status["count"], int) and status["count"] >= printed
+    assert isinstance(status["disks"], dict)
+    assert set(status["disks"]) == {"vda2", "vdb"}
+    assert all(disk["error"] == 0 for disk in status["disks"].values())
 
 
 def test_the_guest_echoes_a_hundred_packets_a_second(guest: Guest) -> None:
@@ -168,8 +168,8 @@ def test_the_guest_echoes_a_hundred_packets_a_second(guest: Guest) -> None:
         for number in range(300):
             due += 0.01
             prober.send(b"%d" % number)
-            while (left := due - time.monotonic()) > 0:
-                if select.select([prober], [], [], left)[0]:
+            while (remaining_s := due - time.monotonic()) > 0:
+                if select.select([prober], [], [], remaining_s)[0]:
                     answered.add(prober.recv(100))
         while len(answered) < 300 and select.select([prober], [], [], 5)[0]:
             answered.add(prober.recv(100))
@@ -180,14 +180,14 @@ def test_flushed_counts_survive_a_power_cut_and_the_guest_continues_from_them(di
     guest = Guest(disks)
     try:
         guest.wait_line(r"^count 15$")
-        told = guest.answer()["disks"]
-        assert isinstance(told, dict)
+        status = guest.http_status()["disks"]
+        assert isinstance(status, dict)
     finally:
         guest.close()
     own = sequence(disks / "own.qcow2", ring.OWN_RING_OFFSET_BYTES)
     second = sequence(disks / "second.qcow2", ring.OTHER_RING_OFFSET_BYTES)
-    assert own.last >= told["vda2"]["flushed"] > 0
-    assert second.last >= told["vdb"]["flushed"] > 0
+    assert own.last >= status["vda2"]["flushed"] > 0
+    assert second.last >= status["vdb"]["flushed"] > 0
     assert own.missing == own.misplaced == second.missing == second.misplaced == ()
 
     again = Guest(disks)
@@ -233,11 +233,11 @@ def test_the_guest_boots_from_other_buses_and_shuts_down_on_request(
     guest = Guest(disks, bus)
     try:
         guest.wait_line(r"^count 5$")
-        told = guest.answer()["disks"]
-        assert isinstance(told, dict)
+        status = guest.http_status()["disks"]
+        assert isinstance(status, dict)
         # Either disk may be sda, because Linux probes disks in parallel.
-        assert set(told) in ({"sda2", "sdb"}, {"sdb2", "sda"})
-        assert all(disk["flushed"] > 0 for disk in told.values())
+        assert set(status) in ({"sda2", "sdb"}, {"sdb2", "sda"})
+        assert all(disk["flushed"] > 0 for disk in status.values())
         switch_off(guest)
         assert guest.process.wait(30) == 0
     finally:

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 import store_face
-from store_face import Face
+from store_face import MountedStore
 
 from kvorum.store import MakeDirectory, Operation, Rename, Write
 
@@ -55,30 +55,32 @@ def step(number: int) -> list[Operation]:
     operations: list[Operation] = []
     for file in range(FILES):
         path = f"d/{file}"
-        over = number % 2
+        by_rename = number % 2
         operations += (
-            [Write(f"next-{file}", content), Rename(f"next-{file}", path)] if over else [Write(path, content)]
+            [Write(f"next-{file}", content), Rename(f"next-{file}", path)]
+            if by_rename
+            else [Write(path, content)]
         )
     return operations
 
 
 @pytest.mark.timeout(SECONDS + 120)
-async def test_three_readers_see_whole_files_that_only_get_newer(face: Face) -> None:
-    await face.client.transact([MakeDirectory("d"), *step(1)])
+async def test_three_readers_see_whole_files_that_only_get_newer(mounted: MountedStore) -> None:
+    await mounted.client.transact([MakeDirectory("d"), *step(1)])
     loop = asyncio.get_running_loop()
     argv = [sys.executable, "-c", READER, str(WORDS)]
-    async with face.running(argv) as one, face.running(argv) as two, face.running(argv) as three:
+    async with mounted.running(argv) as one, mounted.running(argv) as two, mounted.running(argv) as three:
         readers = (one, two, three)
         for reader in readers:
-            assert await reader.line() == "reading"
-        until, number = loop.time() + SECONDS, 1
-        while loop.time() < until:
+            assert await reader.read_line() == "reading"
+        deadline, number = loop.time() + SECONDS, 1
+        while loop.time() < deadline:
             number += 1
-            await face.client.transact(step(number), timeout=30)
+            await mounted.client.transact(step(number), timeout=30)
         for reader in readers:
-            reader.tell("end")
+            reader.send_line("end")
         for reader in readers:
-            reads, oldest = (int(word) for word in (await reader.line()).split())
+            reads, oldest = (int(word) for word in (await reader.read_line()).split())
             assert reads > FILES and oldest > 1
-    done = await face.sh("head -qc 8 d/*", check=True)
-    assert done.stdout == f"{number:08d}" * FILES, "and when all is quiet everything is the newest"
+    result = await mounted.sh("head -qc 8 d/*", check=True)
+    assert result.stdout == f"{number:08d}" * FILES, "all files end with the newest content"

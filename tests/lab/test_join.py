@@ -46,24 +46,24 @@ while True:
 """
 
 
-def founded(lab: Lab) -> Cluster:
+def create_cluster(lab: Lab) -> Cluster:
     """Makes n1 a cluster of one node. The other nodes stay standalone."""
     cluster = Cluster(lab)
-    cluster.say("n1", "pvecm", "create", "walk", "--link0", address(lab, "n1", 0))
+    cluster.run_ok("n1", "pvecm", "create", "walk", "--link0", address(lab, "n1", 0))
     return cluster
 
 
 def token(cluster: Cluster, node: str = "n1") -> str:
-    found = _TOKEN.search(cluster.say(node, "pvecm", "token"))
-    assert found is not None
-    return found[1]
+    match = _TOKEN.search(cluster.run_ok(node, "pvecm", "token"))
+    assert match is not None
+    return match[1]
 
 
-def by_token(cluster: Cluster, node: str, text: str, peer: str = "n1") -> str:
+def join_by_token(cluster: Cluster, node: str, text: str, peer: str = "n1") -> str:
     """Joins by a token, and returns the exit status and all output."""
     argv = ("pvecm", "add", address(cluster.lab, peer, 0), "--token", text)
-    done = cluster.run(node, *argv, "--link0", address(cluster.lab, node, 0), timeout_s=180)
-    return f"{done.returncode}: {done.stdout}{done.stderr}"
+    result = cluster.run(node, *argv, "--link0", address(cluster.lab, node, 0), timeout_s=180)
+    return f"{result.returncode}: {result.stdout}{result.stderr}"
 
 
 def visit(cluster: Cluster, authority: str, page: str, seconds: float = 0) -> str:
@@ -76,56 +76,56 @@ def visit(cluster: Cluster, authority: str, page: str, seconds: float = 0) -> st
 def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
     make_lab: Callable[[Plan], Lab],
 ) -> None:
-    four = founded(make_lab(Plan(4)))
-    former = four.say("n2", "cat", "/etc/pve/pve-root-ca.pem")
-    four.say("n1", "sh", "-c", "cat > /root/former.pem", input=former)
-    four.say("n1", "cp", "/etc/pve/pve-root-ca.pem", "/root/cluster.pem")
-    secret = token(four)
+    cluster = create_cluster(make_lab(Plan(4)))
+    former = cluster.run_ok("n2", "cat", "/etc/pve/pve-root-ca.pem")
+    cluster.run_ok("n1", "sh", "-c", "cat > /root/former.pem", input=former)
+    cluster.run_ok("n1", "cp", "/etc/pve/pve-root-ca.pem", "/root/cluster.pem")
+    secret = token(cluster)
     with ThreadPoolExecutor(1) as browser:
-        seen = browser.submit(visit, four, "/root/former.pem", "n2", 8)
-        said = by_token(four, "n2", secret)
-        assert "successfully added node 'n2' to cluster." in said, said
-        assert seen.result() == "", "the old certificate is trusted all the while"
-    assert visit(four, "/root/former.pem", "n2") == ""
-    assert "not trusted" in visit(four, "/root/cluster.pem", "n2")
-    four.say("n1", "pvecm", "takecert", "n2")
-    assert visit(four, "/root/cluster.pem", "n2") == ""
-    assert "not trusted" in visit(four, "/root/former.pem", "n2")
+        visit_error = browser.submit(visit, cluster, "/root/former.pem", "n2", 8)
+        output = join_by_token(cluster, "n2", secret)
+        assert "successfully added node 'n2' to cluster." in output, output
+        assert visit_error.result() == "", "the old certificate stays trusted during the join"
+    assert visit(cluster, "/root/former.pem", "n2") == ""
+    assert "not trusted" in visit(cluster, "/root/cluster.pem", "n2")
+    cluster.run_ok("n1", "pvecm", "takecert", "n2")
+    assert visit(cluster, "/root/cluster.pem", "n2") == ""
+    assert "not trusted" in visit(cluster, "/root/former.pem", "n2")
 
-    assert "was used by node 'n2'" in by_token(four, "n3", secret)
-    assert "is not a complete join token" in by_token(four, "n3", "kvorum-join-x")
-    revoked = token(four)
-    id = four.say("n1", "pvecm", "tokens", "--output-format", "json").rsplit('"id":"', 1)[1][:6]
-    four.say("n1", "pvecm", "revoke", id)
-    assert "not valid for this cluster" in by_token(four, "n3", revoked)
+    assert "was used by node 'n2'" in join_by_token(cluster, "n3", secret)
+    assert "is not a complete join token" in join_by_token(cluster, "n3", "kvorum-join-x")
+    revoked = token(cluster)
+    id = cluster.run_ok("n1", "pvecm", "tokens", "--output-format", "json").rsplit('"id":"', 1)[1][:6]
+    cluster.run_ok("n1", "pvecm", "revoke", id)
+    assert "not valid for this cluster" in join_by_token(cluster, "n3", revoked)
 
     ready = threading.Barrier(2)
 
-    def joins(node: str, peer: str) -> str:
-        secret = token(four, peer)
+    def join_when_ready(node: str, peer: str) -> str:
+        secret = token(cluster, peer)
         ready.wait(30)
-        return by_token(four, node, secret, peer)
+        return join_by_token(cluster, node, secret, peer)
 
-    with ThreadPoolExecutor(2) as both:
-        answers = list(both.map(joins, ("n3", "n4"), ("n1", "n2")))
+    with ThreadPoolExecutor(2) as pool:
+        answers = list(pool.map(join_when_ready, ("n3", "n4"), ("n1", "n2")))
     assert all("successfully added" in answer for answer in answers), answers
-    four.settled(("n1", "n2", "n3", "n4"))
-    assert "Total votes:      4" in four.say("n4", "pvecm", "status")
+    cluster.settled(("n1", "n2", "n3", "n4"))
+    assert "Total votes:      4" in cluster.run_ok("n4", "pvecm", "status")
 
 
 @pytest.mark.timeout(400)
 def test_a_node_that_loses_power_during_its_join_is_removed_again(make_lab: Callable[[Plan], Lab]) -> None:
-    two = founded(make_lab(Plan(2)))
-    peer, link = address(two.lab, "n1", 0), ("--link0", address(two.lab, "n2", 0))
+    cluster = create_cluster(make_lab(Plan(2)))
+    peer, link = address(cluster.lab, "n1", 0), ("--link0", address(cluster.lab, "n2", 0))
     # The node loses power when it is configured but not yet a member, so the peer loses quorum.
-    secret = token(two)
-    with two.following("n2", "pvecm", "add", peer, "--token", secret, *link) as join:
+    secret = token(cluster)
+    with cluster.following("n2", "pvecm", "add", peer, "--token", secret, *link) as join:
         join.until("stop pve-cluster service")
-        two.lab.cut("n2")
-    two.without_quorum("n1")
-    two.lab.power("n2")
-    two.until("n2", "! test -e /etc/pve/corosync.conf && touch /etc/pve/x", 90)
-    two.settled(("n1",))
-    said = by_token(two, "n2", secret)
-    assert "successfully added node 'n2' to cluster." in said, said
-    two.settled(("n1", "n2"))
+        cluster.lab.cut("n2")
+    cluster.wait_for_no_quorum("n1")
+    cluster.lab.power("n2")
+    cluster.until("n2", "! test -e /etc/pve/corosync.conf && touch /etc/pve/x", 90)
+    cluster.settled(("n1",))
+    output = join_by_token(cluster, "n2", secret)
+    assert "successfully added node 'n2' to cluster." in output, output
+    cluster.settled(("n1", "n2"))

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 pytestmark = thorough
 
 
-def _kvorum(lab: Lab, *argv: str, said: str = "") -> subprocess.CompletedProcess[str]:
+def _kvorum(lab: Lab, *argv: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [Path(sys.executable).with_name("kvorum"), "lab", "--dir", lab.places.state.parent, *argv],
-        input=said,
+        input=stdin,
         capture_output=True,
         text=True,
         timeout=60,
@@ -29,8 +29,10 @@ def _kvorum(lab: Lab, *argv: str, said: str = "") -> subprocess.CompletedProcess
 
 
 def test_exec_passes_input_output_and_exit_status_on(lab: Lab) -> None:
-    done = _kvorum(lab, "exec", "n2", "--", "sh", "-c", "cat; hostname; echo wrong >&2; exit 7", said="in\n")
-    assert (done.stdout, done.stderr, done.returncode) == ("in\nn2\n", "wrong\n", 7)
+    result = _kvorum(
+        lab, "exec", "n2", "--", "sh", "-c", "cat; hostname; echo wrong >&2; exit 7", stdin="in\n"
+    )
+    assert (result.stdout, result.stderr, result.returncode) == ("in\nn2\n", "wrong\n", 7)
 
 
 def test_a_command_killed_by_a_signal_exits_with_128_plus_the_signal(lab: Lab) -> None:
@@ -38,24 +40,24 @@ def test_a_command_killed_by_a_signal_exits_with_128_plus_the_signal(lab: Lab) -
 
 
 def test_shell_runs_as_root_and_returns_the_last_exit_status(lab: Lab) -> None:
-    done = _kvorum(lab, "shell", "n3", said="id -un; pwd; hostname; exit 5\n")
-    assert (done.stdout, done.returncode) == ("root\n/root\nn3\n", 5)
+    result = _kvorum(lab, "shell", "n3", stdin="id -un; pwd; hostname; exit 5\n")
+    assert (result.stdout, result.returncode) == ("root\n/root\nn3\n", 5)
 
 
 def test_status_gives_the_same_facts_as_json_and_as_text(lab: Lab) -> None:
     lab.cut("n3")
-    told = json.loads(_kvorum(lab, "status", "--json").stdout)
-    machine = {m["name"]: m for m in told["machines"]}
+    status = json.loads(_kvorum(lab, "status", "--json").stdout)
+    machine = {m["name"]: m for m in status["machines"]}
     assert machine["n1"]["addresses"] == ["198.18.10.1", "198.18.11.1", "198.18.12.1"]
     assert {name: m["state"] for name, m in machine.items()} == {
         "n1": "running",
         "n2": "running",
         "n3": "cut",
     }
-    assert told["password"] == lab.password
-    assert {"page", "faults", "lossy"} <= told.keys()
-    shown = _kvorum(lab, "status").stdout
-    assert all(word in shown for word in ("n1", "198.18.10.1", "running", "cut", lab.password))
+    assert status["password"] == lab.password
+    assert {"page", "faults", "lossy"} <= status.keys()
+    output = _kvorum(lab, "status").stdout
+    assert all(word in output for word in ("n1", "198.18.10.1", "running", "cut", lab.password))
 
 
 def test_the_journal_is_shown_also_of_a_machine_that_is_off(lab: Lab) -> None:
@@ -65,7 +67,7 @@ def test_the_journal_is_shown_also_of_a_machine_that_is_off(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize(
-    ("argv", "said"),
+    ("argv", "message"),
     [
         (("up",), "already up"),
         (("exec", "n9", "true"), "no machine 'n9'"),
@@ -76,10 +78,10 @@ def test_the_journal_is_shown_also_of_a_machine_that_is_off(lab: Lab) -> None:
     ],
 )
 def test_an_impossible_command_fails_with_a_one_line_error(
-    lab: Lab, argv: tuple[str, ...], said: str
+    lab: Lab, argv: tuple[str, ...], message: str
 ) -> None:
-    done = _kvorum(lab, *argv)
-    assert done.returncode == 1
-    assert said in done.stderr
-    assert done.stderr.count("\n") == 1
-    assert done.stdout == ""
+    result = _kvorum(lab, *argv)
+    assert result.returncode == 1
+    assert message in result.stderr
+    assert result.stderr.count("\n") == 1
+    assert result.stdout == ""

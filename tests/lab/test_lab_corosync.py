@@ -17,21 +17,21 @@ def corosync(cluster):
 def wait_quorum(lab, node, *, quorate, members):
     """Waits up to 30 s until corosync-quorumtool's monitor reports this membership."""
     watch = lab.popen(node, ["timeout", "30", "stdbuf", "-oL", "corosync-quorumtool", "-m"], stdout=-1)
-    told_members = told_quorate = None
+    last_members = last_quorate = None
     try:
         for raw in watch.stdout:
             line = raw.decode()
-            if found := re.match(r"Nodes:\s+(\d+)", line):
-                told_members = int(found[1])
-            elif found := re.match(r"Quorate:\s+(\w+)", line):
-                told_quorate = found[1] == "Yes"
-                if (told_members, told_quorate) == (members, quorate):
+            if match := re.match(r"Nodes:\s+(\d+)", line):
+                last_members = int(match[1])
+            elif match := re.match(r"Quorate:\s+(\w+)", line):
+                last_quorate = match[1] == "Yes"
+                if (last_members, last_quorate) == (members, quorate):
                     return
     finally:
         watch.kill()
         watch.wait()
         watch.stdout.close()
-    pytest.fail(f"{node}: {told_members} members, quorate {told_quorate}; not {members}, {quorate}")
+    pytest.fail(f"{node}: {last_members} members, quorate {last_quorate}; not {members}, {quorate}")
 
 
 def test_a_partition_is_a_majority_and_a_minority(corosync):

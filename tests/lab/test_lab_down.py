@@ -20,16 +20,16 @@ pytestmark = thorough
 
 def traces(directory):
     """Lists the host's processes, mounts and loop devices that belong to a lab under ``directory``."""
-    mark = str(directory)
+    prefix = str(directory)
     found = []
     for process in psutil.process_iter(["pid", "cmdline"]):
-        if any(mark in word for word in process.info["cmdline"] or ()):
+        if any(prefix in word for word in process.info["cmdline"] or ()):
             found.append(("process", process.info["pid"]))
     found += [
-        ("mount", line) for line in Path("/proc/self/mountinfo").read_text().splitlines() if mark in line
+        ("mount", line) for line in Path("/proc/self/mountinfo").read_text().splitlines() if prefix in line
     ]
     for backing in Path("/sys/block").glob("loop*/loop/backing_file"):
-        if mark in backing.read_text():
+        if prefix in backing.read_text():
             found.append(("loop", backing))
     return found
 
@@ -57,9 +57,9 @@ def group(lab):
 def test_an_orderly_down_leaves_nothing(clean, make_lab, tmp_path):
     lab = make_lab(Plan(1, 1, lossy=True))
     assert traces(tmp_path)
-    left = group(lab)
+    cgroup = group(lab)
     assert lab.down()
-    assert not left.exists()
+    assert not cgroup.exists()
     assert not lab.down()
 
 
@@ -103,13 +103,13 @@ def test_the_first_nodes_page_is_forwarded_to_the_host(clean, make_lab):
         port = free.getsockname()[1]
     lab = make_lab(Plan(1), page_port=port)
     lab.exec("n1", ["systemctl", "stop", "pveproxy"])
-    answer = """
+    script = """
 import socket
 server = socket.create_server(('', 8006))
 print('up', flush=True)
 server.accept()[0].sendall(b'page')
 """
-    serving = lab.popen("n1", ["python3", "-c", answer], stdout=-1)
+    serving = lab.popen("n1", ["python3", "-c", script], stdout=-1)
     assert serving.stdout.readline() == b"up\n"
     with socket.create_connection(("127.0.0.1", port), timeout=10) as page:
         assert page.recv(4) == b"page"
@@ -122,8 +122,8 @@ def test_a_reboot_from_inside_comes_back(clean, make_lab):
     lab = make_lab(Plan(1))
     lab.exec("n1", ["touch", "/run/before"], check=True)
     lab.exec("n1", ["systemctl", "reboot"], check=True)
-    end = time.monotonic() + 60
-    while time.monotonic() < end:  # poll: the lab has no event for a shutdown or a boot
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:  # poll: the lab has no event for a shutdown or a boot
         try:
             if lab.exec("n1", ["test", "-e", "/run/before"], timeout_s=30).returncode == 1:
                 return

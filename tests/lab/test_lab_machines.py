@@ -15,8 +15,8 @@ CAP_SYS_TIME = 25
 
 
 def test_exec_passes_input_output_and_exit_status(lab):
-    done = lab.exec("n1", ["sh", "-c", "cat; echo wrong >&2; exit 7"], input="through")
-    assert (done.stdout, done.stderr, done.returncode) == ("through", "wrong\n", 7)
+    result = lab.exec("n1", ["sh", "-c", "cat; echo wrong >&2; exit 7"], input="through")
+    assert (result.stdout, result.stderr, result.returncode) == ("through", "wrong\n", 7)
 
 
 def test_exec_returns_after_its_command_was_stopped_and_continued(lab):
@@ -27,8 +27,8 @@ def test_exec_returns_after_its_command_was_stopped_and_continued(lab):
     stopped = lab.popen("n1", ["sh", "-c", "echo $$; kill -STOP $$; exit 5"], stdout=subprocess.PIPE)
     try:
         pid = int(stopped.stdout.readline())
-        go_on = f"until grep -q '^State:.T' /proc/{pid}/status; do sleep 0.02; done; kill -CONT {pid}"
-        lab.exec("n1", ["timeout", "10", "sh", "-c", go_on], check=True)
+        resume = f"until grep -q '^State:.T' /proc/{pid}/status; do sleep 0.02; done; kill -CONT {pid}"
+        lab.exec("n1", ["timeout", "10", "sh", "-c", resume], check=True)
         assert stopped.wait(10) == 5
     finally:
         stopped.kill()
@@ -37,9 +37,9 @@ def test_exec_returns_after_its_command_was_stopped_and_continued(lab):
 
 
 def test_a_missing_command_exits_with_127(lab):
-    done = lab.exec("n1", ["no-such-command"])
-    assert done.returncode == 127
-    assert "no-such-command" in done.stderr
+    result = lab.exec("n1", ["no-such-command"])
+    assert result.returncode == 127
+    assert "no-such-command" in result.stderr
 
 
 def test_killing_the_exec_process_ends_the_command(lab):
@@ -54,13 +54,13 @@ def test_killing_the_exec_process_ends_the_command(lab):
 
 
 def test_each_node_is_a_debian_13_of_its_own(lab):
-    seen = set()
+    identities = set()
     for node in ("n1", "n2", "n3"):
         assert lab.exec(node, ["hostname"]).stdout == f"{node}\n"
         assert 'VERSION_ID="13"' in lab.exec(node, ["cat", "/etc/os-release"]).stdout
         assert lab.exec(node, ["systemctl", "is-system-running", "--wait"]).stdout == "running\n"
-        seen.add(lab.exec(node, ["cat", "/etc/machine-id", "/etc/ssh/ssh_host_ed25519_key.pub"]).stdout)
-    assert len(seen) == 3
+        identities.add(lab.exec(node, ["cat", "/etc/machine-id", "/etc/ssh/ssh_host_ed25519_key.pub"]).stdout)
+    assert len(identities) == 3
 
 
 def test_no_process_in_a_node_may_set_the_clock_even_through_exec(lab):
@@ -81,10 +81,10 @@ def _destroy(lab, node, dataset):
     zfs-fuse may report the file system as busy for a while after it has unmounted it. No event says when this
     ends, so the function retries. That is no slower than waiting.
     """
-    end = time.monotonic() + 20
-    while (done := lab.exec(node, ["zfs", "destroy", "-r", dataset])).returncode:
-        assert done.stderr == f"cannot destroy '{dataset}': dataset is busy\n"
-        assert time.monotonic() < end, f"zfs-fuse did not let go of {dataset} within 20 s"
+    deadline = time.monotonic() + 20
+    while (result := lab.exec(node, ["zfs", "destroy", "-r", dataset])).returncode:
+        assert result.stderr == f"cannot destroy '{dataset}': dataset is busy\n"
+        assert time.monotonic() < deadline, f"zfs-fuse did not let go of {dataset} within 20 s"
 
 
 def test_the_nodes_storages_are_real(lab):
@@ -99,11 +99,11 @@ def test_the_nodes_storages_are_real(lab):
 
 
 def test_a_node_sees_its_own_interfaces_and_no_others(lab):
-    seen = lab.exec("n1", ["ls", "/sys/class/net"], check=True).stdout.split()
-    assert seen == ["eth0", "eth1", "eth2", "lo", "vmbr0"]
+    interfaces = lab.exec("n1", ["ls", "/sys/class/net"], check=True).stdout.split()
+    assert interfaces == ["eth0", "eth1", "eth2", "lo", "vmbr0"]
 
 
-def test_devices_for_guests_are_there(lab):
+def test_the_devices_that_guests_need_exist(lab):
     for device in ("/dev/fuse", "/dev/net/tun"):
         lab.exec("n1", ["test", "-c", device], check=True)
 
@@ -187,8 +187,8 @@ def test_a_node_freezes_while_a_process_waits_for_its_fuse_mount(lab):
         assert lab.states()["n3"] == "frozen"
         lab.thaw("n3")
         lab.exec("n3", [*store, "--signal=CONT"], check=True)
-        said, _ = waiting.communicate(timeout=20)
-        assert b"n3" in said
+        output, _ = waiting.communicate(timeout=20)
+        assert b"n3" in output
     finally:
         waiting.kill()
         waiting.wait()

@@ -13,7 +13,7 @@ import pytest
 from kvorum.lab.cgroup import hierarchy
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
     from kvorum.lab import Lab
 
@@ -24,13 +24,13 @@ print(asyncio.run(accelerator.probe("qemu-system-x86_64")).reason)
 """
 
 
-def test_a_guest_runs_on_kvm_if_the_probe_succeeds(cluster: Cluster, guest: Maker) -> None:
-    if reason := cluster.say("n1", "/usr/lib/kvorum/bin/python", "-c", _PROBE).strip():
+def test_a_guest_runs_on_kvm_if_the_probe_succeeds(cluster: Cluster, guest: GuestFactory) -> None:
+    if reason := cluster.run_ok("n1", "/usr/lib/kvorum/bin/python", "-c", _PROBE).strip():
         pytest.skip(reason)
     vmid = guest("n1", "--scsi0", "local:0.01,format=qcow2")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     pid = cluster.pid("n1", vmid)
-    assert "kvm" in cluster.say("n1", "cat", f"/proc/{pid}/cmdline").split("-accel\0")[1].split("\0")[0]
+    assert "kvm" in cluster.run_ok("n1", "cat", f"/proc/{pid}/cmdline").split("-accel\0")[1].split("\0")[0]
 
 
 def test_a_nodes_scopes_are_limited_where_the_hosts_groups_have_the_controllers(lab: Lab) -> None:

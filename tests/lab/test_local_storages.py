@@ -98,8 +98,8 @@ def test_the_firmware_finds_its_variables_on_a_zfs_volume(zfs_kernel: Vm) -> Non
     code, so the extra bytes would shift the variables.
     """
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
-    shown = zfs_kernel.python(PFLASH)
-    assert "00000000ffc00000-00000000ffc83fff (prio 0, romd): system.flash1" in shown, shown
+    output = zfs_kernel.python(PFLASH)
+    assert "00000000ffc00000-00000000ffc83fff (prio 0, romd): system.flash1" in output, output
 
 
 def test_a_disk_of_odd_size_is_mirrored_to_a_zfs_volume(zfs_kernel: Vm) -> None:
@@ -108,5 +108,5 @@ def test_a_disk_of_odd_size_is_mirrored_to_a_zfs_volume(zfs_kernel: Vm) -> None:
     The target's block node must have the source's size, or QEMU refuses the mirror.
     """
     zfs_kernel.shell(f"zfs list tank/vms >/dev/null 2>&1 || {{ {ZFS} }}")
-    told = zfs_kernel.python(MIRROR)
-    assert "BLOCK_JOB_READY" in told and "error" not in told, told
+    output = zfs_kernel.python(MIRROR)
+    assert "BLOCK_JOB_READY" in output and "error" not in output, output

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from lab_cluster import Cluster
 
 
-def ask(
+def send(
     cluster: Cluster,
     node: str,
     verb: str,
@@ -24,25 +24,25 @@ def ask(
     **headers: str,
 ) -> tuple[int, str, str]:
     """Sends one request from outside the nodes, and returns status, reason and body. Bytes are sent as is."""
-    context = ssl.create_default_context(cadata=cluster.say("n1", "cat", "/etc/pve/pve-root-ca.pem"))
+    context = ssl.create_default_context(cadata=cluster.run_ok("n1", "cat", "/etc/pve/pve-root-ca.pem"))
     connection = http.client.HTTPSConnection(node, 8006, timeout=20, context=context)
-    plain = cluster.lab.socket()
-    plain.settimeout(20)
-    plain.connect((address(cluster.lab, node, 0), 8006))
-    connection.sock = context.wrap_socket(plain, server_hostname=node)
+    sock = cluster.lab.socket()
+    sock.settimeout(20)
+    sock.connect((address(cluster.lab, node, 0), 8006))
+    connection.sock = context.wrap_socket(sock, server_hostname=node)
     try:
         form = urllib.parse.urlencode(body) if isinstance(body, dict) else body
         kind = {"Content-Type": "application/x-www-form-urlencoded"} if body else {}
         connection.request(verb, path, form, {**kind, **headers})
-        answer = connection.getresponse()
-        return answer.status, answer.reason, answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.reason, response.read().decode()
     finally:
         connection.close()
 
 
 def log_in(cluster: Cluster, node: str, password: str) -> tuple[int, str, str]:
     """Logs in as root, as the page does."""
-    return ask(
+    return send(
         cluster, node, "POST", "/api2/json/access/ticket", {"username": "root@pam", "password": password}
     )
 
@@ -55,13 +55,13 @@ def test_one_ticket_is_valid_on_every_node(cluster: Cluster, node: str) -> None:
     assert data["username"] == "root@pam"
     cookie = f"PVEAuthCookie={urllib.parse.quote(data['ticket'], safe='')}"
     for other in NODES:
-        for about in NODES:  # ask `other` for the status of `about`
-            path = f"/api2/json/nodes/{about}/status"
-            status, reason, body = ask(cluster, other, "GET", path, Cookie=cookie)
-            assert status == 200, (other, about, reason)
+        for target in NODES:  # ask `other` for the status of `about`
+            path = f"/api2/json/nodes/{target}/status"
+            status, reason, body = send(cluster, other, "GET", path, Cookie=cookie)
+            assert status == 200, (other, target, reason)
             assert json.loads(body)["data"]["uptime"] > 0
-        assert ask(cluster, other, "GET", "/")[0] == 200
-        writing = ask(
+        assert send(cluster, other, "GET", "/")[0] == 200
+        writing = send(
             cluster, other, "POST", f"/api2/json/nodes/{node}/qemu", {"vmid": "8999"}, Cookie=cookie
         )
         assert writing[0] == 401, "a change without the CSRF token"
@@ -72,6 +72,6 @@ def test_a_wrong_password_gives_only_a_generic_error(cluster: Cluster, node: str
     status, reason, body = log_in(cluster, node, "wrong")
     assert (status, reason) == (401, "authentication failure")
     assert "ticket" not in body
-    forged = ask(cluster, node, "GET", "/api2/json/nodes", Cookie="PVEAuthCookie=PVE:root@pam:00::x")
+    forged = send(cluster, node, "GET", "/api2/json/nodes", Cookie="PVEAuthCookie=PVE:root@pam:00::x")
     assert forged[0] == 401
     assert log_in(cluster, node, cluster.lab.password)[0] == 200

@@ -24,22 +24,22 @@ for number in range(20):
     except FileNotFoundError:
         pass
 """
-FORGO_SYNCING = """
+DISABLE_SYNCING = """
 import pathlib, kvorum.store.disk.disk as disk
-place = pathlib.Path(disk.__file__).parent
-for name, promise, lie in (
+folder = pathlib.Path(disk.__file__).parent
+for name, old, new in (
     ('disk', 'self._flusher.start(self._journal.descriptor, lambda error: self._on_flushed(position, error))',
      'self._loop.call_soon(self._on_flushed, position, None)'),
     ('database', 'synchronous=FULL', 'synchronous=OFF'),
 ):
-    source = place / f'{name}.py'
+    source = folder / f'{name}.py'
     text = source.read_text()
-    assert promise in text
-    source.write_text(text.replace(promise, lie))
-    for cached in (place / '__pycache__').glob(f'{name}.*'):
+    assert old in text
+    source.write_text(text.replace(old, new))
+    for cached in (folder / '__pycache__').glob(f'{name}.*'):
         cached.unlink()
 """
-OURS = "/usr/lib/kvorum/bin/python"
+PYTHON = "/usr/lib/kvorum/bin/python"
 
 
 @pytest.fixture
@@ -47,21 +47,21 @@ def node(make_lab):
     return make_lab(Plan(1, lossy=True))
 
 
-def written_and_cut(lab) -> list[str]:
+def write_and_cut_power(lab) -> list[str]:
     """Writes, cuts the power right after the last acknowledgement, boots, and returns what is left."""
-    done = lab.exec("n1", ["python3", "-c", WRITE], check=True)
+    result = lab.exec("n1", ["python3", "-c", WRITE], check=True)
     lab.cut("n1")
-    assert done.stdout.split() == [str(number) for number in range(20)]
+    assert result.stdout.split() == [str(number) for number in range(20)]
     lab.power("n1")
     return lab.exec("n1", ["python3", "-c", READ], check=True, timeout_s=60).stdout.splitlines()
 
 
 def test_acknowledged_writes_survive_a_power_cut(node):
-    assert written_and_cut(node) == [f"value {number}" for number in range(20)]
+    assert write_and_cut_power(node) == [f"value {number}" for number in range(20)]
 
 
 @thorough
 def test_a_store_that_skips_syncing_is_caught_by_the_lossy_disk(node):
-    node.exec("n1", [OURS, "-c", FORGO_SYNCING], check=True)
+    node.exec("n1", [PYTHON, "-c", DISABLE_SYNCING], check=True)
     node.exec("n1", ["systemctl", "restart", "pve-cluster"], check=True)
-    assert written_and_cut(node) != [f"value {number}" for number in range(20)]
+    assert write_and_cut_power(node) != [f"value {number}" for number in range(20)]

@@ -72,15 +72,15 @@ _DAEMON_IS_NEW = (
 _AT_A_TERMINAL = """
 import os, pty, sys
 password, command = sys.argv[1:]
-said = b""
+output = b""
 def read(terminal):
-    global said
+    global output
     data = os.read(terminal, 4096)
-    said += data
+    output += data
     for question, answer in ((b"(yes/no)? ", b"yes"), (b"password for 'n1': ", password.encode())):
-        if said.endswith(question):
+        if output.endswith(question):
             os.write(terminal, answer + b"\\n")
-            said = b""
+            output = b""
     return data
 sys.exit(os.waitstatus_to_exitcode(pty.spawn(["bash", "-c", command], read)))
 """
@@ -93,24 +93,24 @@ def nodes(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
 
 
 def test_each_page_with_commands_to_run_is_run() -> None:
-    found = {page for page in {*PAGES} - {*TRANSLATED} if any(shown.node for shown in commands(page))}
-    assert found == {ROOT / f"docs/{name}.md" for name in ORDER}
+    pages = {page for page in {*PAGES} - {*TRANSLATED} if any(example.node for example in commands(page))}
+    assert pages == {ROOT / f"docs/{name}.md" for name in ORDER}
 
 
 @pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1")
 @pytest.mark.parametrize("name", ORDER)
 def test_a_pages_commands_work_as_written(nodes: Cluster, name: str) -> None:
-    nodes.say("n1", "sh", "-ec", _PREPARED.get(name, ""))
-    for shown in commands(ROOT / f"docs/{name}.md"):
-        if shown.node:
-            _run(nodes, shown)
+    nodes.run_ok("n1", "sh", "-ec", _PREPARED.get(name, ""))
+    for example in commands(ROOT / f"docs/{name}.md"):
+        if example.node:
+            _run(nodes, example)
 
 
-def _run(nodes: Cluster, shown: Shown) -> None:
-    command = shown.text
+def _run(nodes: Cluster, example: Shown) -> None:
+    command = example.text
     for written, real in _ADDRESSES.items():
         command = command.replace(written, real)
-    machine = shown.node
+    machine = example.node
     if machine == "n4":  # the manual renames n3, whose daemon restarts a moment later
         machine = "n3"
         nodes.until(machine, _DAEMON_IS_NEW)
@@ -118,9 +118,9 @@ def _run(nodes: Cluster, shown: Shown) -> None:
         machine, "pvesh get /version >/dev/null 2>&1"
     )  # a reader types more slowly than a daemon starts
     argv = ("python3", "-c", _AT_A_TERMINAL, nodes.lab.password, command)
-    done = nodes.run(machine, *argv)
-    assert done.returncode == 0, f"{shown}\n{done.stdout}{done.stderr}"
-    assert _missing(shown.output, done.stdout.splitlines()) == "", f"{shown}\n{done.stdout}"
+    result = nodes.run(machine, *argv)
+    assert result.returncode == 0, f"{example}\n{result.stdout}{result.stderr}"
+    assert _missing(example.output, result.stdout.splitlines()) == "", f"{example}\n{result.stdout}"
 
 
 def _missing(expected: Iterable[str], printed: Iterable[str]) -> str:
@@ -128,6 +128,8 @@ def _missing(expected: Iterable[str], printed: Iterable[str]) -> str:
     rest = iter(printed)
     for line in expected:
         pattern = re.escape(line.strip()).replace("…", ".*")
-        if line.strip() not in ("", "…") and not any(re.fullmatch(pattern, one.strip()) for one in rest):
+        if line.strip() not in ("", "…") and not any(
+            re.fullmatch(pattern, actual.strip()) for actual in rest
+        ):
             return line
     return ""

@@ -18,7 +18,7 @@ from lab_cluster import SHARED, address
 from kvorum.lab.image import build
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 pytestmark = pytest.mark.timeout(540)
 GUEST_OS = ("--memory", "256", "--serial0", "socket", "--net0", "virtio,bridge=vmbr0")
@@ -28,180 +28,184 @@ GUEST_OS = ("--memory", "256", "--serial0", "socket", "--net0", "virtio,bridge=v
 def move(cluster: Cluster) -> Callable[..., str]:
     """Returns a function that live-migrates a guest and checks the result."""
 
-    def migrated(source: str, vmid: int, target: str, *options: str) -> str:
+    def migrate(source: str, vmid: int, target: str, *options: str) -> str:
         pid = cluster.pid(source, vmid)
-        text = cluster.say(source, "qm", "migrate", str(vmid), target, "--online", "1", *options)
+        text = cluster.run_ok(source, "qm", "migrate", str(vmid), target, "--online", "1", *options)
         assert re.search(r"migration finished .*downtime \d+ ms", text)
         assert cluster.owner(vmid) == [target]
         assert cluster.status(target, vmid) == "running"
         # qm migrate does not wait for the source's QEMU to exit.
         cluster.until_gone(source, f"/run/qemu-server/{vmid}.pid")
-        assert not cluster.lives(source, pid)
+        assert not cluster.is_alive(source, pid)
         assert qmp_status(cluster, target, vmid) == "running"
         return text
 
-    return migrated
+    return migrate
 
 
 def qmp_status(cluster: Cluster, node: str, vmid: int) -> object:
     """Returns the guest's run state according to QEMU."""
-    shown = cluster.get(node, f"/nodes/{node}/qemu/{vmid}/status/current")
-    assert isinstance(shown, dict)
-    return shown["qmpstatus"]
+    current = cluster.get(node, f"/nodes/{node}/qemu/{vmid}/status/current")
+    assert isinstance(current, dict)
+    return current["qmpstatus"]
 
 
-def stays(cluster: Cluster, vmid: int, pid: int, target: str, *, source: str = "n1") -> None:
+def assert_still_on_source(cluster: Cluster, vmid: int, pid: int, target: str, *, source: str = "n1") -> None:
     """Assert that the guest is unlocked and still runs as process ``pid`` on the source.
 
     Nothing of the guest may be left on the target.
     """
-    assert cluster.lives(source, pid)
+    assert cluster.is_alive(source, pid)
     assert cluster.owner(vmid) == [source]
     assert qmp_status(cluster, source, vmid) == "running"
-    assert "lock" not in cluster.say(source, "qm", "config", str(vmid))
+    assert "lock" not in cluster.run_ok(source, "qm", "config", str(vmid))
     assert cluster.traces(target, vmid) == []
 
 
 def fill(cluster: Cluster, vmid: int, mib: int = 64) -> None:
     """Fills the guest's local disk, so that copying it takes a while."""
     disk = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.qcow2"
-    cluster.say("n1", "qemu-io", "-f", "qcow2", "-c", f"write -P 7 0 {mib}M", disk)
+    cluster.run_ok("n1", "qemu-io", "-f", "qcow2", "-c", f"write -P 7 0 {mib}M", disk)
 
 
 def peers(cluster: Cluster, node: str, pid: int) -> set[str]:
     """Returns the addresses that a guest's QEMU is connected to."""
-    lines = cluster.say(node, "ss", "-Htnp", "state", "established").splitlines()
+    lines = cluster.run_ok(node, "ss", "-Htnp", "state", "established").splitlines()
     return {line.split()[3].rpartition(":")[0] for line in lines if f"pid={pid}," in line}
 
 
 @contextmanager
 def second_network(cluster: Cluster) -> Iterator[None]:
     """Make migrations use the network of link 1 during the block."""
-    cluster.say("n1", "pvesh", "set", "/cluster/options", "--migration", "secure,network=198.18.11.0/24")
+    cluster.run_ok("n1", "pvesh", "set", "/cluster/options", "--migration", "secure,network=198.18.11.0/24")
     yield
-    cluster.say("n1", "pvesh", "set", "/cluster/options", "--delete", "migration")
+    cluster.run_ok("n1", "pvesh", "set", "/cluster/options", "--delete", "migration")
 
 
-def test_there_and_back_on_a_shared_disk(cluster: Cluster, guest: Maker, move: Callable[..., str]) -> None:
+def test_a_guest_with_a_shared_disk_migrates_through_all_nodes(
+    cluster: Cluster, guest: GuestFactory, move: Callable[..., str]
+) -> None:
     vmid = guest("n1", "--scsi0", f"{SHARED}:0.01,format=qcow2", "--net0", "virtio,bridge=vmbr0")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     for source, target in (("n1", "n2"), ("n2", "n3"), ("n3", "n1")):
         move(source, vmid, target)
         assert cluster.traces(source, vmid) == []
 
 
 def test_a_local_disk_is_migrated_only_when_asked(
-    cluster: Cluster, guest: Maker, move: Callable[..., str]
+    cluster: Cluster, guest: GuestFactory, move: Callable[..., str]
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2", "--scsi1", f"{SHARED}:0.01")
     fill(cluster, vmid)
     spare = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-5.raw"
-    cluster.say("n1", "pvesm", "alloc", "local", str(vmid), f"vm-{vmid}-disk-5.raw", "4M")
-    cluster.say("n1", "qemu-io", "-f", "raw", "-c", "write -P 5 0 4M", spare)
-    cluster.say("n1", "qm", "rescan", "--vmid", str(vmid))
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "pvesm", "alloc", "local", str(vmid), f"vm-{vmid}-disk-5.raw", "4M")
+    cluster.run_ok("n1", "qemu-io", "-f", "raw", "-c", "write -P 5 0 4M", spare)
+    cluster.run_ok("n1", "qm", "rescan", "--vmid", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     pid = cluster.pid("n1", vmid)
     refused = cluster.fails("n1", "qm", "migrate", str(vmid), "n2", "--online", "1")
     assert "--with-local-disks" in refused
-    stays(cluster, vmid, pid, "n2")
+    assert_still_on_source(cluster, vmid, pid, "n2")
     move("n1", vmid, "n2", "--with-local-disks", "1")
     assert cluster.traces("n1", vmid) == []
-    assert f"unused0: local:{vmid}/vm-{vmid}-disk-5.raw" in cluster.say("n2", "qm", "config", str(vmid))
-    assert "verification failed" not in cluster.say(
+    assert f"unused0: local:{vmid}/vm-{vmid}-disk-5.raw" in cluster.run_ok("n2", "qm", "config", str(vmid))
+    assert "verification failed" not in cluster.run_ok(
         "n2", "qemu-io", "-f", "raw", "-c", "read -P 5 0 4M", spare
     )
-    cluster.say("n2", "qm", "stop", str(vmid))
+    cluster.run_ok("n2", "qm", "stop", str(vmid))
     disk = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.qcow2"
-    read = cluster.say("n2", "qemu-io", "-f", "qcow2", "-c", "read -P 7 0 64M", disk)
+    read = cluster.run_ok("n2", "qemu-io", "-f", "qcow2", "-c", "read -P 7 0 64M", disk)
     assert "verification failed" not in read
 
 
 @pytest.mark.parametrize("storage", ["local", SHARED])
-def test_a_stopped_guest_moves_with_its_disks(cluster: Cluster, guest: Maker, storage: str) -> None:
+def test_a_stopped_guest_moves_with_its_disks(cluster: Cluster, guest: GuestFactory, storage: str) -> None:
     vmid = guest("n1", "--scsi0", f"{storage}:0.0625,format=qcow2")
-    place = "/var/lib/vz" if storage == "local" else "/mnt/shared"
-    disk = f"{place}/images/{vmid}/vm-{vmid}-disk-0.qcow2"
-    cluster.say("n1", "qemu-io", "-f", "qcow2", "-c", "write -P 9 0 8M", disk)
-    cluster.say("n1", "qm", "migrate", str(vmid), "n3")
+    folder = "/var/lib/vz" if storage == "local" else "/mnt/shared"
+    disk = f"{folder}/images/{vmid}/vm-{vmid}-disk-0.qcow2"
+    cluster.run_ok("n1", "qemu-io", "-f", "qcow2", "-c", "write -P 9 0 8M", disk)
+    cluster.run_ok("n1", "qm", "migrate", str(vmid), "n3")
     assert cluster.owner(vmid) == ["n3"]
     assert cluster.traces("n1", vmid) == []
-    read = cluster.say("n3", "qemu-io", "-f", "qcow2", "-c", "read -P 9 0 8M", disk)
+    read = cluster.run_ok("n3", "qemu-io", "-f", "qcow2", "-c", "read -P 9 0 8M", disk)
     assert "verification failed" not in read
-    cluster.say("n3", "qm", "start", str(vmid))
+    cluster.run_ok("n3", "qm", "start", str(vmid))
     assert cluster.status("n3", vmid) == "running"
 
 
 def no_bridge(cluster: Cluster, vmid: int) -> tuple[str, ...]:
-    cluster.say("n1", "ip", "link", "add", "vmbr78", "type", "bridge")
-    cluster.say("n1", "qm", "set", str(vmid), "--net0", "virtio,bridge=vmbr78")
+    cluster.run_ok("n1", "ip", "link", "add", "vmbr78", "type", "bridge")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--net0", "virtio,bridge=vmbr78")
     return ("vmbr78", "n2")
 
 
 def no_room(cluster: Cluster, vmid: int) -> tuple[str, ...]:
-    cluster.say("n1", "qm", "set", str(vmid), "--scsi1", "local:900000,format=qcow2")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", "local:900000,format=qcow2")
     return ("not enough space", "local", "900000.01 GiB needed", "n2")
 
 
 def no_storage(cluster: Cluster, vmid: int) -> tuple[str, ...]:
     options = ("--path", "/srv/own", "--nodes", "n1", "--content", "images")
     if cluster.run("n1", "pvesm", "status", "--storage", "own").stdout.count("own") == 0:
-        cluster.say("n1", "pvesm", "add", "dir", "own", *options)
-    cluster.say("n1", "qm", "set", str(vmid), "--scsi1", "own:0.01,format=qcow2")
+        cluster.run_ok("n1", "pvesm", "add", "dir", "own", *options)
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", "own:0.01,format=qcow2")
     return ("own", "not available on node 'n2'")
 
 
 def not_mounted(cluster: Cluster, vmid: int) -> tuple[str, ...]:
-    cluster.say("n1", "qm", "set", str(vmid), "--scsi1", f"{SHARED}:0.01,format=qcow2")
-    cluster.say("n2", "umount", "--lazy", "/mnt/shared")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", f"{SHARED}:0.01,format=qcow2")
+    cluster.run_ok("n2", "umount", "--lazy", "/mnt/shared")
     return (SHARED, "n2")
 
 
-@pytest.mark.parametrize("lack", [no_bridge, no_room, no_storage, not_mounted], ids=lambda f: f.__name__)
+@pytest.mark.parametrize(
+    "remove_resource", [no_bridge, no_room, no_storage, not_mounted], ids=lambda f: f.__name__
+)
 def test_a_target_that_lacks_a_resource_reports_it_and_keeps_nothing(
-    cluster: Cluster, guest: Maker, lack: Callable[[Cluster, int], tuple[str, ...]]
+    cluster: Cluster, guest: GuestFactory, remove_resource: Callable[[Cluster, int], tuple[str, ...]]
 ) -> None:
     vmid = guest("n1", "--scsi0", "local:0.01,format=qcow2")
-    said = lack(cluster, vmid)
+    expected = remove_resource(cluster, vmid)
     try:
-        cluster.say("n1", "qm", "start", str(vmid))
+        cluster.run_ok("n1", "qm", "start", str(vmid))
         pid = cluster.pid("n1", vmid)
         migrate = ("qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
         text = cluster.fails("n1", *migrate)
-        assert all(word in text for word in said), text
-        stays(cluster, vmid, pid, "n2")
+        assert all(word in text for word in expected), text
+        assert_still_on_source(cluster, vmid, pid, "n2")
     finally:
         cluster.run("n1", "qm", "stop", str(vmid))
         cluster.run("n1", "ip", "link", "del", "vmbr78")
-        if lack is not_mounted:
+        if remove_resource is not_mounted:
             cluster.lab.cut("n2")  # only a boot restores the lab's mount
             cluster.lab.power("n2")
 
 
-def test_a_target_that_is_off_is_refused_at_once(cluster: Cluster, guest: Maker) -> None:
+def test_a_target_that_is_off_is_refused_at_once(cluster: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1", "--scsi0", f"{SHARED}:0.01")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     pid = cluster.pid("n1", vmid)
     cluster.lab.cut("n3")
     cluster.settled(("n1", "n2"))
-    began = time.monotonic()
+    start = time.monotonic()
     assert "n3" in cluster.fails("n1", "qm", "migrate", str(vmid), "n3", "--online", "1")
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - start < 5
     cluster.lab.power("n3")
     cluster.settled()
-    stays(cluster, vmid, pid, "n3")
+    assert_still_on_source(cluster, vmid, pid, "n3")
 
 
 @pytest.mark.parametrize(
     ("phase", "rate"), [("disks: transferred", "1024"), ("migration active", "2048")], ids=["disks", "memory"]
 )
 def test_the_guest_stays_at_the_source_when_the_target_dies_midway(
-    cluster: Cluster, guest: Maker, phase: str, rate: str
+    cluster: Cluster, guest: GuestFactory, phase: str, rate: str
 ) -> None:
     local = phase.startswith("disks")
     if local:
         vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2")
         fill(cluster, vmid)
-        cluster.say("n1", "qm", "start", str(vmid))
+        cluster.run_ok("n1", "qm", "start", str(vmid))
     else:
         vmid = guest("n1", *GUEST_OS)
         boot(cluster, vmid)
@@ -225,19 +229,19 @@ def test_the_guest_stays_at_the_source_when_the_target_dies_midway(
         assert migration.end() != 0
     assert "n2" in migration.text or "target" in migration.text, migration.text
     assert qmp_status(cluster, "n1", vmid) == "running"
-    assert cluster.lives("n1", pid)
+    assert cluster.is_alive("n1", pid)
     cluster.lab.power("n2")
     cluster.settled()
     cluster.until_gone("n2", f"/var/lib/vz/images/{vmid}", f"/var/lib/kvorum/incoming/{vmid}.json")
-    stays(cluster, vmid, pid, "n2")
+    assert_still_on_source(cluster, vmid, pid, "n2")
     command = command[:-2]
-    cluster.say("n1", *command)
+    cluster.run_ok("n1", *command)
     assert qmp_status(cluster, "n2", vmid) == "running"
     if not local:
         wait_count(cluster, "n2", vmid)
 
 
-def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster, guest: Maker) -> None:
+def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster, guest: GuestFactory) -> None:
     """Cut the target's power once the disks are in sync, and check that the guest can write again.
 
     At that stage, each of the guest's writes waits for the target, which no longer answers.
@@ -249,29 +253,31 @@ def test_a_writing_guest_continues_when_the_target_loses_power(cluster: Cluster,
         migration.until("all disks are in sync")
         migration.until("migration active")
         cluster.lab.cut("n2")
-        began = time.monotonic()
+        start = time.monotonic()
         assert migration.end() != 0
     assert "it stays on 'n1'" in migration.text
     assert qmp_status(cluster, "n1", vmid) == "running"
     written = last_write(cluster, vmid)
     while last_write(cluster, vmid) <= written:
-        assert time.monotonic() - began < 30, migration.text
+        assert time.monotonic() - start < 30, migration.text
     cluster.lab.power("n2")
     cluster.settled()
 
 
 def last_write(cluster: Cluster, vmid: int) -> float:
     """Returns the Unix time of the guest's last write to its local disk."""
-    return float(cluster.say("n1", "stat", "-c", "%.9Y", f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.raw"))
+    return float(
+        cluster.run_ok("n1", "stat", "-c", "%.9Y", f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.raw")
+    )
 
 
 def boot(cluster: Cluster, vmid: int) -> None:
     """Start a guest from the test image, and wait until its counter runs. Its memory then has content."""
     shutil.copyfile(build(), cluster.lab.places.shared / "pulse.qcow2")
     target = ("--format", "qcow2", "--target-disk", "virtio0")
-    cluster.say("n1", "qm", "importdisk", str(vmid), "/mnt/shared/pulse.qcow2", SHARED, *target)
-    cluster.say("n1", "qm", "set", str(vmid), "--boot", "order=virtio0")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "importdisk", str(vmid), "/mnt/shared/pulse.qcow2", SHARED, *target)
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--boot", "order=virtio0")
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     wait_count(cluster, "n1", vmid)
 
 
@@ -289,13 +295,13 @@ with socket.socket(socket.AF_UNIX) as serial:
         text += part
 print(int(found[1]))
 """
-    return int(cluster.say(node, "python3", "-c", script, timeout_s=120))
+    return int(cluster.run_ok(node, "python3", "-c", script, timeout_s=120))
 
 
 @pytest.mark.parametrize("unit", ["pvedaemon", "pve-cluster"])
 @pytest.mark.parametrize("where", ["n1", "n2"], ids=["source", "target"])
 def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
-    cluster: Cluster, guest: Maker, unit: str, where: str
+    cluster: Cluster, guest: GuestFactory, unit: str, where: str
 ) -> None:
     """Kill a daemon during a migration.
 
@@ -303,14 +309,14 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     """
     vmid = guest("n1", "--scsi0", "local:0.0625,format=qcow2")
     fill(cluster, vmid)
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     pid = cluster.pid("n1", vmid)
     command = ("qm", "migrate", str(vmid), "n2", "--online", "1", "--with-local-disks", "1")
-    asked = ("--bwlimit", "8192", "--migration_network", "198.18.11.0/24")
-    with cluster.following("n1", *command, *asked) as migration:
+    options = ("--bwlimit", "8192", "--migration_network", "198.18.11.0/24")
+    with cluster.following("n1", *command, *options) as migration:
         migration.until("disks: transferred")
         assert peers(cluster, "n1", pid) == {address(cluster.lab, "n2", 1)}
-        cluster.say(where, "systemctl", "kill", "--signal=KILL", "--kill-whom=main", unit)
+        cluster.run_ok(where, "systemctl", "kill", "--signal=KILL", "--kill-whom=main", unit)
         migration.end()
     cluster.settled()
     cluster.until("n1", f"! grep -q lock /etc/pve/nodes/*/qemu-server/{vmid}.conf", 60)
@@ -320,14 +326,14 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     assert qmp_status(cluster, owner, vmid) == "running"
     assert cluster.traces(other, vmid) == []
     if owner == "n1":
-        assert cluster.lives("n1", pid)
-        cluster.say("n1", *command)
+        assert cluster.is_alive("n1", pid)
+        cluster.run_ok("n1", *command)
         assert qmp_status(cluster, "n2", vmid) == "running"
         assert cluster.traces("n1", vmid) == []
 
 
 def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
-    cluster: Cluster, guest: Maker
+    cluster: Cluster, guest: GuestFactory
 ) -> None:
     """Migrate a guest with unusual volumes.
 
@@ -337,47 +343,47 @@ def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
     vmid = guest("n1", "--scsihw", "virtio-scsi-single")
     foreign, drive = "9998/vm-9998-pvc-bb.raw", f"{vmid}/vm-{vmid}-cloudinit.raw"
     images = "/var/lib/vz/images"
-    cluster.say("n1", "pvesm", "alloc", "local", "9998", "vm-9998-pvc-bb.raw", "8M")
+    cluster.run_ok("n1", "pvesm", "alloc", "local", "9998", "vm-9998-pvc-bb.raw", "8M")
     try:
-        cluster.say("n1", "qm", "set", str(vmid), "--scsi1", f"local:{foreign},backup=0")
-        said = cluster.fails("n1", "qm", "migrate", str(vmid), "n2")
-        assert "belongs to another VM (9998)" in said, said
-        cluster.say("n1", "qm", "disk", "unlink", str(vmid), "--idlist", "scsi1")
-        assert "9998" not in cluster.say("n1", "qm", "config", str(vmid))
-        assert "9998" not in cluster.say("n1", "qm", "disk", "leftovers")
-        cluster.say("n1", "qm", "disk", "cleanup", "--orphans", "1")
-        cluster.say("n1", "test", "-e", f"{images}/{foreign}")
+        cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", f"local:{foreign},backup=0")
+        output = cluster.fails("n1", "qm", "migrate", str(vmid), "n2")
+        assert "belongs to another VM (9998)" in output, output
+        cluster.run_ok("n1", "qm", "disk", "unlink", str(vmid), "--idlist", "scsi1")
+        assert "9998" not in cluster.run_ok("n1", "qm", "config", str(vmid))
+        assert "9998" not in cluster.run_ok("n1", "qm", "disk", "leftovers")
+        cluster.run_ok("n1", "qm", "disk", "cleanup", "--orphans", "1")
+        cluster.run_ok("n1", "test", "-e", f"{images}/{foreign}")
 
-        cluster.say("n1", "qm", "start", str(vmid))
-        cluster.say("n1", "qm", "set", str(vmid), "--ide2", "local:cloudinit", "--ciuser", "me")
-        cluster.say("n1", "qm", "stop", str(vmid))
-        cluster.say("n2", "sh", "-c", f"mkdir -p {images}/{vmid}; touch {images}/{drive}")
-        cluster.say("n1", "qm", "migrate", str(vmid), "n2")
-        cluster.say("n1", "test", "!", "-e", f"{images}/{drive}")
-        cluster.say("n2", "qm", "start", str(vmid))
-        assert f"ide2: local:{drive}" in cluster.say("n2", "qm", "config", str(vmid))
-        cluster.say("n2", "qm", "migrate", str(vmid), "n1", "--online", "1", "--with-local-disks", "1")
+        cluster.run_ok("n1", "qm", "start", str(vmid))
+        cluster.run_ok("n1", "qm", "set", str(vmid), "--ide2", "local:cloudinit", "--ciuser", "me")
+        cluster.run_ok("n1", "qm", "stop", str(vmid))
+        cluster.run_ok("n2", "sh", "-c", f"mkdir -p {images}/{vmid}; touch {images}/{drive}")
+        cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2")
+        cluster.run_ok("n1", "test", "!", "-e", f"{images}/{drive}")
+        cluster.run_ok("n2", "qm", "start", str(vmid))
+        assert f"ide2: local:{drive}" in cluster.run_ok("n2", "qm", "config", str(vmid))
+        cluster.run_ok("n2", "qm", "migrate", str(vmid), "n1", "--online", "1", "--with-local-disks", "1")
         assert cluster.status("n1", vmid) == "running"
     finally:
         cluster.run("n1", "pvesm", "free", f"local:{foreign}")
 
 
-def test_a_disk_with_a_pending_change_is_resized_and_moved(cluster: Cluster, guest: Maker) -> None:
+def test_a_disk_with_a_pending_change_is_resized_and_moved(cluster: Cluster, guest: GuestFactory) -> None:
     """Resize and move a disk that has pending options.
 
     The guest also has a cloud-init drive with the name that Proxmox VE would give it.
     """
     vmid = guest("n1", "--scsihw", "virtio-scsi-single", "--scsi1", "local:0.01,format=qcow2")
     drive = f"local:{vmid}/vm-{vmid}-cloudinit.qcow2"
-    cluster.say("n1", "sh", "-c", f"echo 'ide2: {drive},media=cdrom' >> /etc/pve/qemu-server/{vmid}.conf")
-    cluster.say("n1", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "sh", "-c", f"echo 'ide2: {drive},media=cdrom' >> /etc/pve/qemu-server/{vmid}.conf")
+    cluster.run_ok("n1", "qm", "start", str(vmid))
     old = f"local:{vmid}/vm-{vmid}-disk-0.qcow2"
-    cluster.say("n1", "qm", "set", str(vmid), "--scsi1", f"{old},discard=on,ssd=1")
-    cluster.say("n1", "qm", "disk", "resize", str(vmid), "scsi1", "64M")
-    cluster.say("n1", "qm", "disk", "move", str(vmid), "scsi1", SHARED, "--delete", "1")
-    cluster.say("n1", "qm", "stop", str(vmid))
-    cluster.say("n1", "qm", "start", str(vmid))
-    said = cluster.say("n1", "qm", "config", str(vmid), "--current", "1")
-    line = next(line for line in said.splitlines() if line.startswith("scsi1: "))
-    assert f" {SHARED}:" in line and {"discard=on", "ssd=1", "size=64M"} <= set(line.split(",")), said
-    assert f"ide2: {drive}" in said and "unused" not in said
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", f"{old},discard=on,ssd=1")
+    cluster.run_ok("n1", "qm", "disk", "resize", str(vmid), "scsi1", "64M")
+    cluster.run_ok("n1", "qm", "disk", "move", str(vmid), "scsi1", SHARED, "--delete", "1")
+    cluster.run_ok("n1", "qm", "stop", str(vmid))
+    cluster.run_ok("n1", "qm", "start", str(vmid))
+    output = cluster.run_ok("n1", "qm", "config", str(vmid), "--current", "1")
+    line = next(line for line in output.splitlines() if line.startswith("scsi1: "))
+    assert f" {SHARED}:" in line and {"discard=on", "ssd=1", "size=64M"} <= set(line.split(",")), output
+    assert f"ide2: {drive}" in output and "unused" not in output

@@ -27,9 +27,9 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def deb() -> Path:
-    found = sorted((REPOSITORY / "dist").glob("kvorum_*_amd64.deb"), key=lambda path: path.stat().st_mtime)
-    assert found, "no package in dist/: run `make deb`"
-    return found[-1]
+    packages = sorted((REPOSITORY / "dist").glob("kvorum_*_amd64.deb"), key=lambda path: path.stat().st_mtime)
+    assert packages, "no package in dist/: run `make deb`"
+    return packages[-1]
 
 
 @pytest.fixture(scope="module")
@@ -66,14 +66,14 @@ def machine(lab_host: None, deb: Path, uncompressed: Path, tmp_path: Path) -> It
 
 
 def test_the_package_has_no_trace_of_the_build_machine(content: Path) -> None:
-    telling = builder_traces.all_of(REPOSITORY)
-    secret = re.compile(b"|".join(re.escape(text.encode()) for text in telling))
+    traces = builder_traces.collect(REPOSITORY)
+    pattern = re.compile(b"|".join(re.escape(text.encode()) for text in traces))
     files = [path for path in content.rglob("*") if path.is_file() and not path.is_symlink()]
-    found = {
-        str(path.relative_to(content)): sorted({hit.decode() for hit in secret.findall(path.read_bytes())})
+    hits_by_path = {
+        str(path.relative_to(content)): sorted({hit.decode() for hit in pattern.findall(path.read_bytes())})
         for path in files
     }
-    assert {path: hits for path, hits in found.items() if hits} == {}
+    assert {path: hits for path, hits in hits_by_path.items() if hits} == {}
     names = {path.name for path in files}
     assert not names & {"pip.conf", "direct_url.json", "ca-certificates.crt", "resolv.conf"}
     assert [path for path in files if path.suffix in (".pem", ".crt")] == []
@@ -81,9 +81,9 @@ def test_the_package_has_no_trace_of_the_build_machine(content: Path) -> None:
 
 def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
     page = next(content.glob("usr/lib/kvorum/lib/python3.*/site-packages/kvorum/server/page"))
-    shown = (page / "index.html").read_text()
-    assert all((page / asset).is_file() for asset in re.findall(r'(?:src|href)="\./?([^"]+)"', shown))
-    assert "<script" in shown
+    html = (page / "index.html").read_text()
+    assert all((page / asset).is_file() for asset in re.findall(r'(?:src|href)="\./?([^"]+)"', html))
+    assert "<script" in html
     completions = content / "usr/share/bash-completion/completions"
     commands = {path.name for path in (content / "usr/sbin").iterdir()}
     assert commands - {path.name for path in completions.iterdir()} == {"pct", "pvereport", "pveversion"}
@@ -115,9 +115,9 @@ def test_two_builds_are_equal(tmp_path: Path) -> None:
 
 
 def test_compiled_modules_are_only_in_the_virtual_environment(content: Path) -> None:
-    home = content / "usr/lib/kvorum"
-    assert [path for path in content.rglob("__pycache__") if home not in path.parents] == []
-    assert list(home.rglob("kvorum/core/__pycache__/paths.*.pyc"))
+    venv = content / "usr/lib/kvorum"
+    assert [path for path in content.rglob("__pycache__") if venv not in path.parents] == []
+    assert list(venv.rglob("kvorum/core/__pycache__/paths.*.pyc"))
 
 
 def test_install_remove_purge(machine: Path) -> None:
@@ -125,11 +125,11 @@ def test_install_remove_purge(machine: Path) -> None:
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     assert (machine / "etc/pve").is_dir()
     assert (machine / "var/lib/pve-cluster").stat().st_mode & 0o777 == 0o700
-    wanted = machine / "etc/systemd/system/multi-user.target.wants"
+    wants_dir = machine / "etc/systemd/system/multi-user.target.wants"
     units = {"pve-cluster.service", "pve-guests.service", "pvedaemon.service", "pveproxy.service"}
-    assert units <= {path.name for path in wanted.iterdir()}
-    begun = machine / "etc/systemd/system/sockets.target.wants/spiceproxy.socket"
-    assert begun.is_symlink()
+    assert units <= {path.name for path in wants_dir.iterdir()}
+    socket_link = machine / "etc/systemd/system/sockets.target.wants/spiceproxy.socket"
+    assert socket_link.is_symlink()
     drop_in = machine / "etc/systemd/system/corosync.service.d/kvorum.conf"
     assert "ConditionPathExists=/etc/corosync/authkey" in drop_in.read_text()
     assert not (machine / "etc/corosync/corosync.conf").exists()
@@ -141,23 +141,23 @@ def test_install_remove_purge(machine: Path) -> None:
     assert not (machine / "usr/lib/kvorum").exists()
     assert (machine / "var/lib/pve-cluster/config.db").exists()
 
-    said = in_root(machine, ["dpkg", "--purge", "kvorum"], "purge")
+    output = in_root(machine, ["dpkg", "--purge", "kvorum"], "purge")
     assert not (machine / "var/lib/pve-cluster").exists()
     (copy,) = (machine / "var/backups").glob("kvorum-*.tar.gz")
-    assert f"/var/backups/{copy.name}" in said and copy.stat().st_mode & 0o777 == 0o600
+    assert f"/var/backups/{copy.name}" in output and copy.stat().st_mode & 0o777 == 0o600
     listed = in_root(machine, ["tar", "-tf", f"/var/backups/{copy.name}"], "list")
     assert "pve-cluster/config.db" in listed.split()
     assert (machine / "var/lib/vz/disk.qcow2").exists()
     assert (machine / "etc/corosync/corosync.conf").read_text() == sample
-    assert not drop_in.exists() and not begun.is_symlink()
+    assert not drop_in.exists() and not socket_link.is_symlink()
     assert not (machine / "etc/pam.d/kvorum").exists()
 
 
 def test_an_admins_corosync_configuration_is_left_alone_and_reported(machine: Path) -> None:
     own = machine / "etc/corosync/corosync.conf"
     own.write_text("totem { version: 2 }\n")
-    said = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
-    assert "/etc/corosync/corosync.conf is not Debian's default" in said
+    output = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+    assert "/etc/corosync/corosync.conf is not Debian's default" in output
     assert own.read_text() == "totem { version: 2 }\n"
     assert not (machine / "etc/systemd/system/corosync.service.d/kvorum.conf").exists()
 
@@ -166,7 +166,7 @@ SERVICES = ["pve-cluster.service", "pvedaemon.service", "pveproxy.service", "spi
 
 
 @pytest.fixture
-def asked(machine: Path) -> Path:
+def systemd_calls(machine: Path) -> Path:
     """Make the machine look as if systemd were running, and replace systemd's commands with stubs.
 
     Returns the file in which the stubs log the calls from the package's scripts.
@@ -181,38 +181,40 @@ def asked(machine: Path) -> Path:
     return machine / "asked"
 
 
-def begun(asked: Path) -> list[str]:
+def started_units(systemd_calls: Path) -> list[str]:
     """Returns the units started since the last call, in order."""
-    lines = [line.split() for line in asked.read_text().splitlines()]
-    asked.write_text("")
+    lines = [line.split() for line in systemd_calls.read_text().splitlines()]
+    systemd_calls.write_text("")
     return [words[2] for words in lines if words[:2] == ["deb-systemd-invoke", "start"]]
 
 
-def test_the_first_installation_prints_the_pages_address(machine: Path, asked: Path) -> None:
+def test_the_first_installation_prints_the_pages_address(machine: Path, systemd_calls: Path) -> None:
     (machine / "dev/fuse").touch()
-    said = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
-    assert re.search(r"open https://\S+:8006 and log in as root", said)
-    assert begun(asked) == [*SERVICES, "pve-guests.service"]
+    output = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+    assert re.search(r"open https://\S+:8006 and log in as root", output)
+    assert started_units(systemd_calls) == [*SERVICES, "pve-guests.service"]
     again = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "upgrade")
     assert "log in as root" not in again
 
 
-def test_without_fuse_nothing_is_started_and_one_sentence_says_why(machine: Path, asked: Path) -> None:
-    said = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
-    assert "nothing is started: /etc/pve needs /dev/fuse" in said
-    assert begun(asked) == []
+def test_without_fuse_nothing_is_started_and_one_sentence_says_why(
+    machine: Path, systemd_calls: Path
+) -> None:
+    output = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+    assert "nothing is started: /etc/pve needs /dev/fuse" in output
+    assert started_units(systemd_calls) == []
     for unit in SERVICES[:3]:
         text = (machine / "usr/lib/systemd/system" / unit).read_text()
         assert "ConditionPathExists=/dev/fuse" in text
 
 
-def test_an_aborted_removal_starts_the_daemons_again(machine: Path, asked: Path) -> None:
+def test_an_aborted_removal_starts_the_daemons_again(machine: Path, systemd_calls: Path) -> None:
     (machine / "dev/fuse").touch()
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
-    begun(asked)
+    started_units(systemd_calls)
     for action in ("abort-remove", "abort-deconfigure", "abort-upgrade"):
         in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", action, "in-favour", "x", "1"], "abort")
-        assert begun(asked) == SERVICES, action
+        assert started_units(systemd_calls) == SERVICES, action
 
 
 def test_purge_warns_if_the_server_still_votes_in_a_cluster(machine: Path) -> None:
@@ -222,8 +224,8 @@ def test_purge_warns_if_the_server_still_votes_in_a_cluster(machine: Path) -> No
         f"totem {{\n  cluster_name: home\n}}\nnodelist {{\n{nodes}}}\n"
     )
     (machine / "etc/corosync/authkey").write_bytes(bytes(256))
-    said = in_root(machine, ["dpkg", "--purge", "kvorum"], "purge")
-    assert re.search(r"still votes in the cluster 'home'.*\n.*pvecm delnode", said)
+    output = in_root(machine, ["dpkg", "--purge", "kvorum"], "purge")
+    assert re.search(r"still votes in the cluster 'home'.*\n.*pvecm delnode", output)
     assert (machine / "etc/corosync/authkey").exists()
 
 
@@ -236,5 +238,5 @@ def test_every_command_has_a_man_page(content: Path) -> None:
 
 @pytest.mark.skipif(not shutil.which("lintian"), reason="no lintian here")
 def test_lintian_reports_no_errors_or_warnings(deb: Path) -> None:
-    done = subprocess.run(["lintian", "--fail-on", "error,warning", deb], capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout
+    result = subprocess.run(["lintian", "--fail-on", "error,warning", deb], capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout

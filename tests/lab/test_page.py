@@ -10,19 +10,19 @@ import chromium
 import pytest
 from chromium import DEADLINE_MS
 from lab_browser import Relay
-from lab_cluster import NODES, SHARED, Cluster, Maker
+from lab_cluster import NODES, SHARED, Cluster, GuestFactory
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
-TOLD_MS = 2000
+UPDATE_MS = 2000
 """The time within which a page must show a change from anywhere in the cluster."""
 
 OpenPage = Callable[[str], Page]
 
 
 @pytest.fixture(scope="module")
-def pages(formed: Cluster) -> Iterator[dict[str, str]]:
+def pages(session_cluster: Cluster) -> Iterator[dict[str, str]]:
     """The address of each node's page."""
-    relays = {node: Relay(formed.lab, node) for node in NODES}
+    relays = {node: Relay(session_cluster.lab, node) for node in NODES}
     yield {node: relay.url for node, relay in relays.items()}
     for relay in relays.values():
         relay.close()
@@ -37,7 +37,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="module")
-def admin(browser: Browser, pages: dict[str, str], formed: Cluster) -> Iterator[BrowserContext]:
+def admin(browser: Browser, pages: dict[str, str], session_cluster: Cluster) -> Iterator[BrowserContext]:
     """A browser in which root has logged in once, at the first node."""
     context = browser.new_context(ignore_https_errors=True, locale="en-US")
     context.set_default_timeout(DEADLINE_MS)
@@ -46,7 +46,7 @@ def admin(browser: Browser, pages: dict[str, str], formed: Cluster) -> Iterator[
     page.locator("#password").fill("not it")
     page.keyboard.press("Enter")
     expect(page.get_by_role("alert")).to_contain_text("authentication failure")
-    page.locator("#password").fill(formed.lab.password)
+    page.locator("#password").fill(session_cluster.lab.password)
     page.keyboard.press("Enter")
     expect(page.locator("#main h1")).to_be_visible()
     page.close()
@@ -57,22 +57,24 @@ def admin(browser: Browser, pages: dict[str, str], formed: Cluster) -> Iterator[
 @pytest.fixture
 def open_page(admin: BrowserContext, pages: dict[str, str], cluster: Cluster) -> Iterator[OpenPage]:
     """Opens a node's page, logged in. Fails at the end if there was a script error or a CSP violation."""
-    complaints: list[str] = []
+    page_errors: list[str] = []
     opened = []
 
-    def open_it(node: str) -> Page:
+    def open_node_page(node: str) -> Page:
         page = admin.new_page()
         opened.append(page)
-        page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.on("console", lambda it: "Content Security" in it.text and complaints.append(it.text))
+        page.on("pageerror", lambda error: page_errors.append(str(error)))
+        page.on(
+            "console", lambda message: "Content Security" in message.text and page_errors.append(message.text)
+        )
         page.goto(pages[node])
         expect(page.locator("#main h1")).to_be_visible()
         return page
 
-    yield open_it
+    yield open_node_page
     for page in opened:
         page.close()
-    assert complaints == []
+    assert page_errors == []
 
 
 def in_tree(page: Page, text: str) -> None:
@@ -109,7 +111,7 @@ def test_every_nodes_page_shows_all_nodes_with_one_login(open_page: OpenPage) ->
 
 
 def test_a_guest_is_started_and_migrated_by_clicks(
-    open_page: OpenPage, guest: Maker, cluster: Cluster
+    open_page: OpenPage, guest: GuestFactory, cluster: Cluster
 ) -> None:
     vmid = guest("n1", "--name", "clicked", "--scsi0", f"{SHARED}:0.01,format=qcow2")
     page = open_page("n1")
@@ -139,39 +141,39 @@ def test_a_guest_is_started_and_migrated_by_clicks(
 
 
 def test_a_change_on_another_node_is_pushed_to_the_page(
-    open_page: OpenPage, guest: Maker, cluster: Cluster
+    open_page: OpenPage, guest: GuestFactory, cluster: Cluster
 ) -> None:
     vmid = guest("n2", "--name", "told")
     page = open_page("n1")
     in_tree(page, "told")
     state(page, "stopped", "n2")
     row = page.get_by_role("treeitem").filter(has_text="told")
-    asked: list[str] = []
-    page.on("request", lambda request: asked.append(request.url))
-    cluster.say("n2", "qm", "start", str(vmid))
+    urls: list[str] = []
+    page.on("request", lambda request: urls.append(request.url))
+    cluster.run_ok("n2", "qm", "start", str(vmid))
     ended = time.monotonic()
-    expect(row).to_contain_text("running", timeout=TOLD_MS)
+    expect(row).to_contain_text("running", timeout=UPDATE_MS)
     took = time.monotonic() - ended
-    expect(page.locator(".kv-head .kv-state")).to_have_text("running", timeout=TOLD_MS)
+    expect(page.locator(".kv-head .kv-state")).to_have_text("running", timeout=UPDATE_MS)
     latest = page.locator(".kv-latest")
-    expect(latest).to_contain_text(f"Start VM {vmid}", timeout=TOLD_MS)
-    assert [url for url in asked if "/cluster/" in url] == [], "the lists are told, not asked for"
+    expect(latest).to_contain_text(f"Start VM {vmid}", timeout=UPDATE_MS)
+    assert [url for url in urls if "/cluster/" in url] == [], "events must update the lists"
     print(f"the page showed it {took * 1000:.0f} ms after the command had ended")
 
 
 def test_a_restart_of_pveproxy_is_survived_without_a_reload(
-    open_page: OpenPage, guest: Maker, cluster: Cluster
+    open_page: OpenPage, guest: GuestFactory, cluster: Cluster
 ) -> None:
     vmid = guest("n2", "--name", "after")
     page = open_page("n1")
     in_tree(page, "after")
-    cluster.say("n1", "systemctl", "restart", "pveproxy")
-    cluster.say("n2", "qm", "start", str(vmid))
+    cluster.run_ok("n1", "systemctl", "restart", "pveproxy")
+    cluster.run_ok("n2", "qm", "start", str(vmid))
     state(page, "running", "n2")
     expect(page.locator(".kv-banners")).to_be_empty()
 
 
-def test_a_running_task_is_stopped_by_a_click(open_page: OpenPage, guest: Maker) -> None:
+def test_a_running_task_is_stopped_by_a_click(open_page: OpenPage, guest: GuestFactory) -> None:
     guest("n2", "--name", "deaf")
     page = open_page("n1")
     in_tree(page, "deaf")

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import chromium
 import pytest
 from chromium import DEADLINE_MS
-from lab_browser import Relay, trusting
+from lab_browser import Relay, trust_environment
 from lab_cluster import Cluster, address
 from playwright.sync_api import Error, Page, Playwright, expect, sync_playwright
 
@@ -21,7 +21,7 @@ from kvorum.lab.plan import Plan
 
 NODES = ("n1", "n2")
 QNETD = "198.18.10.201"
-SEEN_MS = 2000
+UPDATE_MS = 2000
 """The time limit for a page to show a node that has joined."""
 
 
@@ -42,12 +42,12 @@ def pages(two: Cluster) -> Iterator[dict[str, str]]:
 
 @pytest.fixture
 def playwright() -> Iterator[Playwright]:
-    with sync_playwright() as it:
-        yield it
+    with sync_playwright() as instance:
+        yield instance
 
 
 @pytest.fixture
-def complaints() -> list[str]:
+def page_errors() -> list[str]:
     """Collects the pages' script errors and CSP violations."""
     return []
 
@@ -61,34 +61,36 @@ def open_page(
     two: Cluster,
     pages: dict[str, str],
     tmp_path: Path,
-    complaints: list[str],
+    page_errors: list[str],
 ) -> Iterator[OpenPage]:
     """Opens a node's Cluster tab as root. The browser trusts each node's current CA."""
-    authorities = {node: two.say(node, "cat", "/etc/pve/pve-root-ca.pem") for node in NODES}
-    trust = trusting(tmp_path / "trusting", authorities)
+    authorities = {node: two.run_ok(node, "cat", "/etc/pve/pve-root-ca.pem") for node in NODES}
+    trust = trust_environment(tmp_path / "trusting", authorities)
     browser = chromium.start(playwright, env=trust)
 
-    def open_it(node: str) -> Page:
+    def open_node_page(node: str) -> Page:
         context = browser.new_context(locale="en-US")
         context.set_default_timeout(DEADLINE_MS)
         page = context.new_page()
-        page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.on("console", lambda it: "Content Security" in it.text and complaints.append(it.text))
+        page.on("pageerror", lambda error: page_errors.append(str(error)))
+        page.on(
+            "console", lambda message: "Content Security" in message.text and page_errors.append(message.text)
+        )
         page.goto(f"{pages[node]}/#/datacenter/cluster")
         page.locator("#password").fill(two.lab.password)
         page.keyboard.press("Enter")
         expect(page.locator("#main h1")).to_have_text("Datacenter")
         return page
 
-    yield open_it
+    yield open_node_page
     browser.close()
 
 
 def shown_fingerprint(url: str) -> str:
     """Returns the fingerprint of the certificate that the server at ``url`` presents to a new connection."""
-    at = urlsplit(url)
-    assert at.hostname is not None and at.port is not None
-    pem = ssl.get_server_certificate((at.hostname, at.port), timeout=20)
+    parts = urlsplit(url)
+    assert parts.hostname is not None and parts.port is not None
+    pem = ssl.get_server_certificate((parts.hostname, parts.port), timeout=20)
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).digest().hex(":").upper()
 
 
@@ -100,8 +102,8 @@ def in_dialog(page: Page, name: str | re.Pattern[str]) -> None:
     page.get_by_role("dialog").get_by_role("button", name=name).click()
 
 
-def choose_link(page: Page, number: int, own: str) -> None:
-    page.get_by_role("dialog").get_by_label(f"Address of link {number}").select_option(own)
+def choose_link(page: Page, number: int, local_address: str) -> None:
+    page.get_by_role("dialog").get_by_label(f"Address of link {number}").select_option(local_address)
 
 
 @pytest.mark.timeout(300)
@@ -111,10 +113,10 @@ def test_two_nodes_form_a_cluster_through_the_page(
     two: Cluster,
     pages: dict[str, str],
     tmp_path: Path,
-    complaints: list[str],
+    page_errors: list[str],
 ) -> None:
     lab = two.lab
-    stranger = chromium.start(playwright, env=trusting(tmp_path / "stranger", {}))
+    stranger = chromium.start(playwright, env=trust_environment(tmp_path / "stranger", {}))
     with pytest.raises(Error, match="ERR_CERT_AUTHORITY_INVALID"):
         stranger.new_page().goto(pages["n2"])
     stranger.close()
@@ -156,19 +158,21 @@ def test_two_nodes_form_a_cluster_through_the_page(
     expect(log).to_contain_text("TASK OK")
     # match by name: n1's row may mention n2 too while a link is still down
     n2_row = nodes.get_by_role("row", name=re.compile("^n2 "))
-    expect(n2_row).to_contain_text("online", timeout=SEEN_MS)
+    expect(n2_row).to_contain_text("online", timeout=UPDATE_MS)
 
     # after the join, the page keeps its certificate and needs no new login
     assert shown_fingerprint(pages["n2"]) == former
     expect(n2.locator("#tree li").filter(has_text="n1")).to_contain_text("online")
     certificate = dialog.get_by_role("region", name="Certificate of this page")
     expect(certificate).to_contain_text(former)
-    told = certificate.locator(".kv-facts > div").filter(has_text="The cluster's").locator("dd").inner_text()
+    announced = (
+        certificate.locator(".kv-facts > div").filter(has_text="The cluster's").locator("dd").inner_text()
+    )
     with n2.expect_navigation():
         in_dialog(n2, "Take the cluster's certificate and reload")
     expect(n2.get_by_role("region", name="Cluster Nodes").get_by_role("row")).to_have_count(3)
     expect(n2.get_by_role("region", name="Certificate of this page")).to_have_count(0)
-    assert shown_fingerprint(pages["n2"]) == told != former
+    assert shown_fingerprint(pages["n2"]) == announced != former
     n2.reload()
     expect(n2.get_by_role("treeitem").filter(has_text="n1")).to_contain_text("online")
 
@@ -184,7 +188,7 @@ def test_two_nodes_form_a_cluster_through_the_page(
     )
     vote = n2.get_by_role("cell", name="Change the votes of n1")
     expect(vote).to_have_text("2")
-    assert "Total votes:      3" in two.say("n1", "pvecm", "status")
+    assert "Total votes:      3" in two.run_ok("n1", "pvecm", "status")
 
     # in a partition, the node with one vote shows a banner on every view; the other keeps quorum
     lab.partition("n1|n2")
@@ -205,25 +209,25 @@ def test_two_nodes_form_a_cluster_through_the_page(
     in_dialog(n2, "Set votes")
     expect(vote).to_have_text("1")
     for machine in (*NODES, "p1"):
-        two.say(machine, "apt-get", "update", timeout_s=120)
-    two.say("p1", "apt-get", "install", "-y", "corosync-qnetd", timeout_s=120)
+        two.run_ok(machine, "apt-get", "update", timeout_s=120)
+    two.run_ok("p1", "apt-get", "install", "-y", "corosync-qnetd", timeout_s=120)
     press(n2, "Set Up QDevice")
     dialog.get_by_label("Address", exact=True).fill(QNETD)
     dialog.get_by_label("Root password of that machine", exact=True).fill(lab.password)
     in_dialog(n2, "Continue")
     expect(dialog).to_contain_text(
-        two.say("p1", "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
+        two.run_ok("p1", "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
     )
     in_dialog(n2, "It matches: set up")
     expect(dialog.get_by_role("alert")).to_contain_text("'PermitRootLogin yes' is missing there")
-    two.say("p1", "sh", "-c", "echo PermitRootLogin yes >> /etc/ssh/sshd_config && systemctl restart ssh")
+    two.run_ok("p1", "sh", "-c", "echo PermitRootLogin yes >> /etc/ssh/sshd_config && systemctl restart ssh")
     in_dialog(n2, "It matches: set up")
     expect(n2.get_by_role("log")).to_contain_text("votes: 3 votes, quorum 2", timeout=90_000)
     device = n2.get_by_role("region", name="QDevice")
     expect(device).to_contain_text(f"{QNETD}:5403")
     expect(device).to_contain_text("Connected")
-    assert "Qdevice" in two.say("n1", "pvecm", "status")
+    assert "Qdevice" in two.run_ok("n1", "pvecm", "status")
     press(n2, "Remove QDevice")
     in_dialog(n2, "Remove QDevice")
     expect(device).to_contain_text("There is no QDevice.", timeout=60_000)
-    assert complaints == []
+    assert page_errors == []

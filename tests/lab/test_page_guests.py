@@ -12,7 +12,7 @@ from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(360)
 VMID = "8990"
-LOOK_MS = 60_000
+CONSOLE_MS = 60_000
 """The time limit for a console's first picture, with room for a busy machine."""
 
 
@@ -56,16 +56,18 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     page.get_by_label("Start after creation").check()
     press(page, "Create")
     expect(page.locator("#main h1")).to_contain_text("clicked")
-    expect(page.locator("#main .kv-state").first).to_have_text("running", timeout=LOOK_MS)
+    expect(page.locator("#main .kv-state").first).to_have_text("running", timeout=CONSOLE_MS)
     assert cluster.owner(int(VMID)) == ["n2"]
 
     tab(page, "Console")
     screen = page.get_by_role("region", name="Display of")
-    expect(screen.get_by_role("status")).to_have_text("Connected", timeout=LOOK_MS)
-    page.wait_for_function("() => document.querySelector('.kv-screen canvas')?.width >= 640", timeout=LOOK_MS)
+    expect(screen.get_by_role("status")).to_have_text("Connected", timeout=CONSOLE_MS)
+    page.wait_for_function(
+        "() => document.querySelector('.kv-screen canvas')?.width >= 640", timeout=CONSOLE_MS
+    )
     page.get_by_role("button", name="Serial port 0").click()
     terminal = page.get_by_role("region", name="Terminal of")
-    expect(terminal.get_by_role("status")).to_have_text("Connected", timeout=LOOK_MS)
+    expect(terminal.get_by_role("status")).to_have_text("Connected", timeout=CONSOLE_MS)
 
     tab(page, "Hardware")
     page.get_by_role("button", name="Actions for Processors").click()
@@ -83,7 +85,7 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     page.locator("#gib").fill("0.1")
     press(page, "OK")
     expect(row(page, "Disk scsi1")).to_contain_text("local:")
-    config = cluster.say("n2", "qm", "config", VMID)
+    config = cluster.run_ok("n2", "qm", "config", VMID)
     assert "cores: 3" in config and "scsi1: local:" in config
 
     tab(page, "Snapshots")
@@ -93,7 +95,7 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     page.get_by_label("With memory").uncheck()
     press(page, "Take snapshot")
     expect(row(page, "before")).to_be_visible()
-    assert "before" in cluster.say("n2", "qm", "listsnapshot", VMID)
+    assert "before" in cluster.run_ok("n2", "qm", "listsnapshot", VMID)
 
     page.get_by_role("toolbar").get_by_role("button", name="Stop").click()
     press(page, "Stop")

@@ -35,24 +35,24 @@ def test_a_node_joins_with_renumbered_guests_changes_its_links_and_is_renamed(
     lab = make_lab(Plan(3))
     cluster = Cluster(lab)
     links = [word for n in (0, 1) for word in (f"--link{n}", address(lab, "n1", n))]
-    cluster.say("n1", "pvecm", "create", "walk", *links)
+    cluster.run_ok("n1", "pvecm", "create", "walk", *links)
     join(cluster, "n2", address(lab, "n1", 0))
     cluster.create("n1", 100)
-    comes_with_its_guests(cluster)
-    cluster.say("n3", "qm", "start", "101")
+    join_with_guests(cluster)
+    cluster.run_ok("n3", "qm", "start", "101")
     pid = cluster.pid("n3", 101)
 
-    moves_its_links(cluster)
-    stands_aside_for_link_0(cluster)
-    clocks_and_loss_are_seen(cluster)
-    takes_another_name(cluster)
-    assert cluster.lives("n3", pid), "the guest ran through all of it"
+    change_link_1(cluster)
+    change_link_0(cluster)
+    check_skew_and_loss_warnings(cluster)
+    rename_node(cluster)
+    assert cluster.is_alive("n3", pid), "the guest kept running"
     cluster.until("n3", "qm status 101 >/dev/null 2>&1", timeout_s=90)  # pvedaemon has restarted
-    cluster.say("n3", "qm", "stop", "101")
-    leaves_right_after_a_renaming(cluster)
+    cluster.run_ok("n3", "qm", "stop", "101")
+    rename_and_leave(cluster)
 
 
-def comes_with_its_guests(cluster: Cluster) -> None:
+def join_with_guests(cluster: Cluster) -> None:
     """Join n3, which has a guest whose id is already in use in the cluster.
 
     ``--keep-guests`` must report the conflict. ``--renumber`` must change the id, also in the disk's name and
@@ -61,74 +61,78 @@ def comes_with_its_guests(cluster: Cluster) -> None:
     lab, peer = cluster.lab, address(cluster.lab, "n1", 0)
     cluster.create("n3", 100, *DISK)
     cluster.create("n3", 200, *DISK)
-    cluster.say("n3", "sh", "-c", f"printf '{SNAPSHOT}' >> /etc/pve/qemu-server/100.conf")
+    cluster.run_ok("n3", "sh", "-c", f"printf '{SNAPSHOT}' >> /etc/pve/qemu-server/100.conf")
     secret = f"{lab.password}\n"
     links = [word for n in (0, 1) for word in (f"--link{n}", address(lab, "n3", n))]
-    asked = cluster.run("n3", "pvecm", "add", peer, *links, "--keep-guests", "1", input=secret)
-    shown = FINGERPRINT.search(asked.stdout + asked.stderr)
-    assert shown is not None
-    argv = ("pvecm", "add", peer, "--fingerprint", shown[0], *links)
+    first_try = cluster.run("n3", "pvecm", "add", peer, *links, "--keep-guests", "1", input=secret)
+    fingerprint = FINGERPRINT.search(first_try.stdout + first_try.stderr)
+    assert fingerprint is not None
+    argv = ("pvecm", "add", peer, "--fingerprint", fingerprint[0], *links)
     refused = cluster.run("n3", *argv, "--keep-guests", "1", input=secret)
     assert refused.returncode != 0
     assert "VM 100 (exists on node n1)" in refused.stdout + refused.stderr, refused
     assert "VM 200" not in refused.stdout + refused.stderr
-    said = cluster.run("n3", *argv, "--renumber", "1", input=secret, timeout_s=180)
-    assert said.returncode == 0 and "VM 100 becomes VM 101" in said.stdout, said
+    result = cluster.run("n3", *argv, "--renumber", "1", input=secret, timeout_s=180)
+    assert result.returncode == 0 and "VM 100 becomes VM 101" in result.stdout, result
     cluster.settled()
     assert cluster.owner(101) == ["n3"] and cluster.owner(200) == ["n3"] and cluster.owner(100) == ["n1"]
-    text = cluster.say("n3", "cat", "/etc/pve/qemu-server/101.conf")
+    text = cluster.run_ok("n3", "cat", "/etc/pve/qemu-server/101.conf")
     assert text.count("local:101/vm-101-disk-0.qcow2") == 2 and "vm-100" not in text
-    cluster.say("n3", "sh", "-c", "cd /var/lib/vz/images && test -f 101/vm-101-disk-0.qcow2 && ! test -e 100")
+    cluster.run_ok(
+        "n3", "sh", "-c", "cd /var/lib/vz/images && test -f 101/vm-101-disk-0.qcow2 && ! test -e 100"
+    )
 
 
-def moves_its_links(cluster: Cluster) -> None:
+def change_link_1(cluster: Cluster) -> None:
     """Changes an address on link 1, then removes and adds the link. Invalid changes are refused."""
     lab = cluster.lab
-    nowhere = cluster.fails("n1", "pvecm", "link", "set", "n3", "--link1", MOVED)
-    assert f"address '{MOVED}' is not configured on node 'n3'" in nowhere
-    cluster.say("n3", "ip", "addr", "add", f"{MOVED}/25", "dev", "eth1")
-    cluster.say("n1", "pvecm", "link", "set", "n3", "--link1", MOVED)
+    error = cluster.fails("n1", "pvecm", "link", "set", "n3", "--link1", MOVED)
+    assert f"address '{MOVED}' is not configured on node 'n3'" in error
+    cluster.run_ok("n3", "ip", "addr", "add", f"{MOVED}/25", "dev", "eth1")
+    cluster.run_ok("n1", "pvecm", "link", "set", "n3", "--link1", MOVED)
     for node in ("n1", "n2"):
         cluster.until(node, linked(cluster, node, MOVED, 1))
-    cluster.say("n3", "ip", "addr", "del", f"{address(lab, 'n3', 1)}/24", "dev", "eth1")
+    cluster.run_ok("n3", "ip", "addr", "del", f"{address(lab, 'n3', 1)}/24", "dev", "eth1")
 
-    cluster.say("n2", "touch", "/etc/pve/after-the-move")
+    cluster.run_ok("n2", "touch", "/etc/pve/after-the-move")
 
     assert "link 0 can't be removed" in cluster.fails("n2", "pvecm", "link", "remove", "0")
-    without = "sed 's/ring0_addr/ring7_addr/; s/config_version: ./config_version: 99/' /etc/pve/corosync.conf"
-    assert "Invalid argument" in cluster.fails(
-        "n2", "sh", "-c", f"{without} > /tmp/c; cp /tmp/c /etc/pve/corosync.conf"
+    drop_link_0 = (
+        "sed 's/ring0_addr/ring7_addr/; s/config_version: ./config_version: 99/' /etc/pve/corosync.conf"
     )
-    cluster.say("n2", "pvecm", "link", "remove", "1")
-    cluster.say("n1", "pvecm", "link", "add", "1", "198.18.11.0/24", "--priority", "3")
+    assert "Invalid argument" in cluster.fails(
+        "n2", "sh", "-c", f"{drop_link_0} > /tmp/c; cp /tmp/c /etc/pve/corosync.conf"
+    )
+    cluster.run_ok("n2", "pvecm", "link", "remove", "1")
+    cluster.run_ok("n1", "pvecm", "link", "add", "1", "198.18.11.0/24", "--priority", "3")
     for node, peer in (("n1", MOVED), ("n3", address(lab, "n1", 1)), ("n2", MOVED)):
         cluster.until(node, linked(cluster, node, peer, 1))
-    assert "knet_link_priority: 3" in cluster.say("n3", "cat", "/etc/corosync/corosync.conf")
+    assert "knet_link_priority: 3" in cluster.run_ok("n3", "cat", "/etc/corosync/corosync.conf")
     assert cluster.run("n1", "test", "-e", "/etc/pve/link-change.json").returncode != 0
 
 
-def stands_aside_for_link_0(cluster: Cluster) -> None:
+def change_link_0(cluster: Cluster) -> None:
     """Changes n3's address on link 0 from another node. All nodes must use it, and n3 must regain quorum."""
     lab = cluster.lab
     assert "is not configured on node 'n3'" in cluster.fails(
         "n2", "pvecm", "link", "set", "n3", "--link0", MOVED_0
     )
-    cluster.say("n3", "ip", "addr", "add", f"{MOVED_0}/25", "dev", "eth0")
+    cluster.run_ok("n3", "ip", "addr", "add", f"{MOVED_0}/25", "dev", "eth0")
     assert "on n1" in cluster.fails("n3", "pvecm", "link", "set", "n3", "--link0", MOVED_0)
-    began = time.monotonic()
-    said = cluster.say("n2", "pvecm", "link", "set", "n3", "--link0", MOVED_0, timeout_s=120)
-    print(f"another address on link 0 within {time.monotonic() - began:.1f} s: {said}")
+    start = time.monotonic()
+    output = cluster.run_ok("n2", "pvecm", "link", "set", "n3", "--link0", MOVED_0, timeout_s=120)
+    print(f"another address on link 0 within {time.monotonic() - start:.1f} s: {output}")
     for node in ("n1", "n2"):
         cluster.until(node, linked(cluster, node, MOVED_0, 0))
         cluster.until(node, f"grep -q {MOVED_0} /etc/pve/.members")
-    cluster.say("n3", "ip", "addr", "del", f"{address(lab, 'n3', 0)}/24", "dev", "eth0")
-    cluster.say("n3", "touch", "/etc/pve/after-standing-aside")
+    cluster.run_ok("n3", "ip", "addr", "del", f"{address(lab, 'n3', 0)}/24", "dev", "eth0")
+    cluster.run_ok("n3", "touch", "/etc/pve/after-standing-aside")
     cluster.until("n1", "test -e /etc/pve/after-standing-aside")
     cluster.until("n1", "pvesh get /nodes/n3/status >/dev/null 2>&1")
     assert cluster.run("n1", "test", "-e", "/etc/pve/link-change.json").returncode != 0
 
 
-def clocks_and_loss_are_seen(cluster: Cluster) -> None:
+def check_skew_and_loss_warnings(cluster: Cluster) -> None:
     """Check that clock skew and packet loss are reported.
 
     The warning about the clock must disappear when the clock is right again.
@@ -137,56 +141,56 @@ def clocks_and_loss_are_seen(cluster: Cluster) -> None:
     lab.clock("n3", 300)
     cluster.settled()
     lab.loss(25, 1)
-    said = "The clock of n3 is 300 s ahead of the others"
-    cluster.until("n1", f'pvecm status | grep -q "{said}"', 60)
+    warning = "The clock of n3 is 300 s ahead of the others"
+    cluster.until("n1", f'pvecm status | grep -q "{warning}"', 60)
     cluster.until("n2", "pvecm status | grep -Eq 'Link 1 between n. and n. (loses packets|is down)'", 90)
-    end = time.monotonic() + 30
+    deadline = time.monotonic() + 30
     while True:  # with a quarter of all frames lost, a node may answer too late to be in the first list
         rows = cluster.get("n2", "/kvorum/links")
         assert isinstance(rows, dict)
-        if {row["node"] for row in rows["links"]} == {"n1", "n2", "n3"} or time.monotonic() > end:
+        if {row["node"] for row in rows["links"]} == {"n1", "n2", "n3"} or time.monotonic() > deadline:
             break
     assert {"clock-apart"} < {row["kind"] for row in rows["warnings"]}, rows["warnings"]
     assert {row["node"] for row in rows["links"]} == {"n1", "n2", "n3"}
-    apart = {row["to"] for row in rows["clocks"] if 295_000 < abs(row["ahead_ms"]) < 305_000}
-    assert apart, rows["clocks"]
+    skewed = {row["to"] for row in rows["clocks"] if 295_000 < abs(row["ahead_ms"]) < 305_000}
+    assert skewed, rows["clocks"]
     lab.heal()
     lab.clock("n3", 0)
     cluster.settled()
-    cluster.until("n1", f'! pvecm status | grep -q "{said}"', 60)
-    log = cluster.say("n1", "cat", "/etc/pve/.clusterlog")
-    assert log.count(said) <= 1
+    cluster.until("n1", f'! pvecm status | grep -q "{warning}"', 60)
+    log = cluster.run_ok("n1", "cat", "/etc/pve/.clusterlog")
+    assert log.count(warning) <= 1
 
 
-def takes_another_name(cluster: Cluster) -> None:
+def rename_node(cluster: Cluster) -> None:
     """Rename a node, and check that its folder, certificate, host name and guests get the new name.
 
     API requests with the old name must still reach the node.
     """
-    cluster.say("n1", "pvesm", "add", "dir", "own", "--path", "/mnt/own", "--nodes", "n3")
+    cluster.run_ok("n1", "pvesm", "add", "dir", "own", "--path", "/mnt/own", "--nodes", "n3")
     assert "already has a node 'n2'" in cluster.fails("n3", "pvecm", "rename", "n3", "n2")
-    began = time.monotonic()
-    said = cluster.say("n1", "pvecm", "rename", "n3", "server3", timeout_s=180)
-    print(f"renamed within {time.monotonic() - began:.1f} s: {said}")
-    whole = 'test $(grep -Ec \'"online": 1|"quorate": 1|"server3"\' /etc/pve/.members) -ge 5'
+    start = time.monotonic()
+    output = cluster.run_ok("n1", "pvecm", "rename", "n3", "server3", timeout_s=180)
+    print(f"renamed within {time.monotonic() - start:.1f} s: {output}")
+    all_online = 'test $(grep -Ec \'"online": 1|"quorate": 1|"server3"\' /etc/pve/.members) -ge 5'
     for machine in ("n1", "n2", "n3"):
-        cluster.until(machine, f"{whole} && pvesh get /version >/dev/null 2>&1", 60)
-    assert cluster.say("n3", "hostname").strip() == "server3"
+        cluster.until(machine, f"{all_online} && pvesh get /version >/dev/null 2>&1", 60)
+    assert cluster.run_ok("n3", "hostname").strip() == "server3"
     assert cluster.owner(101) == ["server3"]
-    assert "n3" not in cluster.say("n2", "ls", "/etc/pve/nodes").split()
-    assert "nodes server3" in cluster.say("n2", "cat", "/etc/pve/storage.cfg")
+    assert "n3" not in cluster.run_ok("n2", "ls", "/etc/pve/nodes").split()
+    assert "nodes server3" in cluster.run_ok("n2", "cat", "/etc/pve/storage.cfg")
     cluster.until("n1", "pvesh get /nodes/server3/status --output-format json | grep -q uptime")
     cluster.until("n1", "pvesh get /nodes/n3/tasks --output-format json | grep -q noderename")
     cluster.until("n3", "qm status 101 | grep -q running")
-    cluster.say("n1", "touch", "/etc/pve/after-the-rename")
+    cluster.run_ok("n1", "touch", "/etc/pve/after-the-rename")
     cluster.until("n2", 'pvesh get /cluster/resources --output-format json | grep -q \'"node":"server3"\'')
 
 
-def leaves_right_after_a_renaming(cluster: Cluster) -> None:
+def rename_and_leave(cluster: Cluster) -> None:
     """Rename n2 and make it leave the cluster at once, while its daemon is about to restart.
 
     The leave must finish, and its task must be listed.
     """
-    said = cluster.say("n2", "sh", "-c", "pvecm rename n2 second && pvecm leave", timeout_s=240)
-    assert "node 'second' is no longer in a cluster" in said and "no such cluster node" not in said
+    output = cluster.run_ok("n2", "sh", "-c", "pvecm rename n2 second && pvecm leave", timeout_s=240)
+    assert "node 'second' is no longer in a cluster" in output and "no such cluster node" not in output
     cluster.until("n2", "pvesh get /nodes/second/tasks --output-format json | grep -q clusterleave", 60)

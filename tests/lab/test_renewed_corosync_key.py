@@ -9,17 +9,17 @@ NODES = ("n1", "n2", "n3")
 
 def test_the_nodes_get_a_new_key_and_stay_together(cluster: Cluster) -> None:
     def keys() -> set[str]:
-        return {cluster.say(node, "sha256sum", "/etc/corosync/authkey").split()[0] for node in NODES}
+        return {cluster.run_ok(node, "sha256sum", "/etc/corosync/authkey").split()[0] for node in NODES}
 
     def rings() -> set[str]:
-        return {cluster.say(node, "sh", "-c", "corosync-quorumtool -s | grep 'Ring ID'") for node in NODES}
+        return {cluster.run_ok(node, "sh", "-c", "corosync-quorumtool -s | grep 'Ring ID'") for node in NODES}
 
     old, ring = keys(), rings()
-    said = cluster.say("n1", "pvecm", "keys", "renew-corosync")
-    assert "corosync uses the new key on all nodes" in said
+    output = cluster.run_ok("n1", "pvecm", "keys", "renew-corosync")
+    assert "corosync uses the new key on all nodes" in output
     new = keys()
     assert len(new) == 1 and new != old
     assert rings() == ring  # no node left, not even for a moment
-    assert "keyfile" not in cluster.say("n2", "cat", "/etc/corosync/corosync.conf")
-    cluster.say("n3", "systemctl", "restart", "corosync")
+    assert "keyfile" not in cluster.run_ok("n2", "cat", "/etc/corosync/corosync.conf")
+    cluster.run_ok("n3", "systemctl", "restart", "corosync")
     cluster.settled()

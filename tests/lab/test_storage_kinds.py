@@ -15,50 +15,50 @@ from test_move_disk import path_of
 from test_snapshots import in_guest
 
 if TYPE_CHECKING:
-    from lab_cluster import Cluster, Maker
+    from lab_cluster import Cluster, GuestFactory
 
 KINDS = ("local", "bt", "zp")
 
 
 @pytest.fixture(scope="module")
-def kinds(formed: Cluster) -> Iterator[Cluster]:
+def kinds(session_cluster: Cluster) -> Iterator[Cluster]:
     """A cluster whose nodes have a storage of each kind."""
     content = ("--content", "images,iso,backup,import")
-    formed.say("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", *content)
-    formed.say("n1", "pvesm", "add", "zfspool", "zp", "--pool", "tank", "--sparse", "1")
-    yield formed
+    session_cluster.run_ok("n1", "pvesm", "add", "btrfs", "bt", "--path", "/mnt/btrfs", *content)
+    session_cluster.run_ok("n1", "pvesm", "add", "zfspool", "zp", "--pool", "tank", "--sparse", "1")
+    yield session_cluster
     for name in ("bt", "zp"):
-        formed.say("n1", "pvesm", "remove", name)
+        session_cluster.run_ok("n1", "pvesm", "remove", name)
 
 
-def left(cluster: Cluster, node: str, vmid: int) -> list[str]:
+def disk_traces(cluster: Cluster, node: str, vmid: int) -> list[str]:
     """Lists a guest's disk files and datasets on a node, on all storages."""
     script = (
         f"ls -d /var/lib/vz/images/{vmid}/* /mnt/btrfs/images/{vmid} /mnt/btrfs/images/{vmid}/* "
         f"/tank/*-{vmid}-* 2>/dev/null; zfs list -H -o name -t filesystem,snapshot | grep -e '-{vmid}-'; true"
     )
-    return cluster.say(node, "sh", "-c", script).split()
+    return cluster.run_ok(node, "sh", "-c", script).split()
 
 
 def test_each_kind_reports_its_size_and_an_unusable_storage_the_reason(kinds: Cluster) -> None:
-    kinds.say("n1", "pvesm", "add", "zfspool", "nopool", "--pool", "void")
-    kinds.say("n1", "pvesm", "add", "btrfs", "nobtrfs", "--path", "/var/lib/vz")
+    kinds.run_ok("n1", "pvesm", "add", "zfspool", "nopool", "--pool", "void")
+    kinds.run_ok("n1", "pvesm", "add", "btrfs", "nobtrfs", "--path", "/var/lib/vz")
     try:
-        shown = kinds.run("n1", "pvesm", "status")
-        rows = {line.split()[0]: line.split() for line in shown.stdout.splitlines()}
+        result = kinds.run("n1", "pvesm", "status")
+        rows = {line.split()[0]: line.split() for line in result.stdout.splitlines()}
         for name in KINDS:
             assert rows[name][2] == "active" and int(rows[name][3]) > 1 << 20, rows[name]
         assert (rows["nopool"][2], rows["nobtrfs"][2]) == ("inactive", "inactive")
-        assert "there is no ZFS pool 'void' on this node" in shown.stderr
-        assert "'/var/lib/vz' is not on a btrfs file system" in shown.stderr
+        assert "there is no ZFS pool 'void' on this node" in result.stderr
+        assert "'/var/lib/vz' is not on a btrfs file system" in result.stderr
         assert "no ZFS pool 'void'" in kinds.fails("n1", "pvesm", "alloc", "nopool", "8900", "", "1M")
     finally:
         for name in ("nopool", "nobtrfs"):
-            kinds.say("n1", "pvesm", "remove", name)
+            kinds.run_ok("n1", "pvesm", "remove", name)
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("arguments", "message"),
     [
         (("zfspool", "wrong"), "'pool'"),
         (("zfspool", "wrong", "--pool", "tank", "--blocksize", "3k"), "a power of two"),
@@ -68,13 +68,13 @@ def test_each_kind_reports_its_size_and_an_unusable_storage_the_reason(kinds: Cl
     ],
 )
 def test_wrong_settings_are_refused_with_what_is_allowed(
-    kinds: Cluster, given: tuple[str, ...], said: str
+    kinds: Cluster, arguments: tuple[str, ...], message: str
 ) -> None:
-    assert said in kinds.fails("n1", "pvesm", "add", *given)
+    assert message in kinds.fails("n1", "pvesm", "add", *arguments)
 
 
 def test_a_guest_runs_on_all_kinds_and_its_disks_are_resized_and_destroyed(
-    kinds: Cluster, guest: Maker
+    kinds: Cluster, guest: GuestFactory
 ) -> None:
     drives = [word for n, name in enumerate(KINDS) for word in (f"--scsi{n}", f"{name}:0.01")]
     vmid = guest("n1", *drives)
@@ -83,82 +83,82 @@ def test_a_guest_runs_on_all_kinds_and_its_disks_are_resized_and_destroyed(
         "zp": f"zp:vm-{vmid}-disk-0",
     }
     for name, volume in names.items():
-        shown = kinds.say("n1", "pvesm", "list", name, "--vmid", str(vmid)).split()
-        assert volume in shown
+        output = kinds.run_ok("n1", "pvesm", "list", name, "--vmid", str(vmid)).split()
+        assert volume in output
     for path in (f"/mnt/btrfs/images/{vmid}/vm-{vmid}-disk-0/disk.raw", f"/tank/vm-{vmid}-disk-0/disk.raw"):
-        kinds.say("n1", "test", "-f", path)
-    kinds.say("n1", "btrfs", "subvolume", "show", f"/mnt/btrfs/images/{vmid}/vm-{vmid}-disk-0")
-    kinds.say("n1", "qm", "start", str(vmid))
+        kinds.run_ok("n1", "test", "-f", path)
+    kinds.run_ok("n1", "btrfs", "subvolume", "show", f"/mnt/btrfs/images/{vmid}/vm-{vmid}-disk-0")
+    kinds.run_ok("n1", "qm", "start", str(vmid))
     for n, name in enumerate(KINDS):
-        kinds.say("n1", "qm", "disk", "resize", str(vmid), f"scsi{n}", "16M")
-        assert f"{16 << 20}" in kinds.say("n1", "pvesm", "list", name, "--vmid", str(vmid))
-    kinds.say("n1", "qm", "stop", str(vmid))
+        kinds.run_ok("n1", "qm", "disk", "resize", str(vmid), f"scsi{n}", "16M")
+        assert f"{16 << 20}" in kinds.run_ok("n1", "pvesm", "list", name, "--vmid", str(vmid))
+    kinds.run_ok("n1", "qm", "stop", str(vmid))
     for n in range(3):
-        kinds.say("n1", "qm", "disk", "resize", str(vmid), f"scsi{n}", "+1M")
-        assert re.search(rf"^scsi{n}: .*size=17M", kinds.say("n1", "qm", "config", str(vmid)), re.M)
-    assert left(kinds, "n1", vmid)
-    kinds.say("n1", "qm", "destroy", str(vmid))
-    assert left(kinds, "n1", vmid) == []
+        kinds.run_ok("n1", "qm", "disk", "resize", str(vmid), f"scsi{n}", "+1M")
+        assert re.search(rf"^scsi{n}: .*size=17M", kinds.run_ok("n1", "qm", "config", str(vmid)), re.M)
+    assert disk_traces(kinds, "n1", vmid)
+    kinds.run_ok("n1", "qm", "destroy", str(vmid))
+    assert disk_traces(kinds, "n1", vmid) == []
 
 
-def test_a_migration_moves_disks_between_storage_kinds(kinds: Cluster, guest: Maker) -> None:
+def test_a_migration_moves_disks_between_storage_kinds(kinds: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1", "--scsi0", "bt:0.01", "--scsi1", "zp:0.01", "--scsi2", "local:0.01,format=qcow2")
-    kinds.say("n1", "qm", "start", str(vmid))
+    kinds.run_ok("n1", "qm", "start", str(vmid))
     storages = "bt:zp,zp:local,local:bt"
-    kinds.say("n1", "qm", "migrate", str(vmid), "n2", "--online", "--with-local-disks",
-              "--targetstorage", storages)  # fmt: skip
-    shown = kinds.say("n2", "qm", "config", str(vmid))
+    kinds.run_ok("n1", "qm", "migrate", str(vmid), "n2", "--online", "--with-local-disks",
+                 "--targetstorage", storages)  # fmt: skip
+    output = kinds.run_ok("n2", "qm", "config", str(vmid))
     for line in (f"scsi0: zp:vm-{vmid}-disk-0", f"scsi1: local:{vmid}/vm-", f"scsi2: bt:{vmid}/vm-"):
-        assert line in shown, shown
+        assert line in output, output
     assert kinds.status("n2", vmid) == "running"
-    assert left(kinds, "n1", vmid) == []
-    kinds.say("n2", "qm", "stop", str(vmid))
-    kinds.say("n2", "qm", "migrate", str(vmid), "n1", "--targetstorage", "bt")
-    assert kinds.say("n1", "qm", "config", str(vmid)).count(": bt:") == 3
-    assert left(kinds, "n2", vmid) == []
+    assert disk_traces(kinds, "n1", vmid) == []
+    kinds.run_ok("n2", "qm", "stop", str(vmid))
+    kinds.run_ok("n2", "qm", "migrate", str(vmid), "n1", "--targetstorage", "bt")
+    assert kinds.run_ok("n1", "qm", "config", str(vmid)).count(": bt:") == 3
+    assert disk_traces(kinds, "n2", vmid) == []
 
 
 def test_a_reserved_disk_takes_its_space_at_once_and_a_sparse_one_does_not(kinds: Cluster) -> None:
-    kinds.say("n1", "pvesm", "add", "zfspool", "thick", "--pool", "tank", "--blocksize", "16k")
+    kinds.run_ok("n1", "pvesm", "add", "zfspool", "thick", "--pool", "tank", "--blocksize", "16k")
     try:
         for name, number in (("thick", 0), ("zp", 1)):
-            kinds.say("n1", "pvesm", "alloc", name, "8901", "", "64M")
+            kinds.run_ok("n1", "pvesm", "alloc", name, "8901", "", "64M")
             dataset = f"tank/vm-8901-disk-{number}"
-            reserved = kinds.say("n1", "zfs", "get", "-Hp", "-o", "value", "refreservation", dataset)
+            reserved = kinds.run_ok("n1", "zfs", "get", "-Hp", "-o", "value", "refreservation", dataset)
             assert int(reserved) == (64 << 20 if name == "thick" else 0)
-        size = kinds.say("n1", "zfs", "get", "-Hp", "-o", "value", "recordsize", "tank/vm-8901-disk-0")
+        size = kinds.run_ok("n1", "zfs", "get", "-Hp", "-o", "value", "recordsize", "tank/vm-8901-disk-0")
         assert int(size) == 16 << 10
         text = kinds.fails("n1", "pvesm", "alloc", "thick", "8901", "", "100G")
         assert "out of space" in text
     finally:
         for number in (0, 1):
-            kinds.say("n1", "pvesm", "free", f"zp:vm-8901-disk-{number}")
-        kinds.say("n1", "pvesm", "remove", "thick")
-    assert left(kinds, "n1", 8901) == []
+            kinds.run_ok("n1", "pvesm", "free", f"zp:vm-8901-disk-{number}")
+        kinds.run_ok("n1", "pvesm", "remove", "thick")
+    assert disk_traces(kinds, "n1", 8901) == []
 
 
-def test_raw_images_share_their_blocks_on_btrfs(kinds: Cluster, guest: Maker) -> None:
+def test_raw_images_share_their_blocks_on_btrfs(kinds: Cluster, guest: GuestFactory) -> None:
     vmid = guest("n1")
     source, clone = "/mnt/btrfs/source.raw", "8492"
-    made = f"dd if=/dev/urandom of={source} bs=1M count=32 status=none && truncate -s 48M {source}"
-    marked = f"printf '\\125\\252' | dd of={source} bs=1 seek=510 conv=notrunc,fsync status=none"
-    kinds.say("n1", "sh", "-c", f"{made} && {marked}")
+    create = f"dd if=/dev/urandom of={source} bs=1M count=32 status=none && truncate -s 48M {source}"
+    add_signature = f"printf '\\125\\252' | dd of={source} bs=1 seek=510 conv=notrunc,fsync status=none"
+    kinds.run_ok("n1", "sh", "-c", f"{create} && {add_signature}")
     try:
-        kinds.say("n1", "qm", "disk", "import", str(vmid), source, "bt", "--target-disk", "scsi0")
-        kinds.say("n1", "qm", "clone", str(vmid), clone, "--full", "1")
-        for each in (str(vmid), clone):
-            disk = f"/mnt/btrfs/images/{each}/vm-{each}-disk-0/disk.raw"
-            kinds.say("n1", "cmp", source, disk)
-            shown = kinds.say("n1", "btrfs", "filesystem", "du", "--raw", disk).splitlines()[1]
-            assert shown.split()[:2] == [str(32 << 20), "0"], shown
+        kinds.run_ok("n1", "qm", "disk", "import", str(vmid), source, "bt", "--target-disk", "scsi0")
+        kinds.run_ok("n1", "qm", "clone", str(vmid), clone, "--full", "1")
+        for guest_id in (str(vmid), clone):
+            disk = f"/mnt/btrfs/images/{guest_id}/vm-{guest_id}-disk-0/disk.raw"
+            kinds.run_ok("n1", "cmp", source, disk)
+            output = kinds.run_ok("n1", "btrfs", "filesystem", "du", "--raw", disk).splitlines()[1]
+            assert output.split()[:2] == [str(32 << 20), "0"], output
     finally:
         kinds.remove(int(clone))
-        kinds.say("n1", "rm", "-f", source)
+        kinds.run_ok("n1", "rm", "-f", source)
 
 
 @pytest.mark.timeout(300)
 def test_snapshots_rollbacks_and_clones_of_a_real_guest_on_btrfs_and_zfs(
-    kinds: Cluster, guest: Maker
+    kinds: Cluster, guest: GuestFactory
 ) -> None:
     vmid = guest("n1", *GUEST_OS, "--agent", "1", "--virtio1", "bt:0.01", "--virtio2", "zp:0.01")
     number, clones = str(vmid), ("8490", "8491")
@@ -167,43 +167,43 @@ def test_snapshots_rollbacks_and_clones_of_a_real_guest_on_btrfs_and_zfs(
     def write(word: str) -> None:
         in_guest(kinds, vmid, f"for d in b c; do echo {word} | dd of=/dev/vd$d conv=notrunc,fsync; done")
 
-    def read(of: int) -> str:
-        kinds.until("n1", f"qm guest cmd {of} ping", timeout_s=90)
-        return in_guest(kinds, of, "for d in b c; do dd if=/dev/vd$d bs=6 count=1 2>/dev/null; done")
+    def read(guest_id: int) -> str:
+        kinds.until("n1", f"qm guest cmd {guest_id} ping", timeout_s=90)
+        return in_guest(kinds, guest_id, "for d in b c; do dd if=/dev/vd$d bs=6 count=1 2>/dev/null; done")
 
-    def on_disk(of: int) -> str:
-        volumes = (f"bt:{of}/vm-{of}-disk-0.raw", f"zp:vm-{of}-disk-0")
-        return kinds.say("n1", "sh", "-c", "".join(f"head -c 6 {path_of(name)};" for name in volumes))
+    def on_disk(guest_id: int) -> str:
+        volumes = (f"bt:{guest_id}/vm-{guest_id}-disk-0.raw", f"zp:vm-{guest_id}-disk-0")
+        return kinds.run_ok("n1", "sh", "-c", "".join(f"head -c 6 {path_of(name)};" for name in volumes))
 
     try:
         kinds.until("n1", f"qm guest cmd {vmid} ping", timeout_s=60)
         write("first")
-        kinds.say("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
+        kinds.run_ok("n1", "qm", "snapshot", number, "one", "--vmstate", "1")
         write("later")
-        kinds.say("n1", "qm", "snapshot", number, "two")
+        kinds.run_ok("n1", "qm", "snapshot", number, "two")
         write("never")
         assert "delete these first: two" in kinds.fails("n1", "qm", "rollback", number, "one")
-        kinds.say("n1", "qm", "rollback", number, "two")
+        kinds.run_ok("n1", "qm", "rollback", number, "two")
         assert on_disk(vmid) == "later\nlater\n"
-        kinds.say("n1", "qm", "delsnapshot", number, "two")
-        kinds.say("n1", "qm", "rollback", number, "one")
+        kinds.run_ok("n1", "qm", "delsnapshot", number, "two")
+        kinds.run_ok("n1", "qm", "rollback", number, "one")
         assert wait_count(kinds, "n1", vmid) > 0 and read(vmid) == "first\nfirst\n"
-        kinds.say("n1", "qm", "clone", number, clones[0], "--full", "1")
+        kinds.run_ok("n1", "qm", "clone", number, clones[0], "--full", "1")
         assert on_disk(int(clones[0])) == "first\nfirst\n"
-        kinds.say("n1", "qm", "stop", number)
-        kinds.say("n1", "qm", "delsnapshot", number, "one")
-        kinds.say("n1", "qm", "template", number)
-        kinds.say("n1", "qm", "clone", number, clones[1])
-        kinds.say("n1", "qm", "start", clones[1])
+        kinds.run_ok("n1", "qm", "stop", number)
+        kinds.run_ok("n1", "qm", "delsnapshot", number, "one")
+        kinds.run_ok("n1", "qm", "template", number)
+        kinds.run_ok("n1", "qm", "clone", number, clones[1])
+        kinds.run_ok("n1", "qm", "start", clones[1])
         assert read(int(clones[1])) == "first\nfirst\n"
         assert "needs its disk" in kinds.fails("n1", "qm", "destroy", number)
     finally:
         for clone in clones:
             kinds.remove(int(clone))
-    kinds.say("n1", "qm", "destroy", number)
-    for each in (vmid, *map(int, clones)):
-        kinds.until_gone("n1", f"/mnt/btrfs/images/{each}", f"/tank/*-{each}-*")
-        assert left(kinds, "n1", each) == []
+    kinds.run_ok("n1", "qm", "destroy", number)
+    for removed in (vmid, *map(int, clones)):
+        kinds.until_gone("n1", f"/mnt/btrfs/images/{removed}", f"/tank/*-{removed}-*")
+        assert disk_traces(kinds, "n1", removed) == []
 
 
 OVERWRITING = r"""#!/usr/bin/python3
@@ -227,25 +227,31 @@ The backup must not contain these writes.
 """
 
 
-def test_a_backup_has_the_disks_of_all_kinds_as_they_were_at_its_start(kinds: Cluster, guest: Maker) -> None:
+def test_a_backup_has_the_disks_of_all_kinds_as_they_were_at_its_start(
+    kinds: Cluster, guest: GuestFactory
+) -> None:
     drives = [word for n, name in enumerate(KINDS) for word in (f"--scsi{n}", f"{name}:0.015625,format=raw")]
     vmid = str(guest("n1", *drives))
 
     def paths() -> list[str]:
-        volumes = re.findall(r"scsi\d: ([^,]+)", kinds.say("n1", "qm", "config", vmid))
-        return [kinds.say("n1", "pvesm", "path", volume).strip() for volume in volumes]
+        volumes = re.findall(r"scsi\d: ([^,]+)", kinds.run_ok("n1", "qm", "config", vmid))
+        return [kinds.run_ok("n1", "pvesm", "path", volume).strip() for volume in volumes]
 
     def sums() -> list[str]:
-        return kinds.say("n1", "sha256sum", *paths()).split()[::2]
+        return kinds.run_ok("n1", "sha256sum", *paths()).split()[::2]
 
     for path in paths():
-        kinds.say("n1", "dd", "if=/dev/urandom", f"of={path}", "bs=1M", "seek=1", "count=5", "conv=notrunc")
-    before, folder = sums(), kinds.say("n1", "mktemp", "-d", "-p", "/var/tmp").strip()
+        kinds.run_ok(
+            "n1", "dd", "if=/dev/urandom", f"of={path}", "bs=1M", "seek=1", "count=5", "conv=notrunc"
+        )
+    before, folder = sums(), kinds.run_ok("n1", "mktemp", "-d", "-p", "/var/tmp").strip()
     kinds.lab.exec("n1", ["install", "/dev/stdin", f"{folder}/hook"], input=OVERWRITING, check=True)
-    kinds.say("n1", "qm", "start", vmid)
-    said = kinds.say("n1", "vzdump", vmid, "--dumpdir", folder, "--script", f"{folder}/hook")
-    kinds.say("n1", "qm", "stop", vmid)
+    kinds.run_ok("n1", "qm", "start", vmid)
+    output = kinds.run_ok("n1", "vzdump", vmid, "--dumpdir", folder, "--script", f"{folder}/hook")
+    kinds.run_ok("n1", "qm", "stop", vmid)
     assert len({*before, *sums()}) == 6
-    kinds.say("n1", "qmrestore", *re.findall(r"creating vzdump archive '(.*)'", said), vmid, "--force", "1")
+    kinds.run_ok(
+        "n1", "qmrestore", *re.findall(r"creating vzdump archive '(.*)'", output), vmid, "--force", "1"
+    )
     assert sums() == before
-    kinds.say("n1", "rm", "-r", folder)
+    kinds.run_ok("n1", "rm", "-r", folder)

@@ -24,7 +24,7 @@ from kvorum.store.protocol import Clock
 from kvorum.store.replica_driver import ReplicaDriver
 
 
-def _fixture() -> ModuleType:
+def _load_corosync_ring() -> ModuleType:
     name = "corosync_ring"
     if name not in sys.modules:
         spec = importlib.util.spec_from_file_location(name, Path(__file__).with_name("corosync_ring.py"))
@@ -35,26 +35,28 @@ def _fixture() -> ModuleType:
     return sys.modules[name]
 
 
-rings = _fixture()
+rings = _load_corosync_ring()
 needs_ring = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable() or "-")
 needs_fuse = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/fuse").exists(), reason="mounting needs root and /dev/fuse"
 )
 
 
-async def until(host: ReplicaDriver, holds: Callable[[], bool], what: str, timeout: float = 30.0) -> None:
-    """Waits until ``holds`` returns True, checking after each event."""
+async def until(
+    driver: ReplicaDriver, condition: Callable[[], bool], description: str, timeout: float = 30.0
+) -> None:
+    """Waits until ``condition`` returns True, checking after each event."""
     changed = asyncio.Event()
-    forget = host.listen(lambda _: changed.set())
+    unsubscribe = driver.listen(lambda _: changed.set())
     try:
         async with asyncio.timeout(timeout):
-            while not holds():
+            while not condition():
                 await changed.wait()
                 changed.clear()
     except TimeoutError:
-        raise AssertionError(f"{host.node}: {what} did not come; {host.status}") from None
+        raise AssertionError(f"{driver.node}: timed out waiting for {description}; {driver.status}") from None
     finally:
-        forget()
+        unsubscribe()
 
 
 @contextlib.asynccontextmanager
@@ -76,8 +78,10 @@ async def cluster(
                 in_namespace=lambda n=number: ring.inside(n),
             )
             nodes.append((await stack.enter_async_context(opened), paths))
-        for host, _ in nodes:
-            await until(host, lambda h=host: h.status.writable and len(h.status.members) == count, "the view")
+        for driver, _ in nodes:
+            await until(
+                driver, lambda h=driver: h.status.writable and len(h.status.members) == count, "the view"
+            )
         yield nodes
 
 
@@ -85,44 +89,50 @@ async def cluster(
 async def test_three_nodes_agree_lose_one_and_take_it_back(tmp_path: Path) -> None:
     with rings.corosync_ring(3) as ring:
         async with cluster(ring, tmp_path, 3) as nodes:
-            hosts = [host for host, _ in nodes]
+            drivers = [driver for driver, _ in nodes]
             async with (
                 StoreClient(nodes[0][1].store_socket) as one,
                 StoreClient(nodes[2][1].store_socket) as three,
             ):
                 await one.write("storage.cfg", b"x" * 1_000_000)
-                assert all(host.tree.read("storage.cfg") for host in hosts), "answered before all had it"
+                assert all(driver.tree.read("storage.cfg") for driver in drivers), "acknowledged too early"
                 assert [m.name for m in one.membership.members if m.online] == ["n1", "n2", "n3"]
                 await three.publish("status", b"here")
-                await until(hosts[0], lambda: ("n3", "status") in hosts[0].values.current(), "the value")
+                await until(drivers[0], lambda: ("n3", "status") in drivers[0].values.current(), "the value")
 
                 ring.cut(3)
                 await one.write("while-cut", b"1", who="test")  # waits for the new membership
                 await until(
-                    hosts[2], lambda: not hosts[2].status.writable and bool(hosts[2].status.reason), "cut"
+                    drivers[2],
+                    lambda: not drivers[2].status.writable and bool(drivers[2].status.reason),
+                    "cut",
                 )
                 with pytest.raises(KvorumError):
                     await three.transact([], timeout=20)
                 assert three.read("storage.cfg") is not None
 
                 ring.heal(3)
-                await until(hosts[2], lambda: hosts[2].status.writable, "the merge")
-                await until(hosts[2], lambda: hosts[2].tree.read("while-cut") is not None, "the difference")
+                await until(drivers[2], lambda: drivers[2].status.writable, "the merge")
+                await until(
+                    drivers[2], lambda: drivers[2].tree.read("while-cut") is not None, "the difference"
+                )
                 await three.write("after", b"2")
-                assert len({host.root for host in hosts}) == 1
+                assert len({driver.root for driver in drivers}) == 1
 
 
 @needs_ring
 async def test_corosyncs_restart_is_survived(tmp_path: Path) -> None:
     with rings.corosync_ring(2) as ring:
         async with cluster(ring, tmp_path, 2) as nodes:
-            host = nodes[1][0]
+            driver = nodes[1][0]
             ring.kill(2)
-            await until(host, lambda: not host.status.members, "corosync's end")
-            assert "corosync" in host.status.reason
+            await until(driver, lambda: not driver.status.members, "corosync's end")
+            assert "corosync" in driver.status.reason
             ring.start(2)
-            await until(host, lambda: host.status.writable and len(host.status.members) == 2, "the way back")
-            await host.transact((), (), "test", 20)
+            await until(
+                driver, lambda: driver.status.writable and len(driver.status.members) == 2, "the recovery"
+            )
+            await driver.transact((), (), "test", 20)
 
 
 @pytest.fixture
@@ -145,10 +155,10 @@ def mount(tmp_path: Path) -> Iterator[Path]:
             assert str(tmp_path / "pve") not in Path("/proc/mounts").read_text()
 
 
-def sh(place: Path, script: str) -> subprocess.CompletedProcess[str]:
+def sh(directory: Path, script: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["bash", "-c", script],
-        cwd=place,
+        cwd=directory,
         capture_output=True,
         text=True,
         errors="replace",
@@ -159,7 +169,7 @@ def sh(place: Path, script: str) -> subprocess.CompletedProcess[str]:
 
 @needs_fuse
 @pytest.mark.parametrize(
-    ("script", "shown"),
+    ("script", "expected"),
     [
         ("echo hello > f; cat f", "hello\n"),
         ("{ echo a; echo b; } > f; cat f", "a\nb\n"),
@@ -184,10 +194,10 @@ def sh(place: Path, script: str) -> subprocess.CompletedProcess[str]:
          "Permission denied\nPermission denied\nl\n"),
     ],
 )  # fmt: skip
-def test_common_shell_commands_work_on_the_mount(mount: Path, script: str, shown: str) -> None:
-    done = sh(mount, script)
-    assert done.stdout == shown
-    assert not done.stderr or "tar:" in done.stderr
+def test_common_shell_commands_work_on_the_mount(mount: Path, script: str, expected: str) -> None:
+    result = sh(mount, script)
+    assert result.stdout == expected
+    assert not result.stderr or "tar:" in result.stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a small file system needs root")
@@ -207,21 +217,21 @@ async def test_a_full_disk_makes_the_node_read_only_until_there_is_room(tmp_path
     try:
         paths = Paths.under(tmp_path)._replace(database=small / "config.db")
         async with (
-            running_store(paths, node="n1", fuse=False, corosync=False) as host,
+            running_store(paths, node="n1", fuse=False, corosync=False) as driver,
             StoreClient(paths.store_socket) as client,
         ):
             await client.write("before", b"1")
-            await host.settle()
+            await driver.settle()
             await asyncio.to_thread(_fill, small / "ballast")
             writing = asyncio.ensure_future(client.write("big", bytes(500_000)))
-            await until(host, lambda: not host.status.writable, "the refusal")
-            assert "its disk is full" in host.status.reason
+            await until(driver, lambda: not driver.status.writable, "the refusal")
+            assert "its disk is full" in driver.status.reason
             (small / "ballast").unlink()
-            await until(host, lambda: host.status.writable, "the way back")
+            await until(driver, lambda: driver.status.writable, "the recovery")
             with contextlib.suppress(KvorumError):
                 await writing
             await client.write("after", b"2")
-            assert host.tree.read("before") and host.tree.read("after")
+            assert driver.tree.read("before") and driver.tree.read("after")
     finally:
         subprocess.run(["umount", small], check=True, timeout=10)
 
@@ -248,15 +258,15 @@ async def test_a_store_on_a_read_only_disk_is_readable_and_comes_back_by_itself(
         subprocess.run(["mount", *options], check=True, timeout=10)
     try:
         async with (
-            running_store(paths, node="n1", fuse=False, corosync=False) as host,
+            running_store(paths, node="n1", fuse=False, corosync=False) as driver,
             StoreClient(paths.store_socket) as client,
         ):
-            await until(host, lambda: "read-only; see 'dmesg'" in host.status.reason, "the refusal")
+            await until(driver, lambda: "read-only; see 'dmesg'" in driver.status.reason, "the refusal")
             assert client.read("before") is not None
             with pytest.raises(NoQuorum):
                 await client.write("after", b"2")
             subprocess.run(["mount", "-o", "remount,bind,rw", disk], check=True, timeout=10)
-            await until(host, lambda: host.status.writable, "the way back")
+            await until(driver, lambda: driver.status.writable, "the recovery")
             await client.write("after", b"2")
     finally:
         subprocess.run(["umount", disk], check=True, timeout=10)
@@ -266,21 +276,21 @@ async def test_a_store_on_a_read_only_disk_is_readable_and_comes_back_by_itself(
 async def test_a_pause_of_one_store_makes_it_leave_and_rejoin_within_the_ring(tmp_path: Path) -> None:
     with rings.corosync_ring(3) as ring:
         async with cluster(ring, tmp_path, 3) as nodes:
-            hosts = [host for host, _ in nodes]
-            seen: list[frozenset[int]] = []
-            forget = hosts[0].listen(lambda _: seen.append(hosts[0].status.members))
-            hosts[2]._clock_sent_at -= 10
-            hosts[2]._step(Clock(time.clock_gettime(time.CLOCK_BOOTTIME) + 5))
-            assert "was paused for" in hosts[2].status.reason
-            await until(hosts[0], lambda: frozenset({1, 2}) in seen, "the leave")
-            for host in hosts:
+            drivers = [driver for driver, _ in nodes]
+            memberships: list[frozenset[int]] = []
+            unsubscribe = drivers[0].listen(lambda _: memberships.append(drivers[0].status.members))
+            drivers[2]._clock_sent_at -= 10
+            drivers[2]._step(Clock(time.clock_gettime(time.CLOCK_BOOTTIME) + 5))
+            assert "was paused for" in drivers[2].status.reason
+            await until(drivers[0], lambda: frozenset({1, 2}) in memberships, "the leave")
+            for driver in drivers:
                 await until(
-                    host, lambda h=host: h.status.writable and len(h.status.members) == 3, "the way back"
+                    driver, lambda h=driver: h.status.writable and len(h.status.members) == 3, "the recovery"
                 )
-            forget()
+            unsubscribe()
             async with StoreClient(nodes[2][1].store_socket) as three:
                 await three.write("after", b"1")
-            assert len({host.root for host in hosts}) == 1
+            assert len({driver.root for driver in drivers}) == 1
 
 
 @needs_ring
@@ -322,7 +332,7 @@ def test_the_mounts_of_three_nodes_agree_and_turn_read_only(tmp_path: Path) -> N
         for round_number in range(20):
             assert on(1 + round_number % 3, f"echo {round_number} > f").stderr == ""
             for number in (1, 2, 3):
-                assert on(number, "cat f").stdout == f"{round_number}\n", "a stale page of the kernel's"
+                assert on(number, "cat f").stdout == f"{round_number}\n", "the kernel's cache is stale"
         ring.cut(3)
         asyncio.run(members(3, ["n3"], False))
         assert on(1, "echo cut > f; cat f").stdout == "cut\n"

@@ -17,17 +17,17 @@ from kvorum.store.replica_driver import ReplicaDriver
 pytestmark = pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-")
 
 
-async def whole(host: ReplicaDriver, members: int) -> None:
+async def wait_until_writable(driver: ReplicaDriver, members: int) -> None:
     """Waits until the host is writable with this many members."""
     changed = asyncio.Event()
-    forget = host.listen(lambda _: changed.set())
+    unsubscribe = driver.listen(lambda _: changed.set())
     try:
         async with asyncio.timeout(30):
-            while not host.status.writable or len(host.status.members) != members:
+            while not driver.status.writable or len(driver.status.members) != members:
                 await changed.wait()
                 changed.clear()
     finally:
-        forget()
+        unsubscribe()
 
 
 async def test_a_node_with_a_damaged_database_gets_everything_from_the_others(
@@ -43,23 +43,23 @@ async def test_a_node_with_a_damaged_database_gets_everything_from_the_others(
                 paths, node=f"n{number}", fuse=False, corosync=True, in_namespace=lambda: ring.inside(number)
             )
 
-        async with store(1) as one, store(2) as two:
-            async with store(3) as three, StoreClient(tmp_path / "n1" / "run" / "store.sock") as client:
-                await whole(one, 3)
-                await whole(three, 3)
+        async with store(1) as n1, store(2) as n2:
+            async with store(3) as n3, StoreClient(tmp_path / "n1" / "run" / "store.sock") as client:
+                await wait_until_writable(n1, 3)
+                await wait_until_writable(n3, 3)
                 for number in range(50):
                     await client.write(f"d{number % 7}/f{number}", bytes(1000 * number))
-            await whole(two, 2)
+            await wait_until_writable(n2, 2)
             database = Paths.under(tmp_path / "n3").database
             content = bytearray(database.read_bytes())
             content[4096 : len(content) // 2] = b"\xa5" * (len(content) // 2 - 4096)
             database.write_bytes(content)
 
-            async with store(3) as three:
-                await whole(three, 3)
-                assert three.root == one.root == two.root
+            async with store(3) as n3:
+                await wait_until_writable(n3, 3)
+                assert n3.root == n1.root == n2.root
                 async with StoreClient(tmp_path / "n3" / "run" / "store.sock") as client:
                     await client.write("after", b"1")
-                assert one.tree.read("after") is not None
+                assert n1.tree.read("after") is not None
             aside = [path.name for path in database.parent.iterdir() if ".damaged-" in path.name]
             assert aside and "is damaged" in caplog.text

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 from depth import THOROUGH
 from lab_cluster import NODES, form
-from store_faults import Done, carry_out, plan
+from store_faults import StepResult, carry_out, plan
 from store_judge import disagreements, judge, operations
-from store_writers import PLACES, Writers, look, writable
+from store_writers import WRITERS, Writers, read_contents, wait_until_writable
 
 from kvorum.lab import Lab
 from kvorum.lab.plan import Plan
@@ -33,54 +33,58 @@ AGREE_S = 30.0
 def test_every_acknowledged_write_survives_random_faults(make_lab, tmp_path: Path) -> None:
     lab = make_lab(Plan(len(NODES), lossy=True))
     cluster = form(lab)
-    cluster.say("n1", "mkdir", "-p", *(f"/etc/pve/chaos/{place}" for place in ("own", "shared", "lines")))
+    cluster.run_ok(
+        "n1", "mkdir", "-p", *(f"/etc/pve/chaos/{folder}" for folder in ("own", "shared", "lines"))
+    )
     writers = Writers(cluster, SEED, tmp_path / "writers.log")
-    done: list[Done] = []
+    records: list[StepResult] = []
     findings: list[str] = []
     try:
         for node in NODES:
             writers.start(node)
         steps = plan(SEED, SECONDS, NODES)
-        done = carry_out(lab, steps, lambda step: step.fault == "power" and writers.start(step.node))
+        records = carry_out(lab, steps, lambda step: step.fault == "power" and writers.start(step.node))
         lab.recover()
         healed = time.monotonic()
-        findings += writable(cluster, HEAL_S)
+        findings += wait_until_writable(cluster, HEAL_S)
         healing_s = time.monotonic() - healed
         writers.end()
         findings += writers.died
-        asked, twice = operations(writers.lines)
-        findings += twice
-        end = time.monotonic() + AGREE_S
+        sent, duplicates = operations(writers.lines)
+        findings += duplicates
+        deadline = time.monotonic() + AGREE_S
         while True:
-            held = {node: look(cluster, node) for node in NODES}
-            differing = disagreements(held)
-            if not differing or time.monotonic() > end:
+            contents = {node: read_contents(cluster, node) for node in NODES}
+            differing = disagreements(contents)
+            if not differing or time.monotonic() > deadline:
                 break
-        verdict = judge(asked, held["n1"])
+        verdict = judge(sent, contents["n1"])
         findings += [*differing, *verdict.findings, *_crashes(lab)]
-        print(f"seed {SEED}: {len(done)} steps in {SECONDS:g} s, writable {healing_s:.1f} s after the last")
-        for what, count in sorted(verdict.counts.items()):
-            print(f"{count:7} {what}")
-        for name, _, _ in PLACES:
-            if not any(one.outcome == "done" and one.id.startswith(name) for one in asked):
-                findings.append(f"nothing of {name} was acknowledged, so nothing is shown")
+        print(
+            f"seed {SEED}: {len(records)} steps in {SECONDS:g} s, writable {healing_s:.1f} s after the last"
+        )
+        for label, count in sorted(verdict.counts.items()):
+            print(f"{count:7} {label}")
+        for name, _, _ in WRITERS:
+            if not any(record.outcome == "done" and record.id.startswith(name) for record in sent):
+                findings.append(f"no write of {name} was acknowledged, so the test proves nothing")
     finally:
         writers.kill()
         _keep_journals(lab, tmp_path)
-    findings += [str(one) for one in done if one.failure]
-    said = "\n".join((*findings[:40], "The walk:", *map(str, done)))
-    assert not findings, f"seed {SEED}: {len(findings)} findings\n{said}"
+    findings += [str(record) for record in records if record.failure]
+    report = "\n".join((*findings[:40], "The walk:", *map(str, records)))
+    assert not findings, f"seed {SEED}: {len(findings)} findings\n{report}"
 
 
 def _crashes(lab: Lab) -> list[str]:
     """Returns the store's uncaught exceptions from the journals."""
-    found = []
+    messages = []
     for node in NODES:
-        said = _journal(lab, node, "--unit=pve-cluster")
-        at = said.find("Traceback")
-        if at >= 0:
-            found.append(f"{node}'s pve-cluster had an exception: {said[at : at + 3000]}")
-    return found
+        journal = _journal(lab, node, "--unit=pve-cluster")
+        position = journal.find("Traceback")
+        if position >= 0:
+            messages.append(f"{node}'s pve-cluster had an exception: {journal[position : position + 3000]}")
+    return messages
 
 
 def _keep_journals(lab: Lab, folder: Path) -> None:

@@ -13,7 +13,7 @@ from kvorum.lab.plan import Plan
 
 GUESTS = 2000
 FIRST = 10_000
-OURS = "/usr/lib/kvorum/bin/python"
+PYTHON = "/usr/lib/kvorum/bin/python"
 
 FILL = """
 import asyncio, sys
@@ -32,11 +32,11 @@ asyncio.run(fill())
 """
 LISTS = """
 import json, os, time
-began = time.monotonic()
+start = time.monotonic()
 ids = json.load(open("/etc/pve/.vmlist"))["ids"]
 listed = time.monotonic()
 names = [name for node in ("n1", "n2", "n3") for name in os.listdir(f"/etc/pve/nodes/{node}/qemu-server")]
-print(json.dumps({"ids": sorted(ids), "names": sorted(names), "vmlist_ms": (listed - began) * 1000,
+print(json.dumps({"ids": sorted(ids), "names": sorted(names), "vmlist_ms": (listed - start) * 1000,
                   "listdir_ms": (time.monotonic() - listed) * 1000}))
 """
 ROOT = """
@@ -55,13 +55,13 @@ import asyncio, subprocess, sys, time
 from pathlib import Path
 from kvorum.store import StoreClient
 async def wait():
-    began = time.monotonic()
+    started_at = time.monotonic()
     subprocess.run(["systemctl", "start", "pve-cluster"], check=True)
     async with StoreClient(Path("/run/kvorum/store.sock")) as store, asyncio.timeout(60):
         async for now in store.watch_membership():
             if now.quorate:
                 break
-        print(len(store.guests()), time.monotonic() - began)
+        print(len(store.guests()), time.monotonic() - started_at)
 asyncio.run(wait())
 """
 
@@ -71,21 +71,21 @@ asyncio.run(wait())
 def test_two_thousand_guests_are_listed_and_a_late_node_comes_into_sync(make_lab) -> None:
     lab = make_lab(Plan(4))
     cluster = form(lab)
-    began = time.monotonic()
-    cluster.say("n1", OURS, "-c", FILL, str(FIRST), str(GUESTS))
-    print(f"{GUESTS} guests written in batches of 100: {time.monotonic() - began:.2f} s")
+    start = time.monotonic()
+    cluster.run_ok("n1", PYTHON, "-c", FILL, str(FIRST), str(GUESTS))
+    print(f"{GUESTS} guests written in batches of 100: {time.monotonic() - start:.2f} s")
     for node in NODES:
         _check_lists(cluster, node)
 
-    began = time.monotonic()
+    start = time.monotonic()
     join(cluster, "n4", address(lab, "n1", 0))
-    print(f"pvecm add of a fourth node, all of it: {time.monotonic() - began:.2f} s")
+    print(f"pvecm add of a fourth node, all of it: {time.monotonic() - start:.2f} s")
     cluster.settled((*NODES, "n4"))
     _check_lists(cluster, "n4")
 
-    cluster.say("n3", "systemctl", "stop", "pve-cluster")
-    cluster.say("n3", "sh", "-c", "rm /var/lib/pve-cluster/config.db*")
-    count, seconds = cluster.say("n3", OURS, "-c", IN_SYNC).split()
+    cluster.run_ok("n3", "systemctl", "stop", "pve-cluster")
+    cluster.run_ok("n3", "sh", "-c", "rm /var/lib/pve-cluster/config.db*")
+    count, seconds = cluster.run_ok("n3", PYTHON, "-c", IN_SYNC).split()
     print(f"from the start of a store without a database until it is in sync: {float(seconds):.2f} s")
     assert int(count) == GUESTS, "writable before it had everything"
     _check_lists(cluster, "n3")
@@ -94,17 +94,19 @@ def test_two_thousand_guests_are_listed_and_a_late_node_comes_into_sync(make_lab
 
 
 def _check_lists(cluster: Cluster, node: str) -> None:
-    shown = json.loads(cluster.say(node, "python3", "-c", LISTS))
-    due = [str(vmid) for vmid in range(FIRST, FIRST + GUESTS)]
-    assert shown["ids"] == due, node
-    assert shown["names"] == [f"{vmid}.conf" for vmid in due], node
+    lists = json.loads(cluster.run_ok(node, "python3", "-c", LISTS))
+    expected = [str(vmid) for vmid in range(FIRST, FIRST + GUESTS)]
+    assert lists["ids"] == expected, node
+    assert lists["names"] == [f"{vmid}.conf" for vmid in expected], node
     print(
-        f"{node}: .vmlist {shown['vmlist_ms']:.1f} ms, listing three directories {shown['listdir_ms']:.1f} ms"
+        f"{node}: .vmlist {lists['vmlist_ms']:.1f} ms, listing three directories {lists['listdir_ms']:.1f} ms"
     )
-    assert cluster.say(node, "sh", "-c", "ls /etc/pve/nodes/n*/qemu-server | grep -c conf") == f"{GUESTS}\n"
+    assert (
+        cluster.run_ok(node, "sh", "-c", "ls /etc/pve/nodes/n*/qemu-server | grep -c conf") == f"{GUESTS}\n"
+    )
 
 
 def _await_equal_roots(cluster: Cluster, nodes: tuple[str, ...], timeout_s: float = 30.0) -> None:
-    end = time.monotonic() + timeout_s
-    while len(roots := {cluster.say(node, OURS, "-c", ROOT) for node in nodes}) > 1:
-        assert time.monotonic() < end, f"the nodes hold different trees: {roots}"
+    deadline = time.monotonic() + timeout_s
+    while len(roots := {cluster.run_ok(node, PYTHON, "-c", ROOT) for node in nodes}) > 1:
+        assert time.monotonic() < deadline, f"the nodes hold different trees: {roots}"

@@ -58,7 +58,7 @@ def paths(tmp_path: Path) -> Iterator[Paths]:
 
 
 @contextlib.contextmanager
-def holding(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Process, Process]]:
+def deadlocked(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Process, Process]]:
     """Deadlock the store's daemon with a process that calls rename(), and yield both processes."""
     argv = [sys.executable, "-c", _DAEMON, str(tmp_path), str(stall_s)]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as daemon:
@@ -77,27 +77,27 @@ def holding(tmp_path: Path, paths: Paths, stall_s: float) -> Iterator[tuple[Proc
 
 
 @pytest.mark.timeout(120)
-def test_a_killed_daemon_leaves_nobody_waiting_for_it(paths: Paths, tmp_path: Path) -> None:
-    with holding(tmp_path, paths, stall_s=60) as (daemon, renamer):
+def test_killing_the_daemon_aborts_the_waiting_requests(paths: Paths, tmp_path: Path) -> None:
+    with deadlocked(tmp_path, paths, stall_s=60) as (daemon, renamer):
         daemon.kill()
         assert daemon.wait(_DEADLINE_S) == -signal.SIGKILL
         assert renamer.wait(_DEADLINE_S) == 1
-    again = [sys.executable, "-m", "kvorum.store.daemon", "--root", str(tmp_path), "--node", "n1"]
-    with subprocess.Popen(again) as daemon:
-        looked = [
+    restart = [sys.executable, "-m", "kvorum.store.daemon", "--root", str(tmp_path), "--node", "n1"]
+    with subprocess.Popen(restart) as daemon:
+        read_file = [
             sys.executable,
             "-c",
             _READY + "print(open(sys.argv[1] + '/one').read())",
             str(paths.etc_pve),
         ]
-        found = subprocess.run(looked, check=True, timeout=_DEADLINE_S, stdout=subprocess.PIPE, text=True)
-        assert found.stdout == "x\n"
+        result = subprocess.run(read_file, check=True, timeout=_DEADLINE_S, stdout=subprocess.PIPE, text=True)
+        assert result.stdout == "x\n"
         daemon.terminate()
         assert daemon.wait(_DEADLINE_S) == 0
 
 
 @pytest.mark.timeout(120)
 def test_a_daemon_with_a_stalled_invalidation_aborts_its_requests(paths: Paths, tmp_path: Path) -> None:
-    with holding(tmp_path, paths, stall_s=0.5) as (daemon, renamer):
+    with deadlocked(tmp_path, paths, stall_s=0.5) as (daemon, renamer):
         assert renamer.wait(_DEADLINE_S) == 1
         assert daemon.wait(_DEADLINE_S) == -signal.SIGTERM

@@ -20,20 +20,20 @@ rm /etc/pve/corosync.conf
 def test_a_guest_keeps_running_while_its_node_enters_and_leaves_cluster_mode(make_lab) -> None:
     cluster = Cluster(make_lab(Plan(1)))
     cluster.create("n1", 100, "--scsi0", "local:0.01,format=qcow2")
-    cluster.say("n1", "qm", "start", "100")
+    cluster.run_ok("n1", "qm", "start", "100")
     pid = cluster.pid("n1", 100)
-    before = cluster.say("n1", "cat", "/etc/pve/qemu-server/100.conf")
+    before = cluster.run_ok("n1", "cat", "/etc/pve/qemu-server/100.conf")
 
-    cluster.say("n1", "pvecm", "create", "walk")
+    cluster.run_ok("n1", "pvecm", "create", "walk")
     cluster.settled(["n1"])
-    assert cluster.say("n1", "cat", "/etc/pve/qemu-server/100.conf") == before
-    assert cluster.lives("n1", pid) and cluster.status("n1", 100) == "running"
+    assert cluster.run_ok("n1", "cat", "/etc/pve/qemu-server/100.conf") == before
+    assert cluster.is_alive("n1", pid) and cluster.status("n1", 100) == "running"
 
-    cluster.say("n1", "sh", "-c", WITHDRAW)
-    assert "cluster" not in json.loads(cluster.say("n1", "cat", "/etc/pve/.members"))
+    cluster.run_ok("n1", "sh", "-c", WITHDRAW)
+    assert "cluster" not in json.loads(cluster.run_ok("n1", "cat", "/etc/pve/.members"))
     cluster.until("n1", "qm status 100")
-    assert cluster.say("n1", "cat", "/etc/pve/qemu-server/100.conf") == before
-    assert cluster.lives("n1", pid) and cluster.status("n1", 100) == "running"
-    cluster.say("n1", "qm", "set", "100", "--name", "alone-again")
-    cluster.say("n1", "qm", "stop", "100")
-    assert not cluster.lives("n1", pid)
+    assert cluster.run_ok("n1", "cat", "/etc/pve/qemu-server/100.conf") == before
+    assert cluster.is_alive("n1", pid) and cluster.status("n1", 100) == "running"
+    cluster.run_ok("n1", "qm", "set", "100", "--name", "alone-again")
+    cluster.run_ok("n1", "qm", "stop", "100")
+    assert not cluster.is_alive("n1", pid)

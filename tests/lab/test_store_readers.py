@@ -67,36 +67,36 @@ print(looks, changes, flush=True)
 
 
 @pytest.mark.timeout(SECONDS + 180)
-@pytest.mark.parametrize("how", ["read", "mmap"])
+@pytest.mark.parametrize("method", ["read", "mmap"])
 def test_three_readers_see_whole_versions_in_order_while_another_node_writes(
-    cluster: Cluster, how: str
+    cluster: Cluster, method: str
 ) -> None:
-    cluster.say("n1", "mkdir", "-p", "/etc/pve/readers")
+    cluster.run_ok("n1", "mkdir", "-p", "/etc/pve/readers")
     for number in range(FILES):
-        cluster.say("n1", "sh", "-c", f"yes 00000000 | head -n 400 > /etc/pve/readers/{number}")
-    pid = cluster.say("n2", "systemctl", "show", "--value", "--property=MainPID", "pve-cluster")
-    argv = ["python3", "-c", READ, how, str(SECONDS), str(FILES)]
+        cluster.run_ok("n1", "sh", "-c", f"yes 00000000 | head -n 400 > /etc/pve/readers/{number}")
+    pid = cluster.run_ok("n2", "systemctl", "show", "--value", "--property=MainPID", "pve-cluster")
+    argv = ["python3", "-c", READ, method, str(SECONDS), str(FILES)]
     with contextlib.ExitStack() as stack:
         writing = ["python3", "-c", WRITE, str(SECONDS), str(FILES)]
-        processes = [_started(stack, cluster, "n1", writing)]
-        processes += [_started(stack, cluster, "n2", argv) for _ in range(READERS)]
-        said = [process.communicate(timeout=SECONDS + 60) for process in processes]
-    for process, (out, err) in zip(processes, said, strict=True):
+        processes = [_start(stack, cluster, "n1", writing)]
+        processes += [_start(stack, cluster, "n2", argv) for _ in range(READERS)]
+        outputs = [process.communicate(timeout=SECONDS + 60) for process in processes]
+    for process, (out, err) in zip(processes, outputs, strict=True):
         assert process.returncode == 0, (out, err)
-    versions = int(said[0][0].split()[-1])
-    for out, _ in said[1:]:
-        looks, changes = (int(word) for word in out.split()[-2:])
-        print(f"{versions} versions of {FILES} files written; {looks} looks saw {changes} of them")
-        assert changes > FILES, "the reader saw nothing change, so nothing is shown"
-    same = cluster.say("n2", "systemctl", "show", "--value", "--property=MainPID", "pve-cluster")
-    assert same == pid, "the store restarted meanwhile"
-    cluster.say(
+    versions = int(outputs[0][0].split()[-1])
+    for out, _ in outputs[1:]:
+        reads, changes = (int(word) for word in out.split()[-2:])
+        print(f"{versions} versions of {FILES} files written; {reads} looks saw {changes} of them")
+        assert changes > FILES, "the reader saw no change, so the test proves nothing"
+    pid_after = cluster.run_ok("n2", "systemctl", "show", "--value", "--property=MainPID", "pve-cluster")
+    assert pid_after == pid, "the store restarted meanwhile"
+    cluster.run_ok(
         "n2", "sh", "-c", "echo answers > /etc/pve/readers/end && cat /etc/pve/readers/end", timeout_s=30
     )
-    cluster.say("n1", "rm", "-r", "/etc/pve/readers")
+    cluster.run_ok("n1", "rm", "-r", "/etc/pve/readers")
 
 
-def _started(
+def _start(
     stack: contextlib.ExitStack, cluster: Cluster, node: str, argv: list[str]
 ) -> subprocess.Popen[bytes]:
     process = cluster.lab.popen(

@@ -47,60 +47,60 @@ def writing(cluster: Cluster, folder: str) -> Iterator[list[tuple[str, str]]]:
     succeeded: list[tuple[str, str]] = []
     running = {}
     for name, argv in WRITERS.items():
-        place = f"{folder}-{name}"
-        cluster.say("n1", "mkdir", f"/etc/pve/{place}")
-        command = [part.replace("FOLDER", place) for part in argv]
-        running[place] = cluster.lab.popen("n1", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        subfolder = f"{folder}-{name}"
+        cluster.run_ok("n1", "mkdir", f"/etc/pve/{subfolder}")
+        command = [part.replace("FOLDER", subfolder) for part in argv]
+        running[subfolder] = cluster.lab.popen("n1", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     yield succeeded
-    for place, process in running.items():
-        told, _ = process.communicate(b"end\n", timeout=60)
-        succeeded += [(place, line) for line in told.decode().split()]
+    for subfolder, process in running.items():
+        stdout, _ = process.communicate(b"end\n", timeout=60)
+        succeeded += [(subfolder, line) for line in stdout.decode().split()]
 
 
 def lost(cluster: Cluster, succeeded: list[tuple[str, str]]) -> list[tuple[str, str]]:
     cluster.settled()
-    there = {}
-    for place in {place for place, _ in succeeded}:
-        found = cluster.say("n2", "sh", "-c", f"cd /etc/pve/{place} && grep -H . -r . || true")
-        there |= {(place, line.split(":")[0].removeprefix("./")): line for line in found.splitlines()}
-    return [one for one in succeeded if one not in there]
+    stored = {}
+    for subfolder in {subfolder for subfolder, _ in succeeded}:
+        output = cluster.run_ok("n2", "sh", "-c", f"cd /etc/pve/{subfolder} && grep -H . -r . || true")
+        stored |= {(subfolder, line.split(":")[0].removeprefix("./")): line for line in output.splitlines()}
+    return [file for file in succeeded if file not in stored]
 
 
 def main_pid(cluster: Cluster) -> int:
-    return int(cluster.say("n1", "systemctl", "show", "-P", "MainPID", "pve-cluster"))
+    return int(cluster.run_ok("n1", "systemctl", "show", "-P", "MainPID", "pve-cluster"))
 
 
 @pytest.fixture
 def stopped(cluster: Cluster) -> Iterator[Cluster]:
     """The cluster while n1's store is stopped."""
-    cluster.say("n1", "systemctl", "stop", "pve-cluster")
+    cluster.run_ok("n1", "systemctl", "stop", "pve-cluster")
     yield cluster
-    cluster.say("n1", "systemctl", "start", "pve-cluster")
+    cluster.run_ok("n1", "systemctl", "start", "pve-cluster")
 
 
 def test_writes_fail_while_the_store_is_stopped_and_files_under_the_mount_are_saved(stopped: Cluster) -> None:
     cluster = stopped
     for command in ("echo x > /etc/pve/test.cfg", "mkdir /etc/pve/nodes", "cp /etc/hostname /etc/pve/"):
-        done = cluster.say("n1", "sh", "-c", f"({command}) 2>&1 && echo accepted || true")
-        assert "accepted" not in done, done
+        output = cluster.run_ok("n1", "sh", "-c", f"({command}) 2>&1 && echo accepted || true")
+        assert "accepted" not in output, output
         # "Read-only file system" is the error if the underlying file system has no immutable folders.
-        assert "not permitted" in done or "Read-only file system" in done, done
+        assert "not permitted" in output or "Read-only file system" in output, output
     # Make the mount point writable, as it is with package 0.1.0.
-    cluster.say("n1", "/usr/lib/kvorum/bin/python", "-I", "-m", "kvorum.store.fuse.mount_point")
-    cluster.say("n1", "sh", "-c", "mkdir /etc/pve/priv && echo x > /etc/pve/priv/lost")
-    cluster.say("n1", "systemctl", "start", "pve-cluster")
+    cluster.run_ok("n1", "/usr/lib/kvorum/bin/python", "-I", "-m", "kvorum.store.fuse.mount_point")
+    cluster.run_ok("n1", "sh", "-c", "mkdir /etc/pve/priv && echo x > /etc/pve/priv/lost")
+    cluster.run_ok("n1", "systemctl", "start", "pve-cluster")
     cluster.settled()
-    kept = cluster.say("n1", "sh", "-c", "cat /var/lib/pve-cluster/written-without-store-*/priv/lost")
-    assert kept == "x\n"
-    told = cluster.say("n1", "journalctl", "-u", "pve-cluster", "-n", "50", "-o", "cat")
-    assert "were written to '/etc/pve' while the store was not running" in told and "priv/lost" in told
-    cluster.say("n1", "sh", "-c", "rm -r /var/lib/pve-cluster/written-without-store-*")
+    saved = cluster.run_ok("n1", "sh", "-c", "cat /var/lib/pve-cluster/written-without-store-*/priv/lost")
+    assert saved == "x\n"
+    journal = cluster.run_ok("n1", "journalctl", "-u", "pve-cluster", "-n", "50", "-o", "cat")
+    assert "were written to '/etc/pve' while the store was not running" in journal and "priv/lost" in journal
+    cluster.run_ok("n1", "sh", "-c", "rm -r /var/lib/pve-cluster/written-without-store-*")
 
 
 @pytest.mark.parametrize("unmount", ["umount -f /etc/pve", "umount -l /etc/pve"])
 def test_a_store_that_is_unmounted_is_back_by_itself(cluster: Cluster, unmount: str) -> None:
     before = main_pid(cluster)
-    cluster.say("n1", "sh", "-c", unmount)
+    cluster.run_ok("n1", "sh", "-c", unmount)
     cluster.until("n1", "mountpoint -q /etc/pve && (echo x > /etc/pve/back) 2>/dev/null")
     assert main_pid(cluster) != before
     cluster.settled()
@@ -108,15 +108,15 @@ def test_a_store_that_is_unmounted_is_back_by_itself(cluster: Cluster, unmount: 
 
 def test_a_killed_store_leaves_no_mount_below_the_next_one(cluster: Cluster) -> None:
     for _ in range(3):
-        cluster.say("n1", "sh", "-c", f"ls -ld /etc/pve && kill -9 {main_pid(cluster)}")
+        cluster.run_ok("n1", "sh", "-c", f"ls -ld /etc/pve && kill -9 {main_pid(cluster)}")
         cluster.until("n1", "(echo x > /etc/pve/up) 2>/dev/null")
-    assert cluster.say("n1", "sh", "-c", "grep -c ' /etc/pve .* - fuse' /proc/self/mountinfo") == "1\n"
+    assert cluster.run_ok("n1", "sh", "-c", "grep -c ' /etc/pve .* - fuse' /proc/self/mountinfo") == "1\n"
 
 
 def test_restarts_of_the_store_lose_no_write_that_succeeded(cluster: Cluster) -> None:
     with writing(cluster, "restarted") as succeeded:
         for number in range(1, 5):
-            cluster.say("n1", "systemctl", "restart", "pve-cluster")
+            cluster.run_ok("n1", "systemctl", "restart", "pve-cluster")
             cluster.settled()
             cluster.until("n1", f"[ $(ls /etc/pve/restarted-program | wc -l) -gt {30 * number} ]")
     print(f"{len(succeeded)} writes succeeded")
@@ -127,12 +127,12 @@ def test_restarts_of_the_store_lose_no_write_that_succeeded(cluster: Cluster) ->
 def test_kills_of_the_store_lose_no_file_whose_close_succeeded(cluster: Cluster) -> None:
     with writing(cluster, "killed") as succeeded:
         for _ in range(KILLS):
-            cluster.say("n1", "sh", "-c", f"kill -9 {main_pid(cluster)} 2>/dev/null || true")
-            cluster.say("n1", "systemctl", "start", "pve-cluster")  # systemd waits longer after each kill
+            cluster.run_ok("n1", "sh", "-c", f"kill -9 {main_pid(cluster)} 2>/dev/null || true")
+            cluster.run_ok("n1", "systemctl", "start", "pve-cluster")  # systemd waits longer after each kill
             cluster.until("n1", "(echo x > /etc/pve/up) 2>/dev/null")
-    closed = [one for one in succeeded if one[0] == "killed-program"]
+    closed = [file for file in succeeded if file[0] == "killed-program"]
     print(f"{len(closed)} files were closed")
     assert len(closed) > 50
     assert lost(cluster, closed) == []
-    in_a_close = lost(cluster, succeeded)
-    assert len(in_a_close) <= KILLS, "at most the one that the shell was closing at each kill"
+    lost_in_close = lost(cluster, succeeded)
+    assert len(lost_in_close) <= KILLS, "a kill may lose only the file that the shell was closing"

@@ -76,7 +76,7 @@ sys.exit(f"task {upid} did not end")
 
 
 @dataclass(frozen=True)
-class Ended:
+class TaskResult:
     """How a task ended."""
 
     upid: str
@@ -92,11 +92,11 @@ class Kind:
     """The method, as ``VERB path``."""
     path: str
     body: dict[str, object]
-    about_s: float
+    duration_s: float
     """The task's approximate duration. The daemon is killed within this time."""
-    before: Callable[[Cluster, int], None] = lambda cluster, vmid: None
+    prepare: Callable[[Cluster, int], None] = lambda cluster, vmid: None
     """Creates what the task needs, whatever the previous round has left."""
-    sound: Callable[[Cluster, int, bool], None] = lambda cluster, vmid, done: None
+    check: Callable[[Cluster, int, bool], None] = lambda cluster, vmid, done: None
     """Asserts that the task took effect fully or not at all. With ``done``, it must have taken effect."""
     node: str = "n2"
     daemon: str = "n2"
@@ -108,14 +108,14 @@ class Kind:
     """
 
 
-def ask(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> Ended:
+def run_task(cluster: Cluster, kind: Kind, vmid: int, delay_s: float, kill: bool) -> TaskResult:
     """Starts the task on its node and, with ``kill``, kills the daemon after ``delay_s``."""
     verb, path = kind.declared.split()[0], kind.path.format(vmid=vmid)
     body = kind.body | {"vmid": vmid} if kind.path.endswith("/qemu") else kind.body
     body = {k: v.format(vmid=vmid) if isinstance(v, str) else v for k, v in body.items()}
     argv = ["python3", "-c", _KILL, verb, path, str(delay_s), "kill" if kill else "wait"]
-    upid, status, log = json.loads(cluster.say(kind.node, *argv, input=json.dumps(body)))
-    return Ended(upid, status, tuple(log))
+    upid, status, log = json.loads(cluster.run_ok(kind.node, *argv, input=json.dumps(body)))
+    return TaskResult(upid, status, tuple(log))
 
 
 # Checks
@@ -126,35 +126,37 @@ def config(cluster: Cluster, vmid: int) -> str | None:
     owner = cluster.owner(vmid)
     assert len(owner) < 2
     return (
-        cluster.say(owner[0], "cat", f"/etc/pve/nodes/{owner[0]}/qemu-server/{vmid}.conf") if owner else None
+        cluster.run_ok(owner[0], "cat", f"/etc/pve/nodes/{owner[0]}/qemu-server/{vmid}.conf")
+        if owner
+        else None
     )
 
 
 def disks(cluster: Cluster, vmid: int) -> set[str]:
     """Returns all images of the guest, as ``node:name``."""
-    found = set()
+    images = set()
     for node in ("n1", "n2", "n3"):
-        shown = cluster.run(node, "sh", "-c", f"ls -A /var/lib/vz/images/{vmid} 2>/dev/null").stdout
-        found |= {f"{node}:{name}" for name in shown.split()}
+        listing = cluster.run(node, "sh", "-c", f"ls -A /var/lib/vz/images/{vmid} 2>/dev/null").stdout
+        images |= {f"{node}:{name}" for name in listing.split()}
         folder = cluster.run(node, "test", "-d", f"/var/lib/vz/images/{vmid}").returncode == 0
-        assert folder == bool(shown.split()), f"{node}: an empty folder stays"
-    return found
+        assert folder == bool(listing.split()), f"{node}: an empty folder stays"
+    return images
 
 
-def assert_sound(cluster: Cluster, vmid: int) -> str | None:
+def assert_consistent(cluster: Cluster, vmid: int) -> str | None:
     """Assert that the guest's configuration matches its images, and return the configuration.
 
     No lock, stray QEMU process or unfinished operation may be left.
     """
-    text, found = config(cluster, vmid), disks(cluster, vmid)
+    text, images = config(cluster, vmid), disks(cluster, vmid)
     owner = (cluster.owner(vmid) or [""])[0]
-    named = {
+    configured = {
         f"{owner}:{word.rpartition('/')[2]}"
         for line in (text or "").splitlines()
         for word in [line.partition(": ")[2].partition(",")[0]]
         if word.startswith("local:") and re.search(rf"/(vm|base)-{vmid}-", word)
     }
-    assert found == named, f"images {found}, configuration:\n{text}"
+    assert images == configured, f"images {images}, configuration:\n{text}"
     assert text is None or not re.search(r"^lock: (?!suspended$)", text, flags=re.M), text
     running = text is not None and cluster.status(owner, vmid) == "running"
     for node in ("n1", "n2", "n3"):
@@ -167,75 +169,77 @@ def assert_sound(cluster: Cluster, vmid: int) -> str | None:
             f"systemctl --quiet is-active {vmid}.scope && echo {vmid}.scope; "
             "pgrep -x qemu-img"
         )
-        shown = cluster.run(node, "sh", "-c", script).stdout.split()
+        leftovers = cluster.run(node, "sh", "-c", script).stdout.split()
         if running and node == owner:
-            shown = [line for line in shown if str(vmid) not in line]
-        assert shown == [], f"{node}: {shown}"
+            leftovers = [line for line in leftovers if str(vmid) not in line]
+        assert leftovers == [], f"{node}: {leftovers}"
     return text
 
 
-def whole(*needed: str) -> Callable[[Cluster, int, bool], None]:
-    """Returns a function that checks the guest with ``assert_sound``.
+def has_config(*needed: str) -> Callable[[Cluster, int, bool], None]:
+    """Returns a function that checks the guest with ``assert_consistent``.
 
     If the task is done, the configuration must also contain the ``needed`` strings.
     """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        text = assert_sound(cluster, vmid)
+        text = assert_consistent(cluster, vmid)
         if done:
             assert text is not None and all(word in text for word in needed), text
 
     return check
 
 
-def gone(cluster: Cluster, vmid: int, done: bool) -> None:
-    text = assert_sound(cluster, vmid)
+def is_destroyed(cluster: Cluster, vmid: int, done: bool) -> None:
+    text = assert_consistent(cluster, vmid)
     assert text is None or not done, text
     if text is not None:
         assert text.count("local:") == 2, "half of the guest is destroyed"
 
 
-def dropped(cluster: Cluster, vmid: int, done: bool) -> None:
-    text = assert_sound(cluster, vmid)
+def disk_is_dropped(cluster: Cluster, vmid: int, done: bool) -> None:
+    text = assert_consistent(cluster, vmid)
     assert text is not None and "unused" not in text, text
     assert not done or "scsi1: " not in text, text
 
 
-def power(state: str) -> Callable[[Cluster, int, bool], None]:
+def has_status(state: str) -> Callable[[Cluster, int, bool], None]:
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        assert_sound(cluster, vmid)
+        assert_consistent(cluster, vmid)
         assert not done or cluster.status(cluster.owner(vmid)[0], vmid) == state
 
     return check
 
 
-def asleep(lies: bool) -> Callable[[Cluster, int, bool], None]:
+def is_hibernated(expected: bool) -> Callable[[Cluster, int, bool], None]:
     """Returns a function that checks that the guest is either fully hibernated or running.
 
-    If the task is done, the guest must be hibernated if ``lies`` is true, and running if it is false.
+    If the task is done, the guest must be hibernated if ``expected`` is true, and running if it is false.
     """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        text = assert_sound(cluster, vmid)
+        text = assert_consistent(cluster, vmid)
         assert text is not None
-        down = "lock: suspended" in text
-        assert all((key in text) == down for key in ("vmstate: ", "runningmachine: ", "runningcpu: ")), text
+        hibernated = "lock: suspended" in text
+        assert all(
+            (key in text) == hibernated for key in ("vmstate: ", "runningmachine: ", "runningcpu: ")
+        ), text
         row = cluster.get("n2", f"/nodes/n2/qemu/{vmid}/status/current")
         assert isinstance(row, dict)
-        assert row["qmpstatus"] == ("stopped" if down else "running"), row
-        assert down == lies or not done, text
+        assert row["qmpstatus"] == ("stopped" if hibernated else "running"), row
+        assert hibernated == expected or not done, text
 
     return check
 
 
-def at(*nodes: str) -> Callable[[Cluster, int, bool], None]:
+def is_on(*nodes: str) -> Callable[[Cluster, int, bool], None]:
     """Returns a function that checks that the guest is on one of ``nodes``.
 
     If the task is done, the guest must be on the last of these nodes.
     """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        assert_sound(cluster, vmid)
+        assert_consistent(cluster, vmid)
         owner = cluster.owner(vmid)
         assert owner[0] in (nodes[-1:] if done else nodes)
 
@@ -245,11 +249,11 @@ def at(*nodes: str) -> Callable[[Cluster, int, bool], None]:
 # Preparations
 
 
-def nothing(cluster: Cluster, vmid: int) -> None:
+def no_guest(cluster: Cluster, vmid: int) -> None:
     cluster.remove(vmid)
 
 
-def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
+def qcow2_guest(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
     """Returns a function that prepares a guest on n2 with two qcow2 disks.
 
     ``runs`` says whether the guest is running, and ``taken`` whether it has the snapshot ``one``.
@@ -262,32 +266,32 @@ def kept(*, runs: bool, taken: bool) -> Callable[[Cluster, int], None]:
             disks = ("--scsi0", "local:0.01,format=qcow2", "--scsi1", "local:0.01,format=qcow2")
             cluster.create("n2", vmid, *disks, "--net0", "virtio,bridge=vmbr0")
         if runs != (cluster.status("n2", vmid) == "running"):
-            cluster.say("n2", "qm", "start" if runs else "stop", number)
-        there = "[one]" in (config(cluster, vmid) or "")
-        if taken and not there:
-            cluster.say("n2", "qm", "snapshot", number, "one")
-        elif there and not taken:
-            cluster.say("n2", "qm", "delsnapshot", number, "one")
+            cluster.run_ok("n2", "qm", "start" if runs else "stop", number)
+        exists = "[one]" in (config(cluster, vmid) or "")
+        if taken and not exists:
+            cluster.run_ok("n2", "qm", "snapshot", number, "one")
+        elif exists and not taken:
+            cluster.run_ok("n2", "qm", "delsnapshot", number, "one")
 
     return prepare
 
 
-def snapshot(present: bool) -> Callable[[Cluster, int, bool], None]:
+def has_snapshot(present: bool) -> Callable[[Cluster, int, bool], None]:
     """Returns a function that checks that the snapshot ``one`` is on both disks or on neither.
 
     If the task is done, ``present`` says whether the snapshot must exist.
     """
 
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        text = assert_sound(cluster, vmid)
+        text = assert_consistent(cluster, vmid)
         assert text is not None and "snapstate" not in text, text
-        there = "[one]" in text
+        exists = "[one]" in text
         images = f"/var/lib/vz/images/{vmid}"
         script = f"for i in {images}/*.qcow2; do qemu-img info -U $i | grep -c ' one '; done; ls {images}"
         inside, *files = cluster.run("n2", "sh", "-c", script).stdout.split("\n", 2)
-        assert [inside, files[0]] == [str(int(there))] * 2, (there, inside, files)
+        assert [inside, files[0]] == [str(int(exists))] * 2, (exists, inside, files)
         assert ("-state-one" in files[1]) == (f"vm-{vmid}-state-one" in text), (files, text)
-        assert there == present or not done, text
+        assert exists == present or not done, text
 
     return check
 
@@ -299,20 +303,20 @@ def no_template(cluster: Cluster, vmid: int) -> None:
     stopped(cluster, vmid)
 
 
-def templated(cluster: Cluster, vmid: int, done: bool) -> None:
-    text = assert_sound(cluster, vmid)
+def became_template(cluster: Cluster, vmid: int, done: bool) -> None:
+    text = assert_consistent(cluster, vmid)
     assert text is not None
-    made = "template: 1" in text
-    assert made or not done, text
-    assert text.count(f"/base-{vmid}-disk-") == (2 if made else 0), text
+    is_template = "template: 1" in text
+    assert is_template or not done, text
+    assert text.count(f"/base-{vmid}-disk-") == (2 if is_template else 0), text
 
 
-def original(cluster: Cluster, vmid: int) -> None:
+def clone_source(cluster: Cluster, vmid: int) -> None:
     """Remove the guest ``vmid``, so that a clone can take its id, and prepare a guest on n2 to clone from."""
     cluster.remove(vmid)
     if cluster.owner(_ORIGINAL) != ["n2"]:
         disks = ("--scsi0", "local:0,import-from=/root/source.raw", "--scsi1", "local:0.01,format=qcow2")
-        cluster.say("n2", "sh", "-c", _IMAGE)
+        cluster.run_ok("n2", "sh", "-c", _IMAGE)
         cluster.create("n2", _ORIGINAL, *disks, "--net0", "virtio,bridge=vmbr0")
 
 
@@ -326,20 +330,20 @@ def stopped(cluster: Cluster, vmid: int) -> None:
         cluster.create("n2", vmid, "--scsi0", "local:0.01,format=qcow2", "--scsi1", "local:0.01",
                        "--net0", "virtio,bridge=vmbr0")  # fmt: skip
     if cluster.status("n2", vmid) == "running":
-        cluster.say("n2", "qm", "stop", str(vmid))
+        cluster.run_ok("n2", "qm", "stop", str(vmid))
 
 
 def running(cluster: Cluster, vmid: int) -> None:
     if cluster.owner(vmid) != ["n2"] or cluster.status("n2", vmid) != "running":
         stopped(cluster, vmid)
-        cluster.say("n2", "qm", "start", str(vmid))
+        cluster.run_ok("n2", "qm", "start", str(vmid))
 
 
 def suspended(cluster: Cluster, vmid: int) -> None:
     """Prepares a hibernated guest."""
     if "lock: suspended" not in (config(cluster, vmid) or ""):
         running(cluster, vmid)
-        cluster.say("n2", "qm", "suspend", str(vmid), "--todisk", "1", "--statestorage", "local")
+        cluster.run_ok("n2", "qm", "suspend", str(vmid), "--todisk", "1", "--statestorage", "local")
 
 
 def movable_stopped(cluster: Cluster, vmid: int) -> None:
@@ -358,9 +362,9 @@ def movable(cluster: Cluster, vmid: int) -> None:
 
 def importable(cluster: Cluster, vmid: int) -> None:
     stopped(cluster, vmid)
-    cluster.say("n2", "sh", "-c", _IMAGE)
+    cluster.run_ok("n2", "sh", "-c", _IMAGE)
     # An earlier round may have added disks.
-    cluster.say("n2", "qm", "set", str(vmid), "--delete", "unused0,scsi2,scsi3", "--force", "1")
+    cluster.run_ok("n2", "qm", "set", str(vmid), "--delete", "unused0,scsi2,scsi3", "--force", "1")
 
 
 _IMAGE = (
@@ -378,10 +382,10 @@ def source_volume(cluster: Cluster, vmid: int) -> None:
     loose_volume(cluster, vmid)
     images = f"/var/lib/vz/images/{vmid}"
     script = f"cp /root/source.raw {images}/vm-{vmid}-disk-5.raw; rm -f {images}/vm-{vmid}-disk-6.raw"
-    cluster.say("n2", "sh", "-c", f"{_IMAGE}; {script}")
+    cluster.run_ok("n2", "sh", "-c", f"{_IMAGE}; {script}")
 
 
-def copied(cluster: Cluster, vmid: int, done: bool) -> None:
+def volume_is_copied(cluster: Cluster, vmid: int, done: bool) -> None:
     """Assert that the volume's copy either equals the source or does not exist.
 
     No qemu-img process and no record of a half-made volume may be left.
@@ -391,25 +395,25 @@ def copied(cluster: Cluster, vmid: int, done: bool) -> None:
     assert left == {source, target} or (left == {source} and not done), left
     if target in left:
         images = f"/var/lib/vz/images/{vmid}"
-        cluster.say("n2", "cmp", f"{images}/vm-{vmid}-disk-5.raw", f"{images}/vm-{vmid}-disk-6.raw")
+        cluster.run_ok("n2", "cmp", f"{images}/vm-{vmid}-disk-5.raw", f"{images}/vm-{vmid}-disk-6.raw")
     script = "ls /var/lib/kvorum/half-made 2>/dev/null | grep json; pgrep -x qemu-img"
     assert cluster.run("n2", "sh", "-c", script).stdout == ""
 
 
-def no_volume(cluster: Cluster, vmid: int, done: bool) -> None:
+def volume_is_freed(cluster: Cluster, vmid: int, done: bool) -> None:
     """Asserts that the volume is intact or gone. An empty folder may remain until the retry."""
     if done:
         assert disks(cluster, vmid) == set()
     else:
-        shown = cluster.run("n2", "sh", "-c", f"ls -A /var/lib/vz/images/{vmid} 2>/dev/null").stdout
-        assert shown.split() in ([], [f"vm-{vmid}-disk-5.raw"])
+        listing = cluster.run("n2", "sh", "-c", f"ls -A /var/lib/vz/images/{vmid} 2>/dev/null").stdout
+        assert listing.split() in ([], [f"vm-{vmid}-disk-5.raw"])
 
 
-def service(active: str) -> Callable[[Cluster, int, bool], None]:
+def service_is(active: str) -> Callable[[Cluster, int, bool], None]:
     def check(cluster: Cluster, vmid: int, done: bool) -> None:
-        shown = cluster.run("n2", "systemctl", "is-active", "cron").stdout.strip()
-        assert shown == active or not done
-        assert shown in ("active", "inactive")
+        state = cluster.run("n2", "systemctl", "is-active", "cron").stdout.strip()
+        assert state == active or not done
+        assert state in ("active", "inactive")
 
     return check
 
@@ -419,9 +423,9 @@ def cron(running: bool) -> Callable[[Cluster, int], None]:
     unit = "[Service]\nExecStart=/usr/bin/sleep infinity\n"
 
     def prepare(cluster: Cluster, vmid: int) -> None:
-        cluster.say("n2", "tee", "/run/systemd/system/cron.service", input=unit)
-        cluster.say("n2", "systemctl", "daemon-reload")
-        cluster.say("n2", "systemctl", "start" if running else "stop", "cron")
+        cluster.run_ok("n2", "tee", "/run/systemd/system/cron.service", input=unit)
+        cluster.run_ok("n2", "systemctl", "daemon-reload")
+        cluster.run_ok("n2", "systemctl", "start" if running else "stop", "cron")
 
     return prepare
 
@@ -431,125 +435,127 @@ KINDS = {
     "create": Kind("POST /nodes/{node}/qemu", "/nodes/n2/qemu", {
         "memory": 64, "scsi0": "local:0.01,format=qcow2", "scsi1": "local:0.01",
         "net0": "virtio,bridge=vmbr0",
-    }, 0.12, nothing, whole("scsi0: local:", "scsi1: local:")),
+    }, 0.12, no_guest, has_config("scsi0: local:", "scsi1: local:")),
     "create and start": Kind("POST /nodes/{node}/qemu", "/nodes/n2/qemu", {
         "memory": 64, "vga": "none", "scsi0": "local:0.01,format=qcow2", "start": 1,
-    }, 0.3, nothing, whole("scsi0: local:")),
+    }, 0.3, no_guest, has_config("scsi0: local:")),
     "create by import": Kind("POST /nodes/{node}/qemu", "/nodes/n2/qemu", {
         "memory": 64, "scsi0": "local:0,import-from=/root/source.raw",
-    }, 0.2, lambda c, v: (c.say("n2", "sh", "-c", _IMAGE), nothing(c, v))[1], whole("scsi0: local:")),
+    }, 0.2, lambda c, v: (c.run_ok("n2", "sh", "-c", _IMAGE), no_guest(c, v))[1],
+        has_config("scsi0: local:")),
     "import": Kind("POST /kvorum/nodes/{node}/qemu/{vmid}/import-disk", "/kvorum" + _VM + "/import-disk", {
         "source": "/root/source.raw", "storage": "local",
-    }, 0.2, importable, whole("unused0: local:")),
+    }, 0.2, importable, has_config("unused0: local:")),
     "drop disks": Kind("POST /nodes/{node}/qemu/{vmid}/config", _VM + "/config", {
         "delete": "scsi1", "force": 1,
-    }, 0.03, stopped, dropped),
+    }, 0.03, stopped, disk_is_dropped),
     "add a disk": Kind("POST /nodes/{node}/qemu/{vmid}/config", _VM + "/config", {
         "scsi2": "local:0.01,format=qcow2", "scsi3": "local:0.01",
-    }, 0.06, importable, whole("scsi2: local:", "scsi3: local:")),
+    }, 0.06, importable, has_config("scsi2: local:", "scsi3: local:")),
     "move a disk": Kind("POST /nodes/{node}/qemu/{vmid}/move_disk", _VM + "/move_disk", {
         "disk": "scsi0", "storage": "local", "format": "raw", "delete": 1,
-    }, 0.3, movable, whole("scsi0: local:", "-disk-2.raw")),
+    }, 0.3, movable, has_config("scsi0: local:", "-disk-2.raw")),
     "move a disk, switched off": Kind("POST /nodes/{node}/qemu/{vmid}/move_disk", _VM + "/move_disk", {
         "disk": "scsi0", "storage": "local", "format": "raw",
-    }, 0.2, movable_stopped, whole("scsi0: local:", "unused0: local:", "-disk-2.raw")),
+    }, 0.2, movable_stopped, has_config("scsi0: local:", "unused0: local:", "-disk-2.raw")),
     "look for disks": Kind("POST /kvorum/nodes/{node}/rescan", "/kvorum/nodes/n2/rescan", {}, 0.05,
-                           stopped, whole("scsi0: local:")),
-    "destroy": Kind("DELETE /nodes/{node}/qemu/{vmid}", _VM, {}, 0.03, stopped, gone),
+                           stopped, has_config("scsi0: local:")),
+    "destroy": Kind("DELETE /nodes/{node}/qemu/{vmid}", _VM, {}, 0.03, stopped, is_destroyed),
     "snapshot": Kind("POST /nodes/{node}/qemu/{vmid}/snapshot", _VM + "/snapshot", {"snapname": "one"}, 0.15,
-                     kept(runs=False, taken=False), snapshot(True)),
+                     qcow2_guest(runs=False, taken=False), has_snapshot(True)),
     "snapshot with memory": Kind("POST /nodes/{node}/qemu/{vmid}/snapshot", _VM + "/snapshot", {
         "snapname": "one", "vmstate": 1,
-    }, 0.6, kept(runs=True, taken=False), snapshot(True)),
+    }, 0.6, qcow2_guest(runs=True, taken=False), has_snapshot(True)),
     "rollback": Kind("POST /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/rollback",
-                     _VM + "/snapshot/one/rollback", {}, 0.2, kept(runs=True, taken=True), snapshot(True)),
+                     _VM + "/snapshot/one/rollback", {}, 0.2, qcow2_guest(runs=True, taken=True),
+                     has_snapshot(True)),
     "delete a snapshot": Kind("DELETE /nodes/{node}/qemu/{vmid}/snapshot/{snapname}", _VM + "/snapshot/one",
-                              {}, 0.15, kept(runs=False, taken=True), snapshot(False)),
+                              {}, 0.15, qcow2_guest(runs=False, taken=True), has_snapshot(False)),
     "clone": Kind("POST /nodes/{node}/qemu/{vmid}/clone", f"/nodes/n2/qemu/{_ORIGINAL}/clone", {
         "newid": "{vmid}",
-    }, 0.3, original, whole("scsi0: local:", "scsi1: local:")),
+    }, 0.3, clone_source, has_config("scsi0: local:", "scsi1: local:")),
     "template": Kind("POST /nodes/{node}/qemu/{vmid}/template", _VM + "/template", {}, 0.1, no_template,
-                     templated),
+                     became_template),
     "start": Kind("POST /nodes/{node}/qemu/{vmid}/status/start", _VM + "/status/start", {}, 0.25, stopped,
-                  power("running")),
+                  has_status("running")),
     "stop": Kind("POST /nodes/{node}/qemu/{vmid}/status/stop", _VM + "/status/stop", {}, 0.1, running,
-                 power("stopped")),
+                 has_status("stopped")),
     "shutdown": Kind("POST /nodes/{node}/qemu/{vmid}/status/shutdown", _VM + "/status/shutdown",
-                     {"forceStop": 1, "timeout": 1}, 1.2, running, power("stopped")),
+                     {"forceStop": 1, "timeout": 1}, 1.2, running, has_status("stopped")),
     "start all": Kind("POST /nodes/{node}/startall", "/nodes/n2/startall", {"vms": "{vmid}"}, 0.25,
-                      stopped, power("running")),
+                      stopped, has_status("running")),
     "stop all": Kind("POST /nodes/{node}/stopall", "/nodes/n2/stopall", {"vms": "{vmid}", "timeout": 1}, 1.2,
-                     running, power("stopped")),
+                     running, has_status("stopped")),
     "reset": Kind("POST /nodes/{node}/qemu/{vmid}/status/reset", _VM + "/status/reset", {}, 0.01, running,
-                  power("running")),
+                  has_status("running")),
     "suspend": Kind("POST /nodes/{node}/qemu/{vmid}/status/suspend", _VM + "/status/suspend", {}, 0.02,
-                    running, power("running")),
+                    running, has_status("running")),
     "suspend to disk": Kind("POST /nodes/{node}/qemu/{vmid}/status/suspend", _VM + "/status/suspend",
-                            {"todisk": 1, "statestorage": "local"}, 0.6, running, asleep(True)),
+                            {"todisk": 1, "statestorage": "local"}, 0.6, running, is_hibernated(True)),
     "wake": Kind("POST /nodes/{node}/qemu/{vmid}/status/start", _VM + "/status/start", {}, 0.6, suspended,
-                 asleep(False)),
+                 is_hibernated(False)),
     "resume": Kind("POST /nodes/{node}/qemu/{vmid}/status/resume", _VM + "/status/resume", {}, 0.02,
-                   running, power("running")),
+                   running, has_status("running")),
     "migrate": Kind("POST /nodes/{node}/qemu/{vmid}/migrate", _VM + "/migrate",
-                    {"target": "n3", "online": 1, "with-local-disks": 1}, 1.5, running, at("n2", "n3"),
+                    {"target": "n3", "online": 1, "with-local-disks": 1}, 1.5, running, is_on("n2", "n3"),
                     settles_s=20.0),
     "migrate, the target's daemon": Kind("POST /nodes/{node}/qemu/{vmid}/migrate", _VM + "/migrate",
-                    {"target": "n3", "online": 1, "with-local-disks": 1}, 1.5, running, at("n2", "n3"),
+                    {"target": "n3", "online": 1, "with-local-disks": 1}, 1.5, running, is_on("n2", "n3"),
                     daemon="n3", settles_s=20.0),
     "migrate switched off": Kind("POST /nodes/{node}/qemu/{vmid}/migrate", _VM + "/migrate",
-                    {"target": "n3"}, 0.8, stopped, at("n2", "n3"), settles_s=20.0),
+                    {"target": "n3"}, 0.8, stopped, is_on("n2", "n3"), settles_s=20.0),
     "copy a volume": Kind("POST /nodes/{node}/storage/{storage}/content/{volume}",
                     "/nodes/n2/storage/local/content/local:{vmid}/vm-{vmid}-disk-5.raw",
-                    {"target": "local:{vmid}/vm-{vmid}-disk-6.raw"}, 0.2, source_volume, copied),
+                    {"target": "local:{vmid}/vm-{vmid}-disk-6.raw"}, 0.2, source_volume, volume_is_copied),
     "free a volume": Kind("DELETE /nodes/{node}/storage/{storage}/content/{volume}",
                     "/nodes/n2/storage/local/content/local:{vmid}/vm-{vmid}-disk-5.raw", {}, 0.01,
-                    loose_volume, no_volume),
+                    loose_volume, volume_is_freed),
     "start a service": Kind("POST /nodes/{node}/services/{service}/start",
-                            "/nodes/n2/services/cron/start", {}, 0.06, cron(False), service("active")),
+                            "/nodes/n2/services/cron/start", {}, 0.06, cron(False), service_is("active")),
     "stop a service": Kind("POST /nodes/{node}/services/{service}/stop", "/nodes/n2/services/cron/stop", {},
-                           0.06, cron(True), service("inactive")),
+                           0.06, cron(True), service_is("inactive")),
     "restart a service": Kind("POST /nodes/{node}/services/{service}/restart",
-                              "/nodes/n2/services/cron/restart", {}, 0.06, cron(True), service("active")),
+                              "/nodes/n2/services/cron/restart", {}, 0.06, cron(True), service_is("active")),
     "reload a service": Kind("POST /nodes/{node}/services/{service}/reload",
-                             "/nodes/n2/services/cron/reload", {}, 0.06, cron(True), service("active")),
+                             "/nodes/n2/services/cron/reload", {}, 0.06, cron(True), service_is("active")),
 }  # fmt: skip
-ELSEWHERE = {
-    "POST /nodes/{node}/storage/{storage}/upload": "noted until whole: tests/unit/storage/test_half_made.py",
-    "POST /nodes/{node}/storage/{storage}/download-url": "as the upload",
-    "DELETE /nodes/{node}/storage/{storage}/prunebackups": "each backup goes by one unlink; the rest stays",
-    "POST /nodes/{node}/suspendall": "each guest as by its own suspend",
-    "POST /nodes/{node}/migrateall": "each guest as by its own migration",
+NOT_KILLED = {
+    "POST /nodes/{node}/storage/{storage}/upload": "recorded first: tests/unit/storage/test_half_made.py",
+    "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
+    "DELETE /nodes/{node}/storage/{storage}/prunebackups": "one unlink removes each backup",
+    "POST /nodes/{node}/suspendall": "it runs one ordinary suspend for each guest",
+    "POST /nodes/{node}/migrateall": "it runs one ordinary migration for each guest",
     **{
-        f"POST /cluster/bulk-action/guest/{action}": "it makes nothing: each part is a task of its node"
+        f"POST /cluster/bulk-action/guest/{action}": "it only starts other tasks on the nodes"
         for action in ("start", "shutdown", "suspend", "migrate")
     },
     "PUT /nodes/{node}/network": "killed in tests/unit/node/test_network_apply.py and test_node_network.py",
     "POST /cluster/config": "killed in test_create_killed.py",
     "POST /cluster/config/join": "its journal: tests/unit/cluster/test_saga.py, test_create_join.py",
-    "POST /kvorum/cluster/leave": "broken off at each step in tests/unit/cluster/leave; not killed here yet",
+    "POST /kvorum/cluster/leave": "interrupted at each step in tests/unit/cluster/leave; not killed here yet",
     "POST /kvorum/cluster/votes": "corosync.conf is changed in one write of the store; not killed yet",
-    "POST /kvorum/cluster/qdevice": "walked in tests/unit/cluster/qdevice; not killed on real nodes yet",
-    "DELETE /kvorum/cluster/qdevice": "walked in tests/unit/cluster/qdevice; not killed on real nodes yet",
+    "POST /kvorum/cluster/qdevice": "interrupted in tests/unit/cluster/qdevice; not killed here yet",
+    "DELETE /kvorum/cluster/qdevice": "interrupted in tests/unit/cluster/qdevice; not killed here yet",
     "POST /nodes/{node}/qemu/{vmid}/status/reboot": "a shutdown, then a start: each is killed by itself",
-    "PUT /nodes/{node}/qemu/{vmid}/resize": "one command of QEMU's; a noted size that is behind is told anew",
+    "PUT /nodes/{node}/qemu/{vmid}/resize": "one QEMU command; an outdated size in the config is corrected",
     "POST /kvorum/nodes/{node}/qemu/{vmid}/import-ovf": "a create by import, which is killed by itself",
-    "POST /kvorum/cluster/links": "broken off at each step in tests/unit/cluster/links",
-    "PUT /kvorum/cluster/links": "broken off at each step in tests/unit/cluster/links",
-    "DELETE /kvorum/cluster/links/{link}": "broken off at each step in tests/unit/cluster/links",
-    "POST /kvorum/nodes/{node}/rename": "broken off at each step in tests/unit/cluster/rename",
+    "POST /kvorum/cluster/links": "interrupted at each step in tests/unit/cluster/links",
+    "PUT /kvorum/cluster/links": "interrupted at each step in tests/unit/cluster/links",
+    "DELETE /kvorum/cluster/links/{link}": "interrupted at each step in tests/unit/cluster/links",
+    "POST /kvorum/nodes/{node}/rename": "interrupted at each step in tests/unit/cluster/rename",
     "POST /kvorum/nodes/{node}/host/down": "as stopall, which is killed",
-    "POST /kvorum/nodes/{node}/leftovers": "it settles what is noted, which stays noted until it is settled",
-    "POST /access/domains/{realm}/sync": "one write of the store's own",
-    "POST /kvorum/cluster/keys/corosync": "one write of the store's own, which every node follows",
+    "POST /kvorum/nodes/{node}/leftovers": "each intent stays recorded until it is cleaned up",
+    "POST /access/domains/{realm}/sync": "a single write to the store",
+    "POST /kvorum/cluster/keys/corosync": "a single write to the store, which every node follows",
     "POST /kvorum/nodes/{node}/qemu/{vmid}/restore": "its volumes are recorded first: tests/unit/backup",
-    "POST /nodes/{node}/vzdump": "the next daemon removes lock and half file: tests/unit/backup",
+    "POST /nodes/{node}/vzdump": "the next daemon removes lock and partial file: tests/unit/backup",
     "POST /kvorum/nodes/{node}/replication/{id}/run": "cut at each step in tests/unit/replication",
     "POST /kvorum/nodes/{node}/replicas/{id}/take-over": "one write of the store decides",
     "POST /kvorum/nodes/{node}/replicas/{id}/clone": "recorded like a clone, which is killed",
     "POST /kvorum/nodes/{node}/replicas/{id}/boot-test": "its VM is recorded first",
     "POST /kvorum/nodes/{node}/replication/{id}/rollback": "the VM stays locked until it is repeated",
     "POST /kvorum/nodes/{node}/restore-test": "a daemon dies in tests/unit/backup/test_restore_test.py",
-    "POST /kvorum/cluster/adopt": "one write of the store's own; test_adopt.py",
+    "POST /kvorum/cluster/adopt": "a single write to the store; test_adopt.py",
 }
 """The API methods whose tasks this module does not kill, each with the reason."""
 LEFT_TO_CI = {
@@ -565,7 +571,7 @@ Each of them either creates nothing, or has the same clean-up as a kind that alw
 
 def test_no_declared_task_is_left_out() -> None:
     declared = {f"{method.verb} {method.path}" for method in packages.methods() if method.task}
-    assert declared == {kind.declared for kind in KINDS.values()} | ELSEWHERE.keys()
+    assert declared == {kind.declared for kind in KINDS.values()} | NOT_KILLED.keys()
     assert KINDS.keys() > LEFT_TO_CI
 
 
@@ -595,48 +601,48 @@ def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_no_leftovers(
 ) -> None:
     kind, moments = KINDS[name], random.Random(f"{SEED} {name}")
     for _ in range(TIMES):
-        delay_s = moments.random() * kind.about_s
-        told = f"KVORUM_KILL_SEED={SEED} {name}, killed after {delay_s * 1000:.1f} ms"
-        print(told)
-        kind.before(cluster, vmid)
+        delay_s = moments.random() * kind.duration_s
+        description = f"KVORUM_KILL_SEED={SEED} {name}, killed after {delay_s * 1000:.1f} ms"
+        print(description)
+        kind.prepare(cluster, vmid)
         try:
             ended = begin_and_kill(cluster, kind, vmid, delay_s)
             cluster.settled()
             print(f"  {ended.status}")
             check_marked(cluster, kind, ended)
-            settled(cluster, kind, vmid, ended.status == "OK")
-            kind.before(cluster, vmid)
-            again = ask(cluster, kind, vmid, 0, kill=False)
-            assert again.status == "OK", again
-            kind.sound(cluster, vmid, True)
+            check_until_settled(cluster, kind, vmid, ended.status == "OK")
+            kind.prepare(cluster, vmid)
+            retry = run_task(cluster, kind, vmid, 0, kill=False)
+            assert retry.status == "OK", retry
+            kind.check(cluster, vmid, True)
         except BaseException as error:
-            error.add_note(told)
+            error.add_note(description)
             raise
 
 
-def settled(cluster: Cluster, kind: Kind, vmid: int, done: bool) -> None:
+def check_until_settled(cluster: Cluster, kind: Kind, vmid: int, done: bool) -> None:
     """Runs the kind's check, and retries until ``settles_s`` has passed."""
-    end = time.monotonic() + kind.settles_s
+    deadline = time.monotonic() + kind.settles_s
     while True:
         try:
-            return kind.sound(cluster, vmid, done)
+            return kind.check(cluster, vmid, done)
         except AssertionError:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
 
 
-def begin_and_kill(cluster: Cluster, kind: Kind, vmid: int, delay_s: float) -> Ended:
+def begin_and_kill(cluster: Cluster, kind: Kind, vmid: int, delay_s: float) -> TaskResult:
     if kind.daemon == kind.node:
-        return ask(cluster, kind, vmid, delay_s, kill=True)
-    killing_s = "systemctl kill -s KILL --kill-whom=main pvedaemon"
-    script = f"systemctl reset-failed pvedaemon; sleep {delay_s}; {killing_s}"
+        return run_task(cluster, kind, vmid, delay_s, kill=True)
+    kill_command = "systemctl kill -s KILL --kill-whom=main pvedaemon"
+    script = f"systemctl reset-failed pvedaemon; sleep {delay_s}; {kill_command}"
     with cluster.following(kind.daemon, "sh", "-c", script) as killing:
-        ended = ask(cluster, kind, vmid, 0, kill=False)
+        ended = run_task(cluster, kind, vmid, 0, kill=False)
         assert killing.end() == 0
     return ended
 
 
-def check_marked(cluster: Cluster, kind: Kind, ended: Ended) -> None:
+def check_marked(cluster: Cluster, kind: Kind, ended: TaskResult) -> None:
     """Assert that the task's log ends with exactly one status line.
 
     The task lists of the node and the cluster must both show the task's status.
@@ -645,7 +651,7 @@ def check_marked(cluster: Cluster, kind: Kind, ended: Ended) -> None:
     assert len(ends) == 1 and ends[0] == ended.log[-1], ended
     if kind.daemon == kind.node:
         assert ended.status in (INTERRUPTED, "OK"), ended
-    for path, asked in ((f"/nodes/{kind.node}/tasks", kind.node), ("/cluster/tasks", kind.node)):
-        rows = cluster.get(asked, path)
+    for path, node in ((f"/nodes/{kind.node}/tasks", kind.node), ("/cluster/tasks", kind.node)):
+        rows = cluster.get(node, path)
         assert isinstance(rows, list)
         assert [row["status"] for row in rows if row["upid"] == ended.upid] == [ended.status], path

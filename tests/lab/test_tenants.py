@@ -56,7 +56,7 @@ DAY: tuple[tuple[str, str, dict[str, str], set[str]], ...] = (
 
 Before the tenant makes a call, the accounts that are not listed try it and must be refused.
 """
-NOBODY: tuple[tuple[str, str, dict[str, str]], ...] = (
+ADMIN_ONLY: tuple[tuple[str, str, dict[str, str]], ...] = (
     ("POST", "/access/users", {"userid": "eve@pve"}),
     ("PUT", "/access/acl", {"path": "/", "users": BEN, "roles": "PVEAuditor"}),
     ("PUT", "/cluster/options", {"description": "mine"}),
@@ -77,48 +77,50 @@ class Day:
     owner: str
     node: str
     names: dict[str, str]
-    wrong: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
 
     def work(self) -> list[str]:
         """Makes all calls, and returns the results that differ from the table."""
-        for verb, path, form, may in DAY:
-            where, given = path.format(**self.names), {k: v.format(**self.names) for k, v in form.items()}
-            for who in sorted(self.callers.keys() - {self.owner} - may):
-                self.expect(who, verb, where, given, allowed=False)
-            if not self.do(verb, where, given):
+        for verb, path, form, permitted in DAY:
+            url, parameters = path.format(**self.names), {k: v.format(**self.names) for k, v in form.items()}
+            for user in sorted(self.callers.keys() - {self.owner} - permitted):
+                self.expect(user, verb, url, parameters, allowed=False)
+            if not self.call_as_owner(verb, url, parameters):
                 break
-            for who in sorted(may - {OWNER}):  # the other allowed accounts repeat the call, to no effect
-                self.expect(who, verb, where, given, allowed=True)
-        return self.wrong
+            for user in sorted(
+                permitted - {OWNER}
+            ):  # the other allowed accounts repeat the call, to no effect
+                self.expect(user, verb, url, parameters, allowed=True)
+        return self.violations
 
-    def expect(self, who: str, verb: str, path: str, form: dict[str, str], *, allowed: bool) -> None:
-        status, reason, data = self.callers[who].ask(self.node, verb, path, form or None)
-        nothing = status == 200 and data == []  # a list omits what the caller may not see
-        if status in (401, 403) if allowed else not (status == 403 or nothing):
-            self.wrong.append(f"{who}: {verb} {path} {form}: {status} {reason}")
+    def expect(self, user: str, verb: str, path: str, form: dict[str, str], *, allowed: bool) -> None:
+        status, reason, data = self.callers[user].send(self.node, verb, path, form or None)
+        empty_list = status == 200 and data == []  # a list omits what the caller may not see
+        if status in (401, 403) if allowed else not (status == 403 or empty_list):
+            self.violations.append(f"{user}: {verb} {path} {form}: {status} {reason}")
         if isinstance(data, str) and data.startswith("UPID:"):
-            self.end_of(self.callers[who], data)  # wait, so that this task can't block the owner's
+            self.wait_for_task(self.callers[user], data)  # wait, so that this task can't block the owner's
 
-    def do(self, verb: str, path: str, form: dict[str, str]) -> bool:
+    def call_as_owner(self, verb: str, path: str, form: dict[str, str]) -> bool:
         """Makes the call as the owner and waits for its task. Returns whether it succeeded."""
         owner = self.callers[self.owner]
-        status, reason, data = owner.ask(self.node, verb, path, form or None)
-        ended = str(reason)
+        status, reason, data = owner.send(self.node, verb, path, form or None)
+        outcome = str(reason)
         if status == 200 and isinstance(data, str) and data.startswith("UPID:"):
             self.names["task"] = data
-            ended = self.end_of(owner, data)
-        if status != 200 or ended not in ("OK", ""):
-            self.wrong.append(f"{self.owner}: {verb} {path} {form}: {status} {ended}")
+            outcome = self.wait_for_task(owner, data)
+        if status != 200 or outcome not in ("OK", ""):
+            self.violations.append(f"{self.owner}: {verb} {path} {form}: {status} {outcome}")
             return False
         if "content=backup" in path and isinstance(data, list):
             self.names["backup"] = data[0]["volid"]
         return True
 
-    def end_of(self, owner: Caller, upid: str) -> str:
+    def wait_for_task(self, owner: Caller, upid: str) -> str:
         """Waits for a task and returns its exit status."""
-        end, node = time.monotonic() + TASK_S, upid.split(":")[1]
-        while time.monotonic() < end:
-            state = owner.ask(self.node, "GET", f"/nodes/{node}/tasks/{upid}/status")[2]
+        deadline, node = time.monotonic() + TASK_S, upid.split(":")[1]
+        while time.monotonic() < deadline:
+            state = owner.send(self.node, "GET", f"/nodes/{node}/tasks/{upid}/status")[2]
             if isinstance(state, dict) and state["status"] == "stopped":
                 return str(state["exitstatus"])
             time.sleep(0.05)
@@ -129,28 +131,28 @@ class Day:
 def accounts(cluster: Cluster) -> Iterator[dict[str, Caller]]:
     """The four accounts, logged in. Each tenant has a pool, and space on the storages."""
     pveum = [
-        *(("user", "add", who, "--password", PASSWORD) for who in (HELPDESK, AUDITOR, ANNA, BEN)),
+        *(("user", "add", user, "--password", PASSWORD) for user in (HELPDESK, AUDITOR, ANNA, BEN)),
         ("acl", "modify", "/vms", "--users", HELPDESK, "--roles", "PVEVMUser"),
         ("acl", "modify", "/", "--users", AUDITOR, "--roles", "PVEAuditor"),
         ("acl", "modify", "/storage/local", "--users", f"{ANNA},{BEN}", "--roles", "PVEDatastoreUser"),
         ("acl", "modify", "/storage/shared", "--users", f"{ANNA},{BEN}", "--roles", "PVEDatastoreUser"),
     ]
-    for who in (ANNA, BEN):
-        pool = who.partition("@")[0]
+    for user in (ANNA, BEN):
+        pool = user.partition("@")[0]
         pveum += [
             ("pool", "add", pool),
-            ("acl", "modify", f"/pool/{pool}", "--users", who, "--roles", "PVEVMAdmin"),
+            ("acl", "modify", f"/pool/{pool}", "--users", user, "--roles", "PVEVMAdmin"),
         ]
     script = "\n".join(" ".join(["pveum", *(f"'{word}'" for word in words)]) for words in pveum)
-    cluster.say("n1", "sh", "-ec", script)
+    cluster.run_ok("n1", "sh", "-ec", script)
     yield {
-        who: with_ticket(cluster, log_in(cluster, "n1", username=who))
-        for who in (HELPDESK, AUDITOR, ANNA, BEN)
+        user: with_ticket(cluster, log_in(cluster, "n1", username=user))
+        for user in (HELPDESK, AUDITOR, ANNA, BEN)
     }
     for vmid in (8901, 8902, 8911, 8912):
         cluster.remove(vmid)
-    for who in (HELPDESK, AUDITOR, ANNA, BEN):
-        cluster.run("n1", "pveum", "user", "delete", who)
+    for user in (HELPDESK, AUDITOR, ANNA, BEN):
+        cluster.run("n1", "pveum", "user", "delete", user)
     for pool in ("anna", "ben"):
         cluster.run("n1", "pveum", "pool", "delete", pool)
     for node in ("n1", "n2"):
@@ -163,17 +165,17 @@ def test_each_account_does_its_days_work_and_nothing_else(
     days = [
         Day(
             accounts,
-            who,
+            user,
             node,
-            {"node": node, "vmid": f"890{n}", "copy": f"891{n}", "pool": who.partition("@")[0]},
+            {"node": node, "vmid": f"890{n}", "copy": f"891{n}", "pool": user.partition("@")[0]},
         )
-        for n, (who, node) in enumerate(((ANNA, "n1"), (BEN, "n2")), 1)
+        for n, (user, node) in enumerate(((ANNA, "n1"), (BEN, "n2")), 1)
     ]
     with ThreadPoolExecutor(len(days)) as pool:
-        wrong = [line for lines in pool.map(Day.work, days) for line in lines]
-    for verb, path, form in NOBODY:
-        for who, caller in accounts.items():
-            status, reason, _ = caller.ask("n1", verb, path, form or None)
+        violations = [line for lines in pool.map(Day.work, days) for line in lines]
+    for verb, path, form in ADMIN_ONLY:
+        for user, caller in accounts.items():
+            status, reason, _ = caller.send("n1", verb, path, form or None)
             if status != 403:
-                wrong.append(f"{who}: {verb} {path}: {status} {reason}")
-    assert wrong == [], json.dumps(wrong, indent=1)
+                violations.append(f"{user}: {verb} {path}: {status} {reason}")
+    assert violations == [], json.dumps(violations, indent=1)

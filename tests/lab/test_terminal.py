@@ -17,27 +17,27 @@ async def _shell(cluster: Cluster) -> None:
     base = f"https://{address(cluster.lab, 'n1', 0)}:8006/api2/json"
     async with asyncio.timeout(60), session(cluster.lab) as client:
         form = {"username": "root@pam", "password": cluster.lab.password}
-        async with client.post(f"{base}/access/ticket", data=form) as answer:
-            login = (await answer.json())["data"]
+        async with client.post(f"{base}/access/ticket", data=form) as response:
+            login = (await response.json())["data"]
         headers = {
             "Cookie": f"PVEAuthCookie={login['ticket']}",
             "CSRFPreventionToken": login["CSRFPreventionToken"],
         }
-        async with client.post(f"{base}/nodes/n2/termproxy", headers=headers) as answer:
-            assert answer.status == 200, await answer.text()
-            offer = (await answer.json())["data"]
+        async with client.post(f"{base}/nodes/n2/termproxy", headers=headers) as response:
+            assert response.status == 200, await response.text()
+            offer = (await response.json())["data"]
         params = {"port": str(offer["port"]), "vncticket": offer["ticket"]}
         async with client.ws_connect(
             f"{base}/nodes/n2/vncwebsocket", headers=headers, params=params, protocols=("binary",)
         ) as shell:
             await shell.send_str(f"root@pam:{offer['ticket']}\n")
             assert await shell.receive_bytes() == b"OK"
-            seen = b""
-            while b"root@n2" not in seen:  # login(1) discards input before the prompt
-                seen += await shell.receive_bytes()
+            received = b""
+            while b"root@n2" not in received:  # login(1) discards input before the prompt
+                received += await shell.receive_bytes()
             typed = "echo $(id -un)+$(uname -n)+$((6 * 7))\n"
             await shell.send_str(f"1:80:24:0:{len(typed)}:{typed}")
-            while b"root+n2+42" not in seen:
+            while b"root+n2+42" not in received:
                 message = await shell.receive()
-                assert message.type is aiohttp.WSMsgType.BINARY, (message, seen)
-                seen += message.data
+                assert message.type is aiohttp.WSMsgType.BINARY, (message, received)
+                received += message.data

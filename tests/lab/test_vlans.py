@@ -104,7 +104,7 @@ print(json.dumps({
 class Plugged:
     """The observations made while all of ``CARDS`` are plugged in."""
 
-    told: dict[str, Any]
+    report: dict[str, Any]
 
     def key(self, options: str) -> str:
         return f"net{list(CARDS).index(options)}"
@@ -112,13 +112,13 @@ class Plugged:
     def tap(self, options: str) -> str:
         return f"tap100i{list(CARDS).index(options)}"
 
-    def heard(self, options: str) -> dict[str, list[int]]:
+    def receivers(self, options: str) -> dict[str, list[int]]:
         """Returns the network cards that received a frame from the card with these options.
 
         Each card maps to the VLAN tags that it saw, with 0 for an untagged frame.
         """
-        by_key = self.told["heard"][self.key(options)]
-        return {each: by_key[self.key(each)] for each in CARDS if self.key(each) in by_key}
+        by_key = self.report["heard"][self.key(options)]
+        return {card: by_key[self.key(card)] for card in CARDS if self.key(card) in by_key}
 
 
 @pytest.fixture(scope="module")
@@ -128,14 +128,14 @@ def plugged(boot_real_kernel: Callable[[], Vm]) -> Plugged:
     config = "".join(
         f"net{number}: virtio=BC:24:11:00:00:0{number},{options}\n" for number, options in enumerate(CARDS)
     )
-    limited, beside = (list(CARDS).index(each) for each in ("bridge=vmbr1,rate=0.1", "bridge=vmbr1"))
-    return Plugged(json.loads(machine.python(PLUG, config, f"net{limited}", f"net{beside}")))
+    limited, neighbour = (list(CARDS).index(card) for card in ("bridge=vmbr1,rate=0.1", "bridge=vmbr1"))
+    return Plugged(json.loads(machine.python(PLUG, config, f"net{limited}", f"net{neighbour}")))
 
 
 @pytest.mark.parametrize("options", [options for options, vlans in CARDS.items() if vlans])
 def test_a_port_of_a_vlan_aware_bridge_has_the_configured_vlans(plugged: Plugged, options: str) -> None:
     untagged, tagged = set(), set()
-    for entry in plugged.told["vlans"][plugged.tap(options)]:
+    for entry in plugged.report["vlans"][plugged.tap(options)]:
         numbers = range(entry["vlan"], entry.get("vlanEnd", entry["vlan"]) + 1)
         (untagged if entry.get("flags") == ["PVID", "Egress Untagged"] else tagged).update(numbers)
     expected = CARDS[options]
@@ -144,26 +144,26 @@ def test_a_port_of_a_vlan_aware_bridge_has_the_configured_vlans(plugged: Plugged
 
 def test_a_frame_reaches_the_guests_of_its_vlan_and_no_others(plugged: Plugged) -> None:
     everything, tagged, trunk, other = (options for options, vlans in CARDS.items() if vlans)
-    assert plugged.heard(everything) == {other: [0]}
-    assert plugged.heard(tagged) == {everything: [20], trunk: [0]}
-    assert plugged.heard(trunk) == {everything: [20], tagged: [0]}
+    assert plugged.receivers(everything) == {other: [0]}
+    assert plugged.receivers(tagged) == {everything: [20], trunk: [0]}
+    assert plugged.receivers(trunk) == {everything: [20], tagged: [0]}
 
 
 def test_a_migrating_guest_is_announced_in_its_own_vlan(plugged: Plugged) -> None:
-    assert plugged.told["announced"] == plugged.told["heard"]
+    assert plugged.report["announced"] == plugged.report["heard"]
 
 
 def test_on_another_bridge_a_tag_leads_into_a_bridge_of_that_vlan(plugged: Plugged) -> None:
     one, two = "bridge=vmbr1,tag=20", "bridge=vmbr1,tag=20,queues=2"
-    links = plugged.told["links"]
+    links = plugged.report["links"]
     assert [links[name] for name in (plugged.tap(one), plugged.tap(two), "eno1.20")] == ["vmbr1v20"] * 3
     assert links["eno1"] == "vmbr1"
-    assert plugged.heard(one) == {two: [0]} and plugged.heard(two) == {one: [0]}
+    assert plugged.receivers(one) == {two: [0]} and plugged.receivers(two) == {one: [0]}
 
 
 def test_a_rate_limit_applies_in_both_directions(plugged: Plugged) -> None:
-    assert plugged.told["one_way"] == []
-    (shaper,) = (each for each in plugged.told["shaped"] if each["kind"] == "tbf")
+    assert plugged.report["one_way"] == []
+    (shaper,) = (qdisc for qdisc in plugged.report["shaped"] if qdisc["kind"] == "tbf")
     assert shaper["options"]["rate"] == 100_000, "bytes a second"
-    assert "police" in json.dumps(plugged.told["policed"])
-    assert plugged.told["dropped"], "a burst of the guest passed as a whole"
+    assert "police" in json.dumps(plugged.report["policed"])
+    assert plugged.report["dropped"], "the limit dropped no frame of the guest's burst"

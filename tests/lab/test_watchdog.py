@@ -28,7 +28,7 @@ def machine(real_kernel: Vm) -> Vm:
 
 
 def test_a_watchdog_that_is_fed_and_closed_resets_nothing(machine: Vm) -> None:
-    said = machine.python(
+    output = machine.python(
         OPEN
         + """
 state = Path("/sys/class/watchdog/watchdog0/state")
@@ -42,7 +42,7 @@ print(state.read_text().strip())
 """,
         "10",
     )
-    assert said.splitlines() == ["Software Watchdog, 10.0, active", "inactive"]
+    assert output.splitlines() == ["Software Watchdog, 10.0, active", "inactive"]
 
 
 @pytest.mark.parametrize(

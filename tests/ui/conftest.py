@@ -61,7 +61,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="session")
-def standing_server() -> Iterator[FakeServer]:
+def session_server() -> Iterator[FakeServer]:
     """One server for all tests, so that the browser can cache the page's files."""
     fake = FakeServer()
     yield fake
@@ -69,60 +69,62 @@ def standing_server() -> Iterator[FakeServer]:
 
 
 @pytest.fixture
-def server(standing_server: FakeServer) -> FakeServer:
+def server(session_server: FakeServer) -> FakeServer:
     """The server with a fresh world."""
-    standing_server.world.reset()
-    return standing_server
+    session_server.world.reset()
+    return session_server
 
 
-class Complaints:
+class BrowserErrors:
     """Collects the browser's console errors, uncaught errors and CSP violations."""
 
     def __init__(self) -> None:
         self.all: list[str] = []
 
     def listen(self, page: Page) -> None:
-        page.on("console", self._take)
-        page.on("pageerror", self._take_uncaught)
+        page.on("console", self._on_console)
+        page.on("pageerror", self._on_uncaught)
 
-    def leave(self, page: Page) -> None:
-        page.remove_listener("console", self._take)
-        page.remove_listener("pageerror", self._take_uncaught)
+    def stop_listening(self, page: Page) -> None:
+        page.remove_listener("console", self._on_console)
+        page.remove_listener("pageerror", self._on_uncaught)
 
-    def _take(self, said: ConsoleMessage) -> None:
-        if said.type in ("error", "warning"):
-            self.all.append(said.text)
+    def _on_console(self, message: ConsoleMessage) -> None:
+        if message.type in ("error", "warning"):
+            self.all.append(message.text)
 
-    def _take_uncaught(self, error: Error) -> None:
+    def _on_uncaught(self, error: Error) -> None:
         self.all.append(f"uncaught: {error}")
 
     @property
-    def of_the_page(self) -> list[str]:
+    def page_errors(self) -> list[str]:
         """Returns the errors that are the page's fault.
 
         The browser's messages about non-2xx answers, and about websockets closed while connecting, are left
         out.
         """
-        left = "WebSocket is closed before the connection is established"
+        early_close = "WebSocket is closed before the connection is established"
         return [
-            text for text in self.all if not text.startswith("Failed to load resource") and left not in text
+            text
+            for text in self.all
+            if not text.startswith("Failed to load resource") and early_close not in text
         ]
 
 
 @pytest.fixture
-def complaints() -> Complaints:
-    return Complaints()
+def browser_errors() -> BrowserErrors:
+    return BrowserErrors()
 
 
 OpenPage = Callable[..., Page]
 
 
 @pytest.fixture
-def open_page(browser: Browser, server: FakeServer, complaints: Complaints) -> Iterator[OpenPage]:
+def open_page(browser: Browser, server: FakeServer, browser_errors: BrowserErrors) -> Iterator[OpenPage]:
     """Yields a function that opens the page (width, locale, dark), and checks for page errors at the end."""
     contexts = []
 
-    def open_it(width: int = 1280, *, locale: str = "en-US", dark: bool = False) -> Page:
+    def open_new_page(width: int = 1280, *, locale: str = "en-US", dark: bool = False) -> Page:
         context = browser.new_context(
             viewport={"width": width, "height": 800},
             locale=locale,
@@ -132,18 +134,18 @@ def open_page(browser: Browser, server: FakeServer, complaints: Complaints) -> I
         contexts.append(context)
         context.set_default_timeout(DEADLINE_MS)
         page = context.new_page()
-        complaints.listen(page)
+        browser_errors.listen(page)
         page.goto(server.address)
         return page
 
-    yield open_it
+    yield open_new_page
     for context in contexts:
         context.close()
-    assert complaints.of_the_page == []
+    assert browser_errors.page_errors == []
 
 
 @pytest.fixture(scope="session")
-def kept_context(browser: Browser) -> Iterator[BrowserContext]:
+def shared_context(browser: Browser) -> Iterator[BrowserContext]:
     """A browser profile that caches the page's files between tests."""
     context = browser.new_context(
         viewport={"width": 1280, "height": 800}, locale="en-US", reduced_motion="reduce"
@@ -154,28 +156,28 @@ def kept_context(browser: Browser) -> Iterator[BrowserContext]:
 
 
 @pytest.fixture
-def page(kept_context: BrowserContext, server: FakeServer, complaints: Complaints) -> Iterator[Page]:
+def page(shared_context: BrowserContext, server: FakeServer, browser_errors: BrowserErrors) -> Iterator[Page]:
     """The page in English, logged in as root@pam with an existing ticket.
 
     All tests load it in the same window, because a new window would compile all scripts again.
     """
-    kept_context.clear_cookies()
-    kept_context.add_cookies(
+    shared_context.clear_cookies()
+    shared_context.add_cookies(
         [
             {"name": "PVEAuthCookie", "value": "PVE%3Aroot%40pam%3A5F000000%3A%3Aold", "url": server.address}
             | {"sameSite": "Strict", "secure": True}
         ]
     )
-    page = kept_context.pages[0] if kept_context.pages else kept_context.new_page()
-    complaints.listen(page)
+    page = shared_context.pages[0] if shared_context.pages else shared_context.new_page()
+    browser_errors.listen(page)
     page.goto(server.address)
     expect(page.locator("#main h1")).to_be_visible()
     yield page
     if not page.is_closed():
         page.unroute_all(behavior="ignoreErrors")
         page.goto("about:blank")
-        complaints.leave(page)
-    assert complaints.of_the_page == []
+        browser_errors.stop_listening(page)
+    assert browser_errors.page_errors == []
 
 
 def log_in(page: Page) -> Page:

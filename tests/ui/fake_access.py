@@ -27,8 +27,12 @@ async def ticket(request: web.Request) -> web.Response:
         password = PASSWORD
     elif world.factors and password == PASSWORD:
         options = {"webauthn": request_options(SITE, world.keys)} if world.keys else {}
-        asked = quote(json.dumps({"totp": True, "recovery": "low", **options}), safe="")
-        challenge = {"ticket": f"PVE:!tfa!{asked}:5F000000::c2ln", "CSRFPreventionToken": "", "NeedTFA": 1}
+        request_data = quote(json.dumps({"totp": True, "recovery": "low", **options}), safe="")
+        challenge = {
+            "ticket": f"PVE:!tfa!{request_data}:5F000000::c2ln",
+            "CSRFPreventionToken": "",
+            "NeedTFA": 1,
+        }
         return data({**challenge, "username": user})
     if world.expired or not (password == PASSWORD or password.startswith("PVE:")):
         return refuse(401, "authentication failure")
@@ -41,8 +45,11 @@ def _key_signed(world: World, ticket: str, answer: str) -> bool:
     kind, _, value = answer.partition(":")
     if kind != "webauthn":
         return False
-    asked = json.loads(unquote(ticket.split(":")[1].removeprefix("!tfa!")))
-    return verify_assertion(SITE, world.keys, asked["webauthn"]["publicKey"]["challenge"], value) is not None
+    request_data = json.loads(unquote(ticket.split(":")[1].removeprefix("!tfa!")))
+    return (
+        verify_assertion(SITE, world.keys, request_data["webauthn"]["publicKey"]["challenge"], value)
+        is not None
+    )
 
 
 async def domains(request: web.Request) -> web.Response:
@@ -84,28 +91,28 @@ async def factors(request: web.Request) -> web.Response:
 
 async def add_factor(request: web.Request) -> web.Response:
     form, world = await request.post(), request.app[WORLD]
-    shown: Json = {"id": "recovery", "type": "recovery", "description": "", "created": 1_700_000_000}
+    factor: Json = {"id": "recovery", "type": "recovery", "description": "", "created": 1_700_000_000}
     if form["type"] == "recovery":
-        world.factors.append(shown)
+        world.factors.append(factor)
         return data({"id": "recovery", "recovery": ["aaaa-bbbb", "cccc-dddd"]})
     if form["type"] == "webauthn":
         if "value" not in form:
-            asked = creation_options(SITE, "anna@pve", world.keys, secrets.token_urlsafe(16))
-            return data({"id": "", "challenge": json.dumps(asked)})
-        described = str(form["description"])
-        key = new_key(SITE, "k1", described, 0, str(form["challenge"]), str(form["value"]))
+            request_data = creation_options(SITE, "anna@pve", world.keys, secrets.token_urlsafe(16))
+            return data({"id": "", "challenge": json.dumps(request_data)})
+        description = str(form["description"])
+        key = new_key(SITE, "k1", description, 0, str(form["challenge"]), str(form["value"]))
         world.keys.append(key)
-        world.factors.append(shown | {"id": key.id, "type": "webauthn", "description": described})
+        world.factors.append(factor | {"id": key.id, "type": "webauthn", "description": description})
         return data({"id": key.id})
     if form["value"] != "123456":
         return refuse(400, "Parameter verification failed.", value="is not the present code of the generator")
-    world.factors.append(shown | {"id": "f1", "type": "totp", "description": str(form["description"])})
+    world.factors.append(factor | {"id": "f1", "type": "totp", "description": str(form["description"])})
     return data({"id": "f1"})
 
 
 async def remove_factor(request: web.Request) -> web.Response:
     world = request.app[WORLD]
-    world.factors = [each for each in world.factors if each["id"] != request.match_info["id"]]
+    world.factors = [factor for factor in world.factors if factor["id"] != request.match_info["id"]]
     return data(None)
 
 

@@ -31,7 +31,7 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
     world = request.app[WORLD]
     if request.path.startswith("/api2/"):
         if request.method == "GET":
-            world.asked.append(request.path.removeprefix("/api2/json"))
+            world.get_paths.append(request.path.removeprefix("/api2/json"))
         else:
             form = {key: str(value) for key, value in (await request.post()).items()}
             form.pop("digest", None)  # fake_vms.py checks it
@@ -44,12 +44,12 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         token = request.headers.get("CSRFPreventionToken")
         if not public and request.method != "GET" and token != "5F000000:token":
             return refuse(401, "Permission denied - invalid csrf token")
-        if why := fake_rights.refusal(world.granted, request):
-            return refuse(403, why)
+        if reason := fake_rights.refusal(world.granted, request):
+            return refuse(403, reason)
     try:
         response = await handler(request)
     except Refused as refused:
-        response = refused.answer
+        response = refused.response
     except web.HTTPNotFound:
         response = refuse(501, f"Method '{request.method} {request.path}' not implemented")
     response.headers["Content-Security-Policy"] = CSP
@@ -71,9 +71,9 @@ async def node_tasks(request: web.Request) -> web.Response:
 
 
 def task_of(request: web.Request) -> Task:
-    wanted = request.match_info["upid"]
+    upid = request.match_info["upid"]
     for task in request.app[WORLD].tasks:
-        if task.upid == wanted:
+        if task.upid == upid:
             return task
     raise web.HTTPNotFound
 
@@ -193,9 +193,9 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{api}/cluster/replication/{{id}}", fake_replication.change)
     app.router.add_delete(f"{api}/cluster/replication/{{id}}", fake_replication.remove)
     app.router.add_post(f"{api}/nodes/{{node}}/replication/{{id}}/schedule_now", fake_replication.run)
-    own = f"{api}/kvorum/nodes/{{node}}"
-    app.router.add_post(f"{own}/replication/{{id}}/{{kind:rollback}}", fake_replication.begin)
-    app.router.add_post(f"{own}/replicas/{{id}}/{{kind:clone}}", fake_replication.begin)
+    kvorum_node = f"{api}/kvorum/nodes/{{node}}"
+    app.router.add_post(f"{kvorum_node}/replication/{{id}}/{{kind:rollback}}", fake_replication.begin)
+    app.router.add_post(f"{kvorum_node}/replicas/{{id}}/{{kind:clone}}", fake_replication.begin)
     app.router.add_post(f"{api}/cluster/ha/resources", fake_ha.add)
     app.router.add_post(f"{api}/kvorum/cluster/ha/fence-confirm", fake_ha.confirm_off)
     app.router.add_put(f"{api}/cluster/ha/resources/{{sid}}", fake_ha.change)
@@ -215,14 +215,14 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{guest}/resize", fake_vms.grow_disk)
     app.router.add_put(f"{guest}/snapshot/{{name}}/config", fake_vms.describe_snapshot)
     app.router.add_delete(guest, fake_vms.destroy_guest)
-    app.router.add_delete(f"{guest}/snapshot/{{name}}", fake_vms.of_snapshot)
+    app.router.add_delete(f"{guest}/snapshot/{{name}}", fake_vms.roll_back_or_delete)
     for path, handler in (
         (f"{guest}/config", fake_vms.set_guest_config),
         (f"{guest}/move_disk", fake_vms.move_disk),
         (f"{guest}/clone", fake_vms.clone_guest),
         (f"{guest}/template", fake_vms.make_template),
         (f"{guest}/snapshot", fake_vms.take_snapshot),
-        (f"{guest}/snapshot/{{name}}/rollback", fake_vms.of_snapshot),
+        (f"{guest}/snapshot/{{name}}/rollback", fake_vms.roll_back_or_delete),
         (f"{guest}/{{kind:vncproxy|termproxy}}", fake_vms.offer_console),
         (f"{api}/nodes/{{node}}/{{kind:termproxy}}", fake_vms.offer_console),
         ("/api2/spiceconfig/nodes/{node}/qemu/{vmid}/spiceproxy", fake_vms.viewer_file),

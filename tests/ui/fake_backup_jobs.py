@@ -27,22 +27,22 @@ async def read(request: web.Request) -> web.Response:
 
 async def write(request: web.Request) -> web.Response:
     """Add, change or remove a job."""
-    known, form = request.app[WORLD].backup_jobs, await request.post()
+    all_jobs, form = request.app[WORLD].backup_jobs, await request.post()
     if request.method == "DELETE":
-        del known[request.match_info["id"]]
+        del all_jobs[request.match_info["id"]]
         return data(None)
     if form.get("schedule") == "whenever":
         return refuse(
             400, "Parameter verification failed.", schedule="'whenever' is neither a date nor a time"
         )
-    id = request.match_info.get("id") or str(form.get("id", f"backup-{len(known) + 1}"))
-    job = known.setdefault(id, {})
+    id = request.match_info.get("id") or str(form.get("id", f"backup-{len(all_jobs) + 1}"))
+    job = all_jobs.setdefault(id, {})
     expect_digest(job, form)
-    given = {key: str(value) for key, value in form.items() if key not in ("id", "digest", "delete")}
-    gone = _SELECTIONS if _SELECTIONS & given.keys() else frozenset()
-    for key in {*gone, *str(form.get("delete", "")).split(",")}:
+    settings = {key: str(value) for key, value in form.items() if key not in ("id", "digest", "delete")}
+    replaced = _SELECTIONS if _SELECTIONS & settings.keys() else frozenset()
+    for key in {*replaced, *str(form.get("delete", "")).split(",")}:
         job.pop(key, None)
-    job |= {key: value == "1" if key in _FLAGS else value for key, value in given.items()}
+    job |= {key: value == "1" if key in _FLAGS else value for key, value in settings.items()}
     return data(None)
 
 

@@ -12,8 +12,8 @@ from fake_world import GIB, JOIN_TOKEN, WORLD, Json, World, data, refuse
 async def cluster_status(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     if not world.clustered:
-        alone: Json = {"type": "node", "id": "node/pve", "name": "pve", "nodeid": 0, "level": ""}
-        return data([alone | {"ip": "10.0.0.1", "online": 1, "local": 1}])
+        standalone: Json = {"type": "node", "id": "node/pve", "name": "pve", "nodeid": 0, "level": ""}
+        return data([standalone | {"ip": "10.0.0.1", "online": 1, "local": 1}])
     rows: list[Json] = [
         {"type": "cluster", "id": "cluster", "name": "home", "version": 3, "nodes": len(world.votes)}
         | {"quorate": int(world.quorate)}
@@ -42,7 +42,7 @@ def guest_row(vmid: int, guest: Json) -> Json:
 
 async def resources(request: web.Request) -> web.Response:
     world = request.app[WORLD]
-    return data(fake_rights.seen(world.granted, resource_rows(world)))
+    return data(fake_rights.visible_rows(world.granted, resource_rows(world)))
 
 
 def resource_rows(world: World) -> list[Json]:
@@ -51,11 +51,11 @@ def resource_rows(world: World) -> list[Json]:
         row["node"] = world.listed_on.get(row["vmid"], row["node"])
         if state := world.ha.state(f"vm:{row['vmid']}"):
             row["hastate"] = state
-    for name, answers in world.storages.items():
+    for name, available in world.storages.items():
         row = {"id": f"storage/pve/{name}", "type": "storage", "node": "pve", "storage": name}
         row |= {"plugintype": "dir", "content": "images,iso,import", "shared": 0}
-        row |= {"status": "available" if answers else "unknown"}
-        rows.append(row | ({"disk": 30 * GIB, "maxdisk": 100 * GIB} if answers else {}))
+        row |= {"status": "available" if available else "unknown"}
+        rows.append(row | ({"disk": 30 * GIB, "maxdisk": 100 * GIB} if available else {}))
     for name in world.backups_elsewhere:
         row = {"id": f"storage/{name}/local", "type": "storage", "node": name, "storage": "local"}
         row |= {"plugintype": "dir", "content": "images,backup", "shared": 0}
@@ -124,8 +124,8 @@ def explained(world: World) -> Json:
     names = list(world.votes)
     heavy = [n for n in names if world.votes[n] > 1 and 2 * (world.total - world.votes[n]) <= world.total]
     for name in heavy:
-        sentence = f"{name} has {world.votes[name]} of {world.total} votes."
-        answer["cautions"].append({"kind": "heavy-node", "sentence": sentence, "node": name})
+        message = f"{name} has {world.votes[name]} of {world.total} votes."
+        answer["cautions"].append({"kind": "heavy-node", "sentence": message, "node": name})
     if len(names) == 2 and not world.device and not heavy:
         answer["cautions"].append({"kind": "two-nodes", "sentence": "Two nodes without a third vote."})
     if len(set(world.votes.values())) == 1 and len(names) >= 3:
@@ -136,9 +136,9 @@ def explained(world: World) -> Json:
 async def forecast(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     node, votes = request.query["node"], int(request.query["votes"])
-    then = World(online=world.online, votes=world.votes | {node: votes}, device=world.device)
-    refusals = [] if then.quorate else ["the nodes that are here would have no quorum"]
-    return data(explained(then) | {"refusals": refusals})
+    changed = World(online=world.online, votes=world.votes | {node: votes}, device=world.device)
+    refusals = [] if changed.quorate else ["the nodes that are here would have no quorum"]
+    return data(explained(changed) | {"refusals": refusals})
 
 
 async def set_votes(request: web.Request) -> web.Response:
@@ -172,11 +172,11 @@ async def create_cluster(request: web.Request) -> web.Response:
         return refuse(400, "Parameter verification failed.", clustername="is taken", link0="is not here")
     world.votes = {"pve": 1}
 
-    def done() -> None:
+    def on_done() -> None:
         world.clustered, world.online = True, {"pve"}
 
     steps = ["generate corosync authentication key", "start corosync", "wait for quorum"]
-    return data(world.begin("pve", "clustercreate", str(form["clustername"]), steps, done))
+    return data(world.begin("pve", "clustercreate", str(form["clustername"]), steps, on_done))
 
 
 async def join_cluster(request: web.Request) -> web.Response:
@@ -184,11 +184,11 @@ async def join_cluster(request: web.Request) -> web.Response:
     if world.refuse_joins:
         return refuse(400, "Parameter verification failed.", **world.refuse_joins)
 
-    def done() -> None:
+    def on_done() -> None:
         world.clustered, world.certificate = True, "former"
 
     steps = ["Login succeeded.", "request addition of this node", "start corosync", "wait for quorum"]
-    return data(world.begin("pve", "clusterjoin", "", steps, done))
+    return data(world.begin("pve", "clusterjoin", "", steps, on_done))
 
 
 async def join_tokens(request: web.Request) -> web.Response:
@@ -208,8 +208,8 @@ async def revoke_token(request: web.Request) -> web.Response:
 
 
 async def certificate(request: web.Request) -> web.Response:
-    prints = {"fingerprint": ":".join(["0F"] * 32), "cluster_fingerprint": ":".join(["C1"] * 32)}
-    return data(prints | {"shows": request.app[WORLD].certificate})
+    fingerprints = {"fingerprint": ":".join(["0F"] * 32), "cluster_fingerprint": ":".join(["C1"] * 32)}
+    return data(fingerprints | {"shows": request.app[WORLD].certificate})
 
 
 async def take_certificate(request: web.Request) -> web.Response:
@@ -253,8 +253,8 @@ async def set_up_device(request: web.Request) -> web.Response:
         return refuse(400, "Parameter verification failed.", password="root is not let in there")
     address = str(form["address"])
     facts = {"QNetd host": f"{address}:5403", "State": "Connected", "Algorithm": "Fifty-Fifty split"}
-    done = lambda: world.device.update(facts)  # noqa: E731  # too short for a def
-    return data(world.begin("pve", "qdevicesetup", address, [f"the QDevice at {address} votes"], done))
+    on_done = lambda: world.device.update(facts)  # noqa: E731  # too short for a def
+    return data(world.begin("pve", "qdevicesetup", address, [f"the QDevice at {address} votes"], on_done))
 
 
 async def remove_device(request: web.Request) -> web.Response:

@@ -12,8 +12,8 @@ EDITED = "detected modified configuration - file changed by other user? Try agai
 
 
 def digest_of(settings: Mapping[str, object]) -> str:
-    told = json.dumps(dict(settings), sort_keys=True)
-    return hashlib.sha1(told.encode(), usedforsecurity=False).hexdigest()
+    text = json.dumps(dict(settings), sort_keys=True)
+    return hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest()
 
 
 def expect_digest(settings: Mapping[str, object], form: Mapping[str, object]) -> None:

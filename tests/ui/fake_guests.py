@@ -19,7 +19,7 @@ COLOUR = (40, 120, 200)
 TICKET = "PVEVNC:5F000000::c2ln"
 CLOUD = ("ci", "ssh", "nameserver", "searchdomain", "ipconfig")
 """The prefixes of cloud-init's settings."""
-_WAITS = frozenset({"cores", "sockets", "cpu", "machine", "bios", "vga", "scsihw"})
+_PENDING_KEYS = frozenset({"cores", "sockets", "cpu", "machine", "bios", "vga", "scsihw"})
 """Settings that a running guest applies at its next start."""
 
 
@@ -43,7 +43,7 @@ def first_settings(vmid: int, name: str) -> Json:
 
 
 @dataclass
-class Inside:
+class GuestDetails:
     """One guest's settings and snapshots."""
 
     settings: Json
@@ -56,8 +56,8 @@ class Inside:
 
     def digest(self) -> str:
         """Returns the digest of the current and the pending settings."""
-        told = json.dumps([self.settings, self.waiting], sort_keys=True)
-        return hashlib.sha1(told.encode(), usedforsecurity=False).hexdigest()
+        text = json.dumps([self.settings, self.waiting], sort_keys=True)
+        return hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest()
 
     def change(self, form: Json, running: bool) -> None:
         """Changes the settings, like PUT and POST of config."""
@@ -65,12 +65,12 @@ class Inside:
             self.waiting.pop(key, None)
         gone = [key for key in str(form.pop("delete", "")).split(",") if key]
         for key, value in {**form, **dict.fromkeys(gone)}.items():
-            if running and key in _WAITS:
+            if running and key in _PENDING_KEYS:
                 self.waiting[key] = value
             elif value is not None:
                 self._put(key, str(value))
             else:
-                self._take(key)
+                self._remove(key)
 
     def _put(self, key: str, value: str) -> None:
         if value.endswith(":cloudinit"):
@@ -84,23 +84,23 @@ class Inside:
             del self.settings[other]
         self.settings[key] = value
 
-    def _take(self, key: str) -> None:
+    def _remove(self, key: str) -> None:
         value = str(self.settings.pop(key, ""))
         if key.startswith(("scsi", "virtio", "sata", "ide")) and "media=cdrom" not in value:
             self.settings["unused0"] = value.partition(",")[0]
 
     def cloud_rows(self) -> list[Json]:
         """Returns the rows of GET cloudinit: each setting's value on the drive, and its pending value."""
-        told = {key: value for key, value in self.settings.items() if key.startswith(CLOUD)}
-        told |= {"cipassword": "**********"} if "cipassword" in told else {}
+        current = {key: value for key, value in self.settings.items() if key.startswith(CLOUD)}
+        current |= {"cipassword": "**********"} if "cipassword" in current else {}
         rows: list[Json] = []
-        for key in sorted({*told, *self.on_drive}):
+        for key in sorted({*current, *self.on_drive}):
             row: Json = {"key": key}
             row |= {"value": self.on_drive[key]} if key in self.on_drive else {}
-            if key not in told:
+            if key not in current:
                 row["delete"] = 1
-            elif told[key] != self.on_drive.get(key):
-                row["pending"] = told[key]
+            elif current[key] != self.on_drive.get(key):
+                row["pending"] = current[key]
             rows.append(row)
         return rows
 
@@ -163,7 +163,7 @@ async def display(socket: web.WebSocketResponse, consoles: Consoles) -> None:
     await stream.exactly(1)
     pixels = struct.pack(">BBBBHHHBBBxxx", 32, 24, 0, 1, 255, 255, 255, 16, 8, 0)
     await socket.send_bytes(struct.pack(">HH", WIDTH, HEIGHT) + pixels + struct.pack(">I", 3) + b"one")
-    shown = False
+    frame_sent = False
     order = [0, 1, 2]
     while True:
         kind = (await stream.exactly(1))[0]
@@ -175,11 +175,11 @@ async def display(socket: web.WebSocketResponse, consoles: Consoles) -> None:
             await stream.exactly(4 * count)
         elif kind == 3:
             await stream.exactly(9)
-            if not shown:
-                shown = True
+            if not frame_sent:
+                frame_sent = True
                 pixel = bytearray(4)
-                for place, part in zip(order, COLOUR, strict=True):
-                    pixel[place] = part
+                for index, part in zip(order, COLOUR, strict=True):
+                    pixel[index] = part
                 head = struct.pack(">BxHHHHHi", 0, 1, 0, 0, WIDTH, HEIGHT, 0)
                 await socket.send_bytes(head + bytes(pixel) * (WIDTH * HEIGHT))
         elif kind == 4:
@@ -231,11 +231,11 @@ class _Stream:
                 raise Gone
             data = message.data
             self._rest += data.encode() if isinstance(data, str) else data
-        found, self._rest = self._rest[:count], self._rest[count:]
-        return found
+        chunk, self._rest = self._rest[:count], self._rest[count:]
+        return chunk
 
     async def until(self, end: bytes) -> bytes:
-        found = b""
-        while not found.endswith(end):
-            found += await self.exactly(1)
-        return found[: -len(end)]
+        chunk = b""
+        while not chunk.endswith(end):
+            chunk += await self.exactly(1)
+        return chunk[: -len(end)]

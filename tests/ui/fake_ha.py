@@ -22,8 +22,10 @@ async def status(request: web.Request) -> web.Response:
         )
     for node in world.votes if ha.agents or ha.resources else ():
         row: Json = {"id": f"lrm:{node}", "type": "lrm", "node": node}
-        told = {"status": f"{node} (idle, watchdog standby, {_TIME})", "timestamp": 9}
-        rows.append(row | (told if node in ha.agents else {"status": f"{node} (unable to read lrm status)"}))
+        agent_status = {"status": f"{node} (idle, watchdog standby, {_TIME})", "timestamp": 9}
+        rows.append(
+            row | (agent_status if node in ha.agents else {"status": f"{node} (unable to read lrm status)"})
+        )
     for sid, settings in ha.resources.items():
         row = {"id": f"service:{sid}", "type": "service", "sid": sid, "status": ""}
         row |= {"node": world.guests[int(sid[3:])]["node"], "max_restart": 1, "max_relocate": 1}
@@ -46,8 +48,8 @@ async def outlook(request: web.Request) -> web.Response:
     for node in world.votes:
         running = [
             vmid
-            for vmid, each in world.guests.items()
-            if each["node"] == node and each["status"] == "running"
+            for vmid, guest in world.guests.items()
+            if guest["node"] == node and guest["status"] == "running"
         ]
         fates = []
         for vmid in running:
@@ -71,8 +73,8 @@ async def resource(request: web.Request) -> web.Response:
 
 
 async def rule(request: web.Request) -> web.Response:
-    found = _find_rule(request)
-    return data({"digest": digest_of(found)} | found)
+    stored = _find_rule(request)
+    return data({"digest": digest_of(stored)} | stored)
 
 
 async def add(request: web.Request) -> web.Response:
@@ -109,10 +111,10 @@ async def add_rule(request: web.Request) -> web.Response:
 
 
 async def change_rule(request: web.Request) -> web.Response:
-    found, form = _find_rule(request), dict(await request.post())
-    expect_digest(found, form)
+    stored, form = _find_rule(request), dict(await request.post())
+    expect_digest(stored, form)
     form.pop("digest", None)
-    found.update(_rule(form))
+    stored.update(_rule(form))
     return data(None)
 
 
@@ -123,7 +125,7 @@ async def remove_rule(request: web.Request) -> web.Response:
 
 
 def _find_rule(request: web.Request) -> Json:
-    return next(each for each in request.app[WORLD].ha.rules if each["rule"] == request.match_info["rule"])
+    return next(row for row in request.app[WORLD].ha.rules if row["rule"] == request.match_info["rule"])
 
 
 def _rule(form: Mapping[str, object]) -> Json:

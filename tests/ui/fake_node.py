@@ -29,8 +29,8 @@ async def machines(request: web.Request) -> web.Response:
 
 async def network(request: web.Request) -> web.Response:
     network = request.app[WORLD].network
-    beside = {"changes": network.changes} if network.changes else {}
-    return web.json_response({"data": network.rows, "total": len(network.rows), **beside})
+    extra = {"changes": network.changes} if network.changes else {}
+    return web.json_response({"data": network.rows, "total": len(network.rows), **extra})
 
 
 async def change_network(request: web.Request) -> web.Response:
@@ -46,10 +46,10 @@ async def change_network(request: web.Request) -> web.Response:
     before = next((row for row in network.rows if row["iface"] == name), {})
     gone = str(form.pop("delete", "")).split(",")
     row = {key: value for key, value in {**before, **form, "iface": name}.items() if key not in gone}
-    network.rows = [each for each in network.rows if each["iface"] != name]
+    network.rows = [other for other in network.rows if other["iface"] != name]
     network.changes += f"@@ -1 +1 @@\n auto lo\n-iface {name} before\n" if before else ""
     if request.method != "DELETE":
-        network.rows = sorted([*network.rows, row], key=lambda each: str(each["iface"]))
+        network.rows = sorted([*network.rows, row], key=lambda other: str(other["iface"]))
         network.changes += f"+iface {name} inet static\n+\taddress {row.get('cidr')}\n"
     return data(None)
 
@@ -59,15 +59,15 @@ async def apply_network(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     network = world.network
 
-    def done() -> None:
+    def on_done() -> None:
         if network.confirmed:
             network.changes = ""
             return
-        why = "no request from the client that made the change"
-        world.tasks[-1].end(f"{why}; the old configuration was restored, and the change is still pending")
+        reason = "no request from the client that made the change"
+        world.tasks[-1].end(f"{reason}; the old configuration was restored, and the change is still pending")
 
     steps = ["ifreload", "waiting", *["still waiting"] * 8]
-    return data(world.begin("pve", "srvreload", "networking", steps, done))
+    return data(world.begin("pve", "srvreload", "networking", steps, on_done))
 
 
 async def confirm_network(request: web.Request) -> web.Response:

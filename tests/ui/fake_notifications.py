@@ -6,16 +6,16 @@ from aiohttp import web
 from fake_digest import digest_of, expect_digest
 from fake_world import WORLD, data, refuse
 
-_ONE = frozenset(
+_SINGLE_VALUED = frozenset(
     {"name", "comment", "server", "mode", "port", "from-address", "method", "url", "body", "disable"}
 )
 
 
 async def targets(request: web.Request) -> web.Response:
     rows = request.app[WORLD].notifications.targets
-    shown = ("type", "origin", "comment", "disable")
+    keys = ("type", "origin", "comment", "disable")
     return data(
-        [{"name": name} | {key: row[key] for key in shown if key in row} for name, row in rows.items()]
+        [{"name": name} | {key: row[key] for key in keys if key in row} for name, row in rows.items()]
     )
 
 
@@ -25,19 +25,19 @@ async def matchers(request: web.Request) -> web.Response:
 
 async def read(request: web.Request) -> web.Response:
     """Answers with one target or matcher and its digest."""
-    known, name = request.app[WORLD].notifications, request.match_info["name"]
+    notifications, name = request.app[WORLD].notifications, request.match_info["name"]
     target = "type" in request.match_info
-    row = (known.targets if target else known.matchers)[name]
+    row = (notifications.targets if target else notifications.matchers)[name]
     hidden = ("type", "origin", "password", "token") if target else ()
-    shown = {key: value for key, value in row.items() if key not in hidden}
-    return data({"name": name, "digest": digest_of(row)} | shown)
+    visible = {key: value for key, value in row.items() if key not in hidden}
+    return data({"name": name, "digest": digest_of(row)} | visible)
 
 
 async def write(request: web.Request) -> web.Response:
     """Add, change or remove a target or a matcher."""
-    known, form = request.app[WORLD].notifications, await request.post()
+    notifications, form = request.app[WORLD].notifications, await request.post()
     type = request.match_info.get("type")
-    rows = known.targets if type else known.matchers
+    rows = notifications.targets if type else notifications.matchers
     name = request.match_info.get("name") or str(form["name"])
     if request.method == "DELETE":
         del rows[name]
@@ -49,16 +49,16 @@ async def write(request: web.Request) -> web.Response:
     for key in str(form.get("delete", "")).split(","):
         row.pop(key, None)
     for key in set(form) - {"name", "delete", "digest"}:
-        row[key] = form[key] if key in _ONE else form.getall(key)
+        row[key] = form[key] if key in _SINGLE_VALUED else form.getall(key)
     if "disable" in row:
         row["disable"] = int(row["disable"])
     return data(None)
 
 
 async def test(request: web.Request) -> web.Response:
-    known = request.app[WORLD].notifications
-    known.tested.append(request.match_info["name"])
-    return refuse(500, known.failure) if known.failure else data(None)
+    notifications = request.app[WORLD].notifications
+    notifications.tested.append(request.match_info["name"])
+    return refuse(500, notifications.failure) if notifications.failure else data(None)
 
 
 async def last_backups(request: web.Request) -> web.Response:
@@ -74,7 +74,7 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{path}/matchers/{{name}}", read)
     app.router.add_post(f"{path}/targets/{{name}}/test", test)
     app.router.add_get(f"{path}/endpoints/{{type}}/{{name}}", read)
-    for each in (f"{path}/endpoints/{{type}}", f"{path}/matchers"):
-        app.router.add_post(each, write)
-        app.router.add_put(f"{each}/{{name}}", write)
-        app.router.add_delete(f"{each}/{{name}}", write)
+    for collection in (f"{path}/endpoints/{{type}}", f"{path}/matchers"):
+        app.router.add_post(collection, write)
+        app.router.add_put(f"{collection}/{{name}}", write)
+        app.router.add_delete(f"{collection}/{{name}}", write)

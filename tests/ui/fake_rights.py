@@ -51,14 +51,14 @@ def may(granted: Granted, path: str, privilege: str) -> bool:
 def refusal(granted: Granted, request: web.Request) -> str | None:
     """Returns the server's error message if a call is not allowed."""
     call = f"{request.method} {request.path.removeprefix('/api2/json')}"
-    for pattern, where, privilege in _NEEDED:
-        if found := re.fullmatch(pattern, call):
-            path = where.format(**found.groupdict())
+    for pattern, template, privilege in _NEEDED:
+        if match := re.fullmatch(pattern, call):
+            path = template.format(**match.groupdict())
             return None if may(granted, path, privilege) else f"Permission check failed ({path}, {privilege})"
     return None
 
 
-def seen(granted: Granted, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def visible_rows(granted: Granted, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Returns the resources that a user may see."""
     paths = {"qemu": ("/vms/{vmid}", "VM.Audit"), "node": ("/nodes/{node}", "Sys.Audit")}
     paths["storage"] = ("/storage/{storage}", "Datastore.Audit")

@@ -9,11 +9,11 @@ from fake_world import GIB, WORLD, Json, data, refuse
 async def node_storages(request: web.Request) -> web.Response:
     if request.app[WORLD].hides_storages:
         return data([])
-    room = {"active": 1, "total": 100 * GIB, "avail": 60 * GIB}
+    usage = {"active": 1, "total": 100 * GIB, "avail": 60 * GIB}
     return data(
         [
-            {"storage": "local", "type": "dir", "content": "iso,vztmpl,backup,images,import", **room},
-            {"storage": "shared", "type": "dir", "content": "images", "shared": 1, **room},
+            {"storage": "local", "type": "dir", "content": "iso,vztmpl,backup,images,import", **usage},
+            {"storage": "shared", "type": "dir", "content": "images", "shared": 1, **usage},
         ]
     )
 
@@ -52,14 +52,14 @@ async def upload(request: web.Request) -> web.Response:
     form = await request.post()
     file = form["filename"]
     assert isinstance(file, web.FileField)
-    return _keep(request, str(form["content"]), file.filename, len(file.file.read()))
+    return _store_file(request, str(form["content"]), file.filename, len(file.file.read()))
 
 
 async def download(request: web.Request) -> web.Response:
     form = await request.post()
     if form.get("checksum", "").__str__().startswith("00"):
         return refuse(400, "Parameter verification failed.", checksum="the file has another one")
-    return _keep(request, str(form["content"]), str(form["filename"]), GIB)
+    return _store_file(request, str(form["content"]), str(form["filename"]), GIB)
 
 
 async def metadata(request: web.Request) -> web.Response:
@@ -68,13 +68,15 @@ async def metadata(request: web.Request) -> web.Response:
 
 async def delete(request: web.Request) -> web.Response:
     world, volume = request.app[WORLD], request.match_info["volume"]
-    kept = [row for row in world.volumes if row["volid"] != volume]
+    remaining = [row for row in world.volumes if row["volid"] != volume]
     return data(
-        world.begin(request.match_info["node"], "imgdel", volume, [], lambda: setattr(world, "volumes", kept))
+        world.begin(
+            request.match_info["node"], "imgdel", volume, [], lambda: setattr(world, "volumes", remaining)
+        )
     )
 
 
-def _keep(request: web.Request, content: str, name: str, size: int) -> web.Response:
+def _store_file(request: web.Request, content: str, name: str, size: int) -> web.Response:
     world, storage = request.app[WORLD], request.match_info["storage"]
     row: Json = {"volid": f"{storage}:{content}/{name}", "content": content, "format": "raw", "size": size}
     node = request.match_info["node"]

@@ -9,7 +9,7 @@ import time
 import fake_guests
 from aiohttp import web
 from fake_cluster import guest_row
-from fake_guests import TICKET, Inside
+from fake_guests import TICKET, GuestDetails
 from fake_world import WORLD, Json, Refused, data, refuse
 
 
@@ -34,18 +34,20 @@ async def guest_status(request: web.Request) -> web.Response:
     )
 
 
-def inside_of(request: web.Request) -> Inside:
+def details_of(request: web.Request) -> GuestDetails:
     vmid, guest = guest_of(request)
-    return request.app[WORLD].inside_of(vmid, guest)
+    return request.app[WORLD].details_of(vmid, guest)
 
 
 async def guest_config(request: web.Request) -> web.Response:
     _, guest = guest_of(request)
-    return data(inside_of(request).settings | {"name": guest["name"], "digest": inside_of(request).digest()})
+    return data(
+        details_of(request).settings | {"name": guest["name"], "digest": details_of(request).digest()}
+    )
 
 
 async def guest_pending(request: web.Request) -> web.Response:
-    return data(inside_of(request).pending())
+    return data(details_of(request).pending())
 
 
 async def set_guest_config(request: web.Request) -> web.Response:
@@ -53,17 +55,17 @@ async def set_guest_config(request: web.Request) -> web.Response:
     vmid, guest = guest_of(request)
     if world.refuse_settings:
         return refuse(400, "Parameter verification failed.", **world.refuse_settings)
-    form, inside = dict(await request.post()), inside_of(request)
-    if form.pop("digest", "none was sent") != inside.digest():
+    form, details = dict(await request.post()), details_of(request)
+    if form.pop("digest", "none was sent") != details.digest():
         return refuse(500, "detected modified configuration - file changed by other user? Try again.")
 
-    def done() -> None:
-        inside.change(form, guest["status"] == "running")
-        guest["name"] = inside.settings.get("name", guest["name"])
+    def on_done() -> None:
+        details.change(form, guest["status"] == "running")
+        guest["name"] = details.settings.get("name", guest["name"])
 
     if request.method == "POST":
-        return data(world.begin(guest["node"], "qmconfig", vmid, ["update VM"], done))
-    done()
+        return data(world.begin(guest["node"], "qmconfig", vmid, ["update VM"], on_done))
+    on_done()
     return data(None)
 
 
@@ -71,16 +73,16 @@ async def grow_disk(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     vmid, guest = guest_of(request)
     form = await request.post()
-    inside = inside_of(request)
-    disk, more = str(form["disk"]), float(str(form["size"]).strip("+G"))
+    details = details_of(request)
+    disk, extra_gib = str(form["disk"]), float(str(form["size"]).strip("+G"))
 
-    def done() -> None:
-        text = inside.settings[disk]
+    def on_done() -> None:
+        text = details.settings[disk]
         size = re.search(r"size=(\d+)G", text)
         assert size is not None
-        inside.settings[disk] = text.replace(size[0], f"size={int(size[1]) + more:g}G")
+        details.settings[disk] = text.replace(size[0], f"size={int(size[1]) + extra_gib:g}G")
 
-    return data(world.begin(guest["node"], "resize", vmid, [f"resize {disk}"], done))
+    return data(world.begin(guest["node"], "resize", vmid, [f"resize {disk}"], on_done))
 
 
 async def create_guest(request: web.Request) -> web.Response:
@@ -92,14 +94,14 @@ async def create_guest(request: web.Request) -> web.Response:
     if vmid in world.guests:
         return refuse(500, f"unable to create VM {vmid} - VM {vmid} already exists on node '{node}'")
 
-    def done() -> None:
-        world.inside[vmid] = Inside({})
-        world.inside[vmid].change(form, False)
+    def on_done() -> None:
+        world.details[vmid] = GuestDetails({})
+        world.details[vmid].change(form, False)
         name = str(form.get("name", f"VM {vmid}"))
         status = "running" if start else "stopped"
         world.guests[vmid] = {"name": name, "node": node, "status": status, "since": time.time()}
 
-    return data(world.begin(node, "qmcreate", vmid, ["scsi0: created"], done))
+    return data(world.begin(node, "qmcreate", vmid, ["scsi0: created"], on_done))
 
 
 async def destroy_guest(request: web.Request) -> web.Response:
@@ -112,14 +114,14 @@ async def clone_guest(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     vmid, guest = guest_of(request)
     form = await request.post()
-    inside = inside_of(request)
+    details = details_of(request)
     newid, name = int(str(form["newid"])), str(form.get("name", f"VM {form['newid']}"))
 
-    def done() -> None:
-        world.inside[newid] = Inside(inside.settings | {"name": name})
+    def on_done() -> None:
+        world.details[newid] = GuestDetails(details.settings | {"name": name})
         world.guests[newid] = {**guest, "name": name, "status": "stopped", "template": 0}
 
-    return data(world.begin(guest["node"], "qmclone", vmid, ["cloning"], done))
+    return data(world.begin(guest["node"], "qmclone", vmid, ["cloning"], on_done))
 
 
 async def make_template(request: web.Request) -> web.Response:
@@ -134,39 +136,39 @@ async def next_id(request: web.Request) -> web.Response:
 
 
 async def snapshots(request: web.Request) -> web.Response:
-    return data(inside_of(request).snapshot_rows())
+    return data(details_of(request).snapshot_rows())
 
 
 async def take_snapshot(request: web.Request) -> web.Response:
     vmid, guest = guest_of(request)
-    inside, form = inside_of(request), await request.post()
+    details, form = details_of(request), await request.post()
     name, text = str(form["snapname"]), str(form.get("description", ""))
-    if any(row["name"] == name for row in inside.snapshots):
+    if any(row["name"] == name for row in details.snapshots):
         return refuse(400, "Parameter verification failed.", snapname=f"there is a snapshot '{name}' already")
     memory = form.get("vmstate") == "1"
     begin = request.app[WORLD].begin
-    done = inside.snapshot
-    return data(begin(guest["node"], "qmsnapshot", vmid, ["saving"], lambda: done(name, text, memory)))
+    on_done = details.snapshot
+    return data(begin(guest["node"], "qmsnapshot", vmid, ["saving"], lambda: on_done(name, text, memory)))
 
 
-async def of_snapshot(request: web.Request) -> web.Response:
+async def roll_back_or_delete(request: web.Request) -> web.Response:
     """Rolls back to a snapshot, or deletes it."""
     vmid, guest = guest_of(request)
-    inside, name, world = inside_of(request), request.match_info["name"], request.app[WORLD]
+    details, name, world = details_of(request), request.match_info["name"], request.app[WORLD]
     if request.method == "POST":
         return data(
-            world.begin(guest["node"], "qmrollback", vmid, [], lambda: setattr(inside, "parent", name))
+            world.begin(guest["node"], "qmrollback", vmid, [], lambda: setattr(details, "parent", name))
         )
 
     def deleted() -> None:
-        inside.snapshots = [row for row in inside.snapshots if row["name"] != name]
+        details.snapshots = [row for row in details.snapshots if row["name"] != name]
 
     return data(world.begin(guest["node"], "qmdelsnapshot", vmid, [], deleted))
 
 
 async def describe_snapshot(request: web.Request) -> web.Response:
     text = str((await request.post())["description"])
-    for row in inside_of(request).snapshots:
+    for row in details_of(request).snapshots:
         if row["name"] == request.match_info["name"]:
             row["description"] = text
     return data(None)
@@ -195,22 +197,22 @@ async def console(request: web.Request) -> web.StreamResponse:
     assert request.query["vncticket"] == TICKET
     socket = web.WebSocketResponse(protocols=("binary",))
     await socket.prepare(request)
-    talk = fake_guests.display if request.query["port"] == "5901" else fake_guests.terminal
-    talking = asyncio.create_task(talk(socket, consoles))
+    serve = fake_guests.display if request.query["port"] == "5901" else fake_guests.terminal
+    serving = asyncio.create_task(serve(socket, consoles))
     consoles.open += 1
     try:
-        while not talking.done() and not consoles.close_with:
-            await asyncio.wait({talking}, timeout=0.05)
+        while not serving.done() and not consoles.close_with:
+            await asyncio.wait({serving}, timeout=0.05)
         if consoles.close_with:
             # While a task is receiving, aiohttp drops the connection without waiting for an answer.
             # The browser may then get a reset instead of the reason.
-            talking.cancel()
-            await asyncio.wait({talking})
+            serving.cancel()
+            await asyncio.wait({serving})
             await socket.close(code=1008, message=consoles.close_with.encode())
     finally:
         consoles.open -= 1
-        talking.cancel()
-        await asyncio.gather(talking, return_exceptions=True)
+        serving.cancel()
+        await asyncio.gather(serving, return_exceptions=True)
     return socket
 
 
@@ -233,14 +235,14 @@ async def power(request: web.Request) -> web.Response:
     if action == "start" and guest["name"] == "archive":
         return refuse(500, "storage 'tank' is not available on node 'pve3': import the pool first")
 
-    def done() -> None:
+    def on_done() -> None:
         if action in ("start", "reboot"):
-            inside_of(request).started()
+            details_of(request).started()
         guest.update(
             status="running" if action in ("start", "reboot", "reset") else "stopped", since=time.time()
         )
 
-    return data(world.begin(guest["node"], f"qm{action}", vmid, [f"{action} VM {vmid}"], done))
+    return data(world.begin(guest["node"], f"qm{action}", vmid, [f"{action} VM {vmid}"], on_done))
 
 
 async def migrate(request: web.Request) -> web.Response:
@@ -254,27 +256,27 @@ async def migrate(request: web.Request) -> web.Response:
 
 
 async def cloud_init(request: web.Request) -> web.Response:
-    inside = inside_of(request)
+    details = details_of(request)
     if request.method == "PUT":
-        inside.renew_drive()
+        details.renew_drive()
         return data(None)
-    return data(inside.cloud_rows())
+    return data(details.cloud_rows())
 
 
 async def move_disk(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     vmid, guest = guest_of(request)
-    form, inside = await request.post(), inside_of(request)
+    form, details = await request.post(), details_of(request)
     disk = str(form["disk"])
 
-    def done() -> None:
-        value = str(inside.settings.pop(disk))
+    def on_done() -> None:
+        value = str(details.settings.pop(disk))
         if "target-vmid" in form:
             other = int(str(form["target-vmid"]))
-            world.inside_of(other, world.guests[other]).settings[str(form["target-disk"])] = value
+            world.details_of(other, world.guests[other]).settings[str(form["target-disk"])] = value
             return
-        inside.settings[disk] = f"{form['storage']}:{value.partition(':')[2]}"
+        details.settings[disk] = f"{form['storage']}:{value.partition(':')[2]}"
         if form.get("delete") != "1":
-            inside.settings["unused0"] = value.partition(",")[0]
+            details.settings["unused0"] = value.partition(",")[0]
 
-    return data(world.begin(guest["node"], "qmmove", vmid, ["copying", "in step"], done))
+    return data(world.begin(guest["node"], "qmmove", vmid, ["copying", "in step"], on_done))

@@ -12,7 +12,7 @@ from typing import Any
 import fake_guests
 import fake_rights
 from aiohttp import web
-from fake_guests import Consoles, Inside
+from fake_guests import Consoles, GuestDetails
 
 PAGE = Path(__file__).parents[2] / "src" / "kvorum" / "server" / "page"
 PASSWORD = "kvorum"
@@ -201,18 +201,18 @@ class World:
     """Increases when user.cfg changes."""
     epoch: int = 0
     """Increases when the server forgets its past events, as after a restart."""
-    asked: list[str] = field(default_factory=list)
+    get_paths: list[str] = field(default_factory=list)
     """The paths of all GET requests."""
     streams: int = 0
     """How many streams are open."""
-    opened: list[str] = field(default_factory=list)
+    last_event_ids: list[str] = field(default_factory=list)
     """The Last-Event-ID of each stream that was opened."""
-    told: dict[str, dict[tuple[str, str], Json]] = field(default_factory=dict)
+    known_states: dict[str, dict[tuple[str, str], Json]] = field(default_factory=dict)
     """The state that a client knows after an event, by the event's id."""
     network: Network = field(default_factory=Network)
     ha: Ha = field(default_factory=Ha)
     notifications: Notifications = field(default_factory=Notifications)
-    inside: dict[int, Inside] = field(default_factory=dict)
+    details: dict[int, GuestDetails] = field(default_factory=dict)
     """The settings and snapshots of guests."""
     backup_jobs: dict[str, Json] = field(default_factory=dict)
     """The settings of backup jobs, by their ids."""
@@ -230,15 +230,15 @@ class World:
         del fresh["streams"]  # a stream may be ending just now, so only the server's thread may write this
         self.__dict__.update(fresh)
 
-    def inside_of(self, vmid: int, guest: Json) -> Inside:
-        if vmid not in self.inside:
-            self.inside[vmid] = Inside(fake_guests.first_settings(vmid, guest["name"]))
-        return self.inside[vmid]
+    def details_of(self, vmid: int, guest: Json) -> GuestDetails:
+        if vmid not in self.details:
+            self.details[vmid] = GuestDetails(fake_guests.first_settings(vmid, guest["name"]))
+        return self.details[vmid]
 
     @property
     def quorate(self) -> bool:
-        here = sum(self.votes.get(name, 0) for name in self.online) + self.device_votes
-        return not self.clustered or here >= self.needed
+        present = sum(self.votes.get(name, 0) for name in self.online) + self.device_votes
+        return not self.clustered or present >= self.needed
 
     @property
     def device_votes(self) -> int:
@@ -252,21 +252,23 @@ class World:
     def needed(self) -> int:
         return self.total // 2 + 1
 
-    def begin(self, node: str, kind: str, vmid: int | str, steps: list[str], then: Callable[[], None]) -> str:
+    def begin(
+        self, node: str, kind: str, vmid: int | str, steps: list[str], on_done: Callable[[], None]
+    ) -> str:
         start = int(time.time())
         upid = f"UPID:{node}:00001234:{len(self.tasks):08X}:{start:08X}:{kind}:{vmid}:root@pam:"
         task = Task(upid, node, kind, str(vmid), start, steps)
         self.tasks.append(task)
-        asyncio.get_running_loop().create_task(self._play(task, then))
+        asyncio.get_running_loop().create_task(self._play(task, on_done))
         return upid
 
-    async def _play(self, task: Task, then: Callable[[], None]) -> None:
+    async def _play(self, task: Task, on_done: Callable[[], None]) -> None:
         while task.steps and task.endtime is None:
             if len(task.log) != self.hold_at:
                 task.log.append(task.steps.pop(0))
             await asyncio.sleep(0.15)
         if task.endtime is None:
-            then()
+            on_done()
         if task.endtime is None:
             task.end("OK")
 
@@ -299,9 +301,9 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 class Refused(Exception):
     """Carries an error response out of a handler's helper."""
 
-    def __init__(self, answer: web.Response) -> None:
+    def __init__(self, response: web.Response) -> None:
         super().__init__()
-        self.answer = answer
+        self.response = response
 
 
 def data(value: Any) -> web.Response:

@@ -69,9 +69,9 @@ def test_a_job_runs_now_on_each_node_that_is_online(page: Page, server: Any) -> 
     open_tab(page, server)
     page.get_by_role("button", name="Run now").click()
     expect(page.get_by_role("log")).to_contain_text("Backup job finished successfully")
-    begun = [(path, form) for method, path, form in server.world.requests if path.endswith("/vzdump")]
+    started = [(path, form) for method, path, form in server.world.requests if path.endswith("/vzdump")]
     options = {"all": "1", "storage": "nas", "mode": "snapshot", "restore-test": "1"}
-    assert sorted(begun) == [("/nodes/pve/vzdump", options), ("/nodes/pve2/vzdump", options)]
+    assert sorted(started) == [("/nodes/pve/vzdump", options), ("/nodes/pve2/vzdump", options)]
 
 
 def test_another_administrators_change_is_not_overwritten_unseen(page: Page, server: Any) -> None:

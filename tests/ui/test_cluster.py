@@ -52,7 +52,7 @@ def tab(page: Page) -> Page:
 
 
 @pytest.fixture
-def alone(page: Page, server: Any) -> Page:
+def standalone(page: Page, server: Any) -> Page:
     """The Cluster tab of a node that is in no cluster."""
     server.world.clustered = False
     server.world.guests.clear()
@@ -64,9 +64,9 @@ def alone(page: Page, server: Any) -> Page:
 
 class TestCreate:
     def test_a_name_and_links_of_the_nodes_own_addresses_make_a_cluster(
-        self, alone: Page, server: Any
+        self, standalone: Page, server: Any
     ) -> None:
-        dialog = press(alone, "Create Cluster")
+        dialog = press(standalone, "Create Cluster")
         expect(dialog.get_by_role("button", name="Create", exact=True)).to_be_disabled()
         dialog.get_by_label("Cluster Name").fill("home")
         dialog.get_by_role("button", name="Add link").click()
@@ -74,13 +74,13 @@ class TestCreate:
         dialog.get_by_label("Address of link 1").select_option("10.2.0.9")
         dialog.get_by_label("Priority of link 1").fill("20")
         submit(dialog, "Create")
-        expect(alone.get_by_role("log")).to_contain_text("TASK OK")
+        expect(standalone.get_by_role("log")).to_contain_text("TASK OK")
         form = {"clustername": "home", "link0": "10.0.0.9", "link1": "10.2.0.9,priority=20"}
         assert changes(server) == [("POST", "/cluster/config", form)]
-        expect(alone.get_by_role("region", name="Cluster Information")).to_contain_text("home")
+        expect(standalone.get_by_role("region", name="Cluster Information")).to_contain_text("home")
 
-    def test_links_end_at_eight_and_can_be_taken_back(self, alone: Page) -> None:
-        dialog = press(alone, "Create Cluster")
+    def test_at_most_eight_links_are_added_and_each_can_be_removed(self, standalone: Page) -> None:
+        dialog = press(standalone, "Create Cluster")
         add = dialog.get_by_role("button", name="Add link")
         for _ in range(7):
             add.click()
@@ -90,8 +90,8 @@ class TestCreate:
         add.click()
         expect(dialog.get_by_label("Address of link 3")).to_be_visible()
 
-    def test_a_field_error_from_the_server_is_shown_at_the_field(self, alone: Page) -> None:
-        dialog = press(alone, "Create Cluster")
+    def test_a_field_error_from_the_server_is_shown_at_the_field(self, standalone: Page) -> None:
+        dialog = press(standalone, "Create Cluster")
         dialog.get_by_label("Cluster Name").fill("not a name")
         expect(dialog.get_by_role("button", name="Create", exact=True)).to_be_disabled()
         dialog.get_by_label("Cluster Name").fill("taken")
@@ -107,11 +107,11 @@ class TestJoinInformation:
         expect(dialog).to_contain_text(FINGERPRINT)
         dialog.get_by_label("Over node").select_option("pve2")
         text = dialog.get_by_label("Join Information", exact=True).input_value()
-        told = json.loads(base64.b64decode(text))
-        assert told["ipAddress"] == "10.0.0.2"
-        assert told["fingerprint"] == FINGERPRINT.replace("1", "2")
-        assert told["peerLinks"] == {"0": "10.0.0.2", "1": "10.1.0.2"}
-        assert told["totem"]["cluster_name"] == "home"
+        information = json.loads(base64.b64decode(text))
+        assert information["ipAddress"] == "10.0.0.2"
+        assert information["fingerprint"] == FINGERPRINT.replace("1", "2")
+        assert information["peerLinks"] == {"0": "10.0.0.2", "1": "10.1.0.2"}
+        assert information["totem"]["cluster_name"] == "home"
 
     def test_one_click_copies_it(self, open_page: Any, logged_in: Any) -> None:
         page = logged_in(open_page())
@@ -148,15 +148,15 @@ class TestJoinInformation:
         dialog = press(page, "Join Information")
         expect(dialog).to_contain_text(FINGERPRINT)
         expect(dialog.get_by_role("button", name="Create a join token")).to_have_count(0)
-        assert "/kvorum/cluster/tokens" not in server.world.asked
+        assert "/kvorum/cluster/tokens" not in server.world.get_paths
 
 
 class TestJoin:
     def test_pasted_information_is_shown_and_the_links_are_chosen_by_network(
-        self, alone: Page, server: Any
+        self, standalone: Page, server: Any
     ) -> None:
         server.world.hold_at = 2
-        dialog = press(alone, "Join Cluster")
+        dialog = press(standalone, "Join Cluster")
         pasted = dialog.get_by_label("Join Information or token")
         pasted.fill(INFORMATION[:-9])
         expect(dialog).to_contain_text("This is neither join information nor a join token")
@@ -176,10 +176,10 @@ class TestJoin:
         links = {"link0": "10.0.0.9", "link1": "10.2.0.9"}
         assert changes(server) == [("POST", "/cluster/config/join", form | links)]
 
-    def test_a_token_replaces_the_password(self, alone: Page, server: Any) -> None:
+    def test_a_token_replaces_the_password(self, standalone: Page, server: Any) -> None:
         from fake_world import JOIN_TOKEN
 
-        dialog = press(alone, "Join Cluster")
+        dialog = press(standalone, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(JOIN_TOKEN)
         expect(dialog).to_contain_text("With a token, you need no password.")
         expect(dialog.get_by_label("Password", exact=True)).to_have_count(0)
@@ -191,9 +191,9 @@ class TestJoin:
         assert "password" not in form
 
     def test_without_join_information_the_fingerprint_is_fetched_and_compared(
-        self, alone: Page, server: Any
+        self, standalone: Page, server: Any
     ) -> None:
-        dialog = press(alone, "Join Cluster")
+        dialog = press(standalone, "Join Cluster")
         dialog.get_by_label("Assisted join").uncheck()
         dialog.get_by_label("Peer Address").fill("10.0.0.1")
         submit(dialog, "Show")
@@ -205,10 +205,10 @@ class TestJoin:
         assert changes(server) == [("POST", "/cluster/config/join", form)]
 
     def test_a_refusal_is_shown_at_its_field_and_the_dialog_stays_open(
-        self, alone: Page, server: Any
+        self, standalone: Page, server: Any
     ) -> None:
         server.world.refuse_joins = {"password": "is not root's there", "link1": "is not this node's"}
-        dialog = press(alone, "Join Cluster")
+        dialog = press(standalone, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("wrong")
         submit(dialog, "Join “home”")
@@ -229,20 +229,22 @@ class TestJoin:
         expect(dialog).to_contain_text("The node has joined the cluster.")
         assert changes(server)[0][2]["keep-guests"] == "1"
 
-    def test_the_session_outlives_the_change_of_keys(self, alone: Page, server: Any) -> None:
+    def test_the_session_outlives_the_change_of_keys(self, standalone: Page, server: Any) -> None:
         server.world.hold_at = 2
-        dialog = press(alone, "Join Cluster")
+        dialog = press(standalone, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
         submit(dialog, "Join “home”")
         expect(dialog.get_by_role("log")).to_contain_text("request addition of this node")
-        with alone.expect_response(lambda it: it.url.endswith("/access/ticket") and it.status == 401):
+        with standalone.expect_response(
+            lambda response: response.url.endswith("/access/ticket") and response.status == 401
+        ):
             server.world.joining = True
             server.world.epoch += 1  # ends the event streams
         server.world.joining, server.world.hold_at = False, None
         expect(dialog).to_contain_text("The node has joined the cluster.")
-        expect(alone.locator("#password")).to_have_count(0)
-        expect(alone.locator("#tree li").filter(has_text="pve2")).to_contain_text("online")
+        expect(standalone.locator("#password")).to_have_count(0)
+        expect(standalone.locator("#tree li").filter(has_text="pve2")).to_contain_text("online")
 
     def test_the_clusters_certificate_is_taken_by_a_click_that_shows_its_fingerprint(
         self, tab: Page, server: Any
@@ -296,7 +298,7 @@ class TestNodes:
         assert changes(server) == [("POST", "/kvorum/cluster/votes", {"node": "pve2", "votes": "3"})]
         expect(tab.get_by_role("region", name="Quorum")).to_contain_text("it has 3 of 5 votes")
 
-    def test_votes_that_cost_the_quorum_are_refused_before(self, tab: Page, server: Any) -> None:
+    def test_votes_that_would_cost_the_quorum_cannot_be_set(self, tab: Page, server: Any) -> None:
         server.world.online -= {"pve3"}
         dialog = press(tab, "Change the votes of pve3")
         dialog.get_by_label("Votes", exact=True).fill("9")
@@ -362,7 +364,7 @@ class TestDevice:
         form |= {"algorithm": "lms", "heuristics": "/usr/bin/ping -c 1 192.0.2.1"}
         assert changes(server) == [("POST", "/kvorum/cluster/qdevice", form)]
 
-    def test_by_hand_the_commands_are_shown_and_their_answer_is_taken(self, tab: Page, server: Any) -> None:
+    def test_a_manual_setup_shows_the_commands_and_accepts_their_output(self, tab: Page, server: Any) -> None:
         dialog = press(tab, "Set Up QDevice")
         dialog.get_by_label("Address", exact=True).fill("10.0.0.50")
         dialog.get_by_label("By hand, without SSH").check()
@@ -446,7 +448,7 @@ class TestTreeMenu:
         expect(alert).to_contain_text("120 archive: Start was refused")
         expect(alert).to_contain_text("storage 'tank' is not available")
 
-    def test_without_quorum_nothing_in_it_can_be_chosen(self, page: Page, server: Any) -> None:
+    def test_without_quorum_all_items_are_disabled(self, page: Page, server: Any) -> None:
         server.world.online -= {"pve2", "pve3"}
         expect(page.locator(".kv-banners")).to_contain_text("No quorum")
         page.get_by_role("treeitem").get_by_text("web", exact=True).click(button="right")

@@ -16,34 +16,34 @@ PIXEL = f"""() => {{
 }}"""
 
 
-def visit(page: Page, place: str) -> None:
-    page.evaluate(f"location.hash = '#/guest/{place}'")
+def visit(page: Page, route: str) -> None:
+    page.evaluate(f"location.hash = '#/guest/{route}'")
 
 
-def last(server: Any) -> tuple[str, str, dict[str, str]]:
+def last_request(server: Any) -> tuple[str, str, dict[str, str]]:
     """Returns the page's last write request."""
     request: tuple[str, str, dict[str, str]] = server.world.requests[-1]
     return request
 
 
-def inside(server: Any) -> Any:
+def details(server: Any) -> Any:
     """Returns the settings and snapshots of guest 100."""
-    return server.world.inside_of(100, server.world.guests[100])
+    return server.world.details_of(100, server.world.guests[100])
 
 
 def row(page: Page, name: str) -> Any:
     return page.get_by_role("row", name=re.compile(name))
 
 
-def choose(page: Page, part: str, what: str) -> None:
+def choose(page: Page, part: str, item: str) -> None:
     """Chooses an item from the menu of a hardware part."""
     page.get_by_role("button", name=f"Actions for {part}").click()
-    page.get_by_role("menuitem", name=what).click()
+    page.get_by_role("menuitem", name=item).click()
 
 
-def add(page: Page, what: str) -> None:
+def add(page: Page, item: str) -> None:
     page.get_by_role("region", name="Hardware").get_by_role("button", name="Add").click()
-    page.get_by_role("menuitem", name=what, exact=True).click()
+    page.get_by_role("menuitem", name=item, exact=True).click()
 
 
 def press(page: Page, name: str) -> None:
@@ -87,7 +87,7 @@ class TestConsole:
         screen = page.get_by_role("region", name="Display of 100 web")
         expect(screen.get_by_role("status")).to_have_text("Connected")
         expect(screen.get_by_role("button", name="SPICE")).to_have_count(0)
-        inside(server).settings["vga"] = "type=qxl2,memory=32"
+        details(server).settings["vga"] = "type=qxl2,memory=32"
         page.reload()
         with page.expect_download() as download:
             screen.get_by_role("button", name="SPICE").click()
@@ -114,7 +114,7 @@ class TestConsole:
         expect(row(page, "Memory")).to_be_visible()
         wait_until(page, lambda: server.world.consoles.open == 0)
 
-    def test_a_guest_that_is_off_is_started_from_there(self, page: Page, server: Any) -> None:
+    def test_a_stopped_guest_is_started_from_its_console(self, page: Page, server: Any) -> None:
         visit(page, "102/console")
         expect(page.get_by_text("its console is empty")).to_be_visible()
         page.locator(".kv-empty").get_by_role("button", name="Start").click()
@@ -127,13 +127,13 @@ class TestConsole:
         )
 
 
-def wait_until(page: Page, met: Any, deadline_ms: int = 10_000) -> None:
+def wait_until(page: Page, condition: Any, deadline_ms: int = 10_000) -> None:
     """Lets the browser run until a condition holds at the server."""
     for _ in range(deadline_ms // 50):
-        if met():
+        if condition():
             return
         page.wait_for_timeout(50)
-    raise AssertionError("it did not come about")
+    raise AssertionError("the condition did not hold in time")
 
 
 class TestHardware:
@@ -143,11 +143,11 @@ class TestHardware:
         page.locator("#cores").fill("4")
         press(page, "OK")
         expect(row(page, "Processors")).to_contain_text("4 (1 socket, 4 cores)")
-        assert last(server) == (
+        assert last_request(server) == (
             "PUT", "/nodes/pve/qemu/100/config", {"cores": "4"})  # fmt: skip
         row(page, "Processors").get_by_role("button", name="Revert").click()
         expect(row(page, "Processors").locator(".kv-after")).to_have_count(0)
-        assert last(server)[2] == {"revert": "cores"}
+        assert last_request(server)[2] == {"revert": "cores"}
 
     def test_a_disk_is_added_enlarged_detached_and_destroyed(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
@@ -177,7 +177,7 @@ class TestHardware:
         page.get_by_label("Cable unplugged").check()
         press(page, "OK")
         expect(row(page, "Network card net1")).to_contain_text("on vmbr0, VLAN 7, cable unplugged")
-        assert last(server)[2] == {"net1": "virtio,bridge=vmbr0,tag=7,link_down=1"}
+        assert last_request(server)[2] == {"net1": "virtio,bridge=vmbr0,tag=7,link_down=1"}
 
     def test_an_image_is_put_into_the_cd_drive(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
@@ -186,7 +186,7 @@ class TestHardware:
         page.locator("#image").select_option("local:iso/debian-13.iso")
         press(page, "OK")
         expect(row(page, "CD drive ide2")).to_contain_text("local:iso/debian-13.iso")
-        assert last(server)[2] == {"ide2": "local:iso/debian-13.iso,media=cdrom"}
+        assert last_request(server)[2] == {"ide2": "local:iso/debian-13.iso,media=cdrom"}
 
     def test_an_error_is_shown_at_its_field(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
@@ -221,7 +221,7 @@ class TestOptions:
     def test_the_default_boot_order_and_missing_windows_11_requirements_are_shown(
         self, page: Page, server: Any
     ) -> None:
-        del inside(server).settings["boot"]
+        del details(server).settings["boot"]
         visit(page, "100/options")
         expect(row(page, "Boot order")).to_contain_text("scsi0, ide2, net0")
         page.get_by_role("button", name="Edit: Operating system").click()
@@ -239,8 +239,8 @@ class TestSnapshots:
         page.locator("#description").fill("clean")
         press(page, "Take snapshot")
         expect(row(page, "before")).to_contain_text("clean")
-        asked = {"snapname": "before", "description": "clean", "vmstate": "1"}
-        assert ("POST", "/nodes/pve/qemu/100/snapshot", asked) in server.world.requests
+        form = {"snapname": "before", "description": "clean", "vmstate": "1"}
+        assert ("POST", "/nodes/pve/qemu/100/snapshot", form) in server.world.requests
         page.get_by_role("button", name="Describe before").click()
         page.locator("#description").fill("very clean")
         press(page, "OK")
@@ -252,16 +252,16 @@ class TestSnapshots:
         expect(page.get_by_text("There is no snapshot yet.")).to_be_visible()
 
     def test_a_disk_without_snapshots_is_converted_first(self, page: Page, server: Any) -> None:
-        inside(server).settings["scsi0"] = "shared:100/vm-100-disk-0.raw,size=8G"
+        details(server).settings["scsi0"] = "shared:100/vm-100-disk-0.raw,size=8G"
         visit(page, "100/snapshots")
         page.get_by_role("button", name="Take snapshot").click()
         press(page, "Convert scsi0")
         expect(page.get_by_role("dialog")).to_have_count(0)
         options = {"disk": "scsi0", "storage": "shared", "format": "qcow2", "delete": "1"}
-        assert last(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
+        assert last_request(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
 
     def test_a_duplicate_name_is_reported_at_its_field(self, page: Page, server: Any) -> None:
-        inside(server).snapshot("before", "", False)
+        details(server).snapshot("before", "", False)
         visit(page, "100/snapshots")
         page.get_by_role("button", name="Take snapshot").click()
         page.locator("#snapname").fill("before")
@@ -330,36 +330,36 @@ class TestWizard:
         expect(page.get_by_role("dialog").locator("[aria-current=step]")).to_have_text("CPU")
 
 
-class TestWhole:
+class TestLifecycle:
     def test_a_guest_is_cloned_made_a_template_and_removed(self, page: Page, server: Any) -> None:
         visit(page, "102")
-        more(page, "Clone…")
+        choose_from_more(page, "Clone…")
         expect(page.locator("#newid")).to_have_value("103")
         page.locator("#clonename").fill("copy")
         press(page, "Clone")
         expect(page.get_by_role("treeitem").get_by_text("copy", exact=True)).to_be_visible()
         visit(page, "103")
-        more(page, "Convert to template…")
+        choose_from_more(page, "Convert to template…")
         press(page, "Convert")
         expect(page.locator("#main .kv-state").first).to_have_text("template")
-        more(page, "Delete…")
+        choose_from_more(page, "Delete…")
         expect(page.get_by_role("dialog").get_by_role("button", name="Delete", exact=True)).to_be_disabled()
         page.locator("#typed").fill("103")
         press(page, "Delete")
         expect(page.get_by_role("treeitem").get_by_text("copy", exact=True)).to_have_count(0)
-        assert last(server)[:2] == ("DELETE", "/nodes/pve2/qemu/103")
+        assert last_request(server)[:2] == ("DELETE", "/nodes/pve2/qemu/103")
 
-    def test_a_guest_that_becomes_a_template_while_it_is_asked_is_cloned_linked(
+    def test_the_open_clone_dialog_switches_to_linked_if_the_guest_becomes_a_template(
         self, page: Page, server: Any
     ) -> None:
         visit(page, "102")
-        more(page, "Clone…")
+        choose_from_more(page, "Clone…")
         expect(page.locator("#newid")).to_have_value("103")
         server.world.guests[102]["template"] = 1
         expect(page.locator("#full")).not_to_be_checked()
         press(page, "Clone")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        assert last(server)[2]["full"] == "0"
+        assert last_request(server)[2]["full"] == "0"
 
 
 class TestBackup:
@@ -371,11 +371,11 @@ class TestBackup:
         press(page, "Back up now")
         backup = row(page, "local")
         expect(backup).to_contain_text("before the upgrade")
-        asked = {"vmid": "100", "compress": "zstd", "storage": "local", "mode": "snapshot"}
-        assert last(server) == (
+        form = {"vmid": "100", "compress": "zstd", "storage": "local", "mode": "snapshot"}
+        assert last_request(server) == (
             "POST",
             "/nodes/pve/vzdump",
-            {**asked, "notes-template": "before the upgrade"},
+            {**form, "notes-template": "before the upgrade"},
         )
         backup.get_by_role("button", name="Protect").click()
         expect(backup.get_by_role("button", name="Delete")).to_have_count(0)
@@ -384,7 +384,7 @@ class TestBackup:
         expect(backup).to_contain_text("None yet")
         backup.get_by_role("button", name="Test").click()
         expect(backup).to_contain_text("Passed")
-        assert last(server)[1] == "/kvorum/nodes/pve/restore-test"
+        assert last_request(server)[1] == "/kvorum/nodes/pve/restore-test"
 
         backup.get_by_role("button", name="Restore").click()
         expect(page.get_by_role("dialog")).to_contain_text("The VM must be off")
@@ -392,8 +392,8 @@ class TestBackup:
         expect(page.get_by_role("dialog")).to_contain_text("This VM does not change")
         press(page, "Restore")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        assert last(server)[:2] == ("POST", "/nodes/pve/qemu")
-        assert (last(server)[2]["vmid"], last(server)[2]["unique"]) == ("950", "1")
+        assert last_request(server)[:2] == ("POST", "/nodes/pve/qemu")
+        assert (last_request(server)[2]["vmid"], last_request(server)[2]["unique"]) == ("950", "1")
 
         backup.get_by_role("button", name="Delete").click()
         press(page, "Delete")
@@ -403,8 +403,8 @@ class TestBackup:
         self, page: Page, server: Any
     ) -> None:
         volume = "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst"
-        kept = {"volid": volume, "content": "backup", "vmid": 100, "ctime": 1_773_435_604, "size": 1}
-        server.world.backups_elsewhere = {"pve2": [kept], "pve3": []}
+        stored = {"volid": volume, "content": "backup", "vmid": 100, "ctime": 1_773_435_604, "size": 1}
+        server.world.backups_elsewhere = {"pve2": [stored], "pve3": []}
         server.world.online.discard("pve3")
         visit(page, "100/backup")
         expect(page.get_by_text("No answer from: local on pve3")).to_be_visible()
@@ -414,8 +414,8 @@ class TestBackup:
         expect(page.get_by_label("VM ID")).not_to_have_value("100")
         press(page, "Restore")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        assert last(server)[:2] == ("POST", "/nodes/pve2/qemu")
-        assert last(server)[2]["archive"] == volume
+        assert last_request(server)[:2] == ("POST", "/nodes/pve2/qemu")
+        assert last_request(server)[2]["archive"] == volume
 
 
 class TestReplication:
@@ -427,8 +427,8 @@ class TestReplication:
         press(page, "Add")
         job = row(page, "pve2")
         expect(job).to_contain_text("none yet")
-        asked = {"id": "100-0", "target": "pve2", "type": "local", "schedule": "*:*:0/30"}
-        assert last(server) == ("POST", "/cluster/replication", asked)
+        form = {"id": "100-0", "target": "pve2", "type": "local", "schedule": "*:*:0/30"}
+        assert last_request(server) == ("POST", "/cluster/replication", form)
         job.get_by_role("button", name="Replicate to pve2 now").click()
         expect(job).to_contain_text("ago")
         job.get_by_role("button", name="Disable replication to pve2").click()
@@ -450,13 +450,17 @@ class TestReplication:
         press(page, "Roll back")
         expect(page.get_by_role("dialog")).to_have_count(0)
         point = f"{1:016x}"
-        assert last(server) == ("POST", "/kvorum/nodes/pve/replication/100-0/rollback", {"point": point})
+        assert last_request(server) == (
+            "POST",
+            "/kvorum/nodes/pve/replication/100-0/rollback",
+            {"point": point},
+        )
         listed.click()
         oldest.get_by_role("button", name="Test").click()
         press(page, "Test")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        asked = {"point": point, "newid": "103", "start": "1"}
-        assert last(server) == ("POST", "/kvorum/nodes/pve2/replicas/100-0/clone", asked)
+        form = {"point": point, "newid": "103", "start": "1"}
+        assert last_request(server) == ("POST", "/kvorum/nodes/pve2/replicas/100-0/clone", form)
 
     def test_a_restore_point_that_is_too_old_stands_out(self, page: Page, server: Any) -> None:
         old = {"id": "100-0", "target": "pve2", "last_sync": 1_000, "next_sync": 2_000}
@@ -468,16 +472,16 @@ class TestReplication:
         expect(row(page, "pve2").get_by_title("it ended by itself")).to_contain_text("did not boot")
 
 
-def more(page: Page, what: str) -> None:
+def choose_from_more(page: Page, item: str) -> None:
     page.get_by_role("toolbar").get_by_role("button", name="More").click()
-    page.get_by_role("menuitem", name=what).click()
+    page.get_by_role("menuitem", name=item).click()
 
 
 @pytest.mark.parametrize("tab", ["console", "hardware", "options", "snapshots", "backup", "replication"])
 def test_on_a_phone_nothing_is_wider_than_the_screen(
     open_page: Any, logged_in: Any, server: Any, tab: str
 ) -> None:
-    inside(server).snapshot("before-the-update-of-everything", "a long description of it", True)
+    details(server).snapshot("before-the-update-of-everything", "a long description of it", True)
     page = logged_in(open_page(390, locale="de-DE", dark=True))
     visit(page, f"100/{tab}")
     expect(page.locator("#main .kv-screen, #main .kv-panel").first).to_be_visible()

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
-from test_guest import add, choose, inside, last, press, row, visit
+from test_guest import add, choose, details, last_request, press, row, visit
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -16,7 +16,7 @@ def pick(page: Page, label: str, value: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("what", "key", "value"),
+    ("item", "key", "value"),
     [
         ("EFI disk", "efidisk0", "shared:1,efitype=4m,format=qcow2"),
         ("TPM", "tpmstate0", "shared:1,version=v2.0"),
@@ -24,16 +24,16 @@ def pick(page: Page, label: str, value: str) -> None:
         ("Cloud-init drive", "ide0", "shared:cloudinit"),
     ],
 )
-def test_parts_are_made_by_a_task(page: Page, server: Any, what: str, key: str, value: str) -> None:
+def test_parts_are_made_by_a_task(page: Page, server: Any, item: str, key: str, value: str) -> None:
     visit(page, "100/hardware")
-    add(page, what)
-    if what != "Random numbers":
+    add(page, item)
+    if item != "Random numbers":
         pick(page, "Storage", "shared")
     press(page, "Add")
     expect(row(page, key)).to_be_visible()
-    assert last(server) == ("POST", "/nodes/pve/qemu/100/config", {key: value})
+    assert last_request(server) == ("POST", "/nodes/pve/qemu/100/config", {key: value})
     page.get_by_role("region", name="Hardware").get_by_role("button", name="Add").click()
-    expect(page.get_by_role("menuitem", name=what)).to_have_count(0)
+    expect(page.get_by_role("menuitem", name=item)).to_have_count(0)
 
 
 def test_an_image_is_imported_as_a_disk(page: Page, server: Any) -> None:
@@ -43,7 +43,7 @@ def test_an_image_is_imported_as_a_disk(page: Page, server: Any) -> None:
     pick(page, "Storage", "shared")
     press(page, "Add")
     expect(row(page, "scsi1")).to_be_visible()
-    assert last(server)[2] == {"scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2"}
+    assert last_request(server)[2] == {"scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2"}
 
 
 def test_a_guest_with_disks_boots_from_an_imported_one_if_asked_to(page: Page, server: Any) -> None:
@@ -54,7 +54,7 @@ def test_a_guest_with_disks_boots_from_an_imported_one_if_asked_to(page: Page, s
     page.get_by_label("Boot from this disk").check()
     press(page, "Add")
     expect(row(page, "scsi1")).to_be_visible()
-    assert last(server)[2]["boot"] == "order=scsi1;scsi0"
+    assert last_request(server)[2]["boot"] == "order=scsi1;scsi0"
 
 
 def test_a_disk_goes_to_another_storage(page: Page, server: Any) -> None:
@@ -65,7 +65,7 @@ def test_a_disk_goes_to_another_storage(page: Page, server: Any) -> None:
     press(page, "Move")
     expect(row(page, "scsi0")).to_contain_text("local:100/")
     options = {"disk": "scsi0", "storage": "local", "delete": "1"}
-    assert last(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
+    assert last_request(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
 
 
 def test_a_disk_is_given_to_another_guest_of_the_node(page: Page, server: Any) -> None:
@@ -76,7 +76,7 @@ def test_a_disk_is_given_to_another_guest_of_the_node(page: Page, server: Any) -
     press(page, "Reassign")
     expect(row(page, "scsi0")).to_have_count(0)
     options = {"disk": "scsi0", "target-vmid": "101", "target-disk": "scsi3"}
-    assert last(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
+    assert last_request(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
 
 
 def test_a_guest_is_cloned_to_another_node(page: Page, server: Any) -> None:
@@ -87,7 +87,7 @@ def test_a_guest_is_cloned_to_another_node(page: Page, server: Any) -> None:
     expect(page.get_by_text("all disks must be on shared storages")).to_be_visible()
     press(page, "Clone")
     expect(page.get_by_role("dialog")).to_have_count(0)
-    assert last(server)[2]["target"] == "pve3"
+    assert last_request(server)[2]["target"] == "pve3"
 
 
 def edit(page: Page, name: str) -> None:
@@ -95,7 +95,7 @@ def edit(page: Page, name: str) -> None:
 
 
 def test_cloud_init_is_configured_and_its_drive_regenerated(page: Page, server: Any) -> None:
-    server.world.inside_of(100, server.world.guests[100]).settings["ide0"] = (
+    server.world.details_of(100, server.world.guests[100]).settings["ide0"] = (
         "local:100/vm-100-cloudinit.qcow2"
     )
     visit(page, "100/cloudinit")
@@ -107,7 +107,7 @@ def test_cloud_init_is_configured_and_its_drive_regenerated(page: Page, server: 
     page.get_by_role("dialog").get_by_label("SSH keys").fill("ssh-ed25519 AAAAC3Nz anna@laptop\n")
     press(page, "OK")
     expect(row(page, "SSH keys")).to_contain_text("anna@laptop")
-    assert inside(server).settings["sshkeys"] == "ssh-ed25519%20AAAAC3Nz%20anna%40laptop"
+    assert details(server).settings["sshkeys"] == "ssh-ed25519%20AAAAC3Nz%20anna%40laptop"
     edit(page, "Addresses of net0")
     pick(page, "IPv4", "static")
     page.get_by_role("dialog").get_by_label("IPv4 address").fill("192.0.2.5/24")
@@ -118,7 +118,7 @@ def test_cloud_init_is_configured_and_its_drive_regenerated(page: Page, server: 
     expect(page.get_by_text("Marked rows are not on the drive yet")).to_be_visible()
     page.get_by_role("button", name="Regenerate drive").click()
     expect(page.get_by_text("Marked rows are not on the drive yet")).to_have_count(0)
-    assert last(server)[:2] == ("PUT", "/nodes/pve/qemu/100/cloudinit")
+    assert last_request(server)[:2] == ("PUT", "/nodes/pve/qemu/100/cloudinit")
     edit(page, "User")
     page.get_by_role("dialog").get_by_label("User").fill("")
     press(page, "OK")

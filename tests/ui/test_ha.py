@@ -185,7 +185,7 @@ def test_refusals_and_warnings_are_shown_in_the_dialog(page: Page, server: Any) 
     expect(dialog).to_contain_text("No HA daemon runs in the cluster")
 
 
-def test_who_may_only_look_changes_nothing(open_page: Any, logged_in: Any, server: Any) -> None:
+def test_an_auditor_can_change_nothing(open_page: Any, logged_in: Any, server: Any) -> None:
     server.world.granted = AUDITOR
     server.world.ha.resources = {"vm:100": {"state": "started"}}
     page = logged_in(open_page())

@@ -23,12 +23,12 @@ SHOW = """() => {
 def until(page: Page) -> Callable[[Callable[[], bool]], None]:
     """Returns a function that lets the page run until a condition holds in the fake world."""
 
-    def wait(holds: Callable[[], bool]) -> None:
+    def wait(condition: Callable[[], bool]) -> None:
         for _ in range(500):
-            if holds():
+            if condition():
                 return
             page.wait_for_timeout(20)
-        raise AssertionError("it did not come within 10 s")
+        raise AssertionError("the condition did not hold within 10 s")
 
     return wait
 
@@ -42,7 +42,7 @@ def test_a_change_is_shown_at_once_without_polling(page: Page, server: Any, unti
     until(lambda: world.streams == 1)
     expect(tree_row(page, "mail")).to_contain_text("stopped")
     page.wait_for_timeout(500)
-    world.asked.clear()
+    world.get_paths.clear()
     world.guests[102]["status"] = "running"
     expect(tree_row(page, "mail")).to_contain_text("running", timeout=1000)
     world.guests[130] = {"name": "fresh", "node": "pve3", "status": "stopped", "since": 0}
@@ -50,7 +50,7 @@ def test_a_change_is_shown_at_once_without_polling(page: Page, server: Any, unti
     del world.guests[130]
     expect(tree_row(page, "fresh")).to_have_count(0, timeout=1000)
     page.wait_for_timeout(5000)
-    assert world.asked == []
+    assert world.get_paths == []
     assert world.streams == 1
 
 
@@ -60,12 +60,15 @@ def test_the_view_of_a_guest_asks_again_only_when_the_guest_changed(
     tree_row(page, "mail").get_by_text("mail").click()
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("mail")
     page.wait_for_timeout(500)
-    server.world.asked.clear()
+    server.world.get_paths.clear()
     server.world.guests[102].update(name="post", status="running")
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("post")
     expect(page.locator(".kv-head .kv-state")).to_have_text("running")
     expect(page.get_by_role("region", name="Status")).to_contain_text("4242")
-    assert set(server.world.asked) == {"/nodes/pve2/qemu/102/config", "/nodes/pve2/qemu/102/status/current"}
+    assert set(server.world.get_paths) == {
+        "/nodes/pve2/qemu/102/config",
+        "/nodes/pve2/qemu/102/status/current",
+    }
 
 
 def test_lost_quorum_is_shown(page: Page, server: Any) -> None:
@@ -85,17 +88,17 @@ def test_a_broken_stream_resumes_where_it_broke(page: Page, server: Any, until: 
     expect(tree_row(page, "mail")).to_contain_text("stopped")
     world.events = "told"
     until(lambda: world.streams == 1)
-    assert world.opened[0] == ""
-    assert re.fullmatch(rf"{world.epoch}-\d+", world.opened[-1])
+    assert world.last_event_ids[0] == ""
+    assert re.fullmatch(rf"{world.epoch}-\d+", world.last_event_ids[-1])
 
 
 def test_the_page_reloads_all_data_after_a_server_reset(page: Page, server: Any, until: Any) -> None:
     world = server.world
     until(lambda: world.streams == 1)
     page.wait_for_timeout(300)
-    world.asked.clear()
+    world.get_paths.clear()
     world.epoch += 1
-    until(lambda: {"/cluster/resources", "/cluster/status", "/cluster/tasks"} <= set(world.asked))
+    until(lambda: {"/cluster/resources", "/cluster/status", "/cluster/tasks"} <= set(world.get_paths))
     world.guests[102]["status"] = "running"
     expect(tree_row(page, "mail")).to_contain_text("running")
 

@@ -18,16 +18,16 @@ FIT = """() => {
 @pytest.mark.parametrize("width", [390, 800])
 def test_the_selected_tab_is_in_sight(open_page: Any, logged_in: Any, width: int) -> None:
     page = logged_in(open_page(width, locale="de-DE"))
-    for place in ("datacenter/guests", "guest/100/tasks", "guest/100/hardware", "datacenter/notifications"):
-        page.evaluate(f"location.hash = '#/{place}'")
-        tab = page.locator(f".kv-tabs a[href='#/{place}']")
+    for route in ("datacenter/guests", "guest/100/tasks", "guest/100/hardware", "datacenter/notifications"):
+        page.evaluate(f"location.hash = '#/{route}'")
+        tab = page.locator(f".kv-tabs a[href='#/{route}']")
         expect(tab).to_have_attribute("aria-selected", "true")
         expect(tab).to_be_in_viewport(ratio=0.95)
 
 
-PLACES = ["datacenter/notifications", "datacenter/storage", "datacenter/backups", "datacenter/guests"]
-PLACES += ["node/pve", "node/pve/network", "node/pve/tasks"]
-PLACES += ["guest/100", "guest/100/replication", "guest/100/backup", "guest/100/tasks"]
+ROUTES = ["datacenter/notifications", "datacenter/storage", "datacenter/backups", "datacenter/guests"]
+ROUTES += ["node/pve", "node/pve/network", "node/pve/tasks"]
+ROUTES += ["guest/100", "guest/100/replication", "guest/100/backup", "guest/100/tasks"]
 BACKUP = {"volid": "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst", "content": "backup"}
 
 
@@ -38,9 +38,9 @@ def test_tables_fit_the_window(open_page: Any, logged_in: Any, server: Any, widt
     server.world.volumes.append({**BACKUP, "vmid": 100, "size": 1, "ctime": 1773435604})
     page = logged_in(open_page(width, locale="de-DE"))
     page.wait_for_function(FIT)
-    for place in PLACES:
-        page.evaluate(f"location.hash = '#/{place}'")
-        expect(page.locator(f".kv-tabs a[href='#/{place}'][aria-selected=true]")).to_have_count(1)
+    for route in ROUTES:
+        page.evaluate(f"location.hash = '#/{route}'")
+        expect(page.locator(f".kv-tabs a[href='#/{route}'][aria-selected=true]")).to_have_count(1)
         page.wait_for_function(FIT)
 
 
@@ -56,8 +56,8 @@ BROKEN = """() => [...document.querySelectorAll('#main .kv-facts dt')].flatMap(l
 
 def test_labels_are_not_broken_within_words(open_page: Any, logged_in: Any) -> None:
     page = logged_in(open_page(390, locale="de-DE"))
-    for place in ("node/pve", "guest/100", "datacenter/cluster", "datacenter/ha"):
-        page.evaluate(f"location.hash = '#/{place}'")
+    for route in ("node/pve", "guest/100", "datacenter/cluster", "datacenter/ha"):
+        page.evaluate(f"location.hash = '#/{route}'")
         expect(page.locator("#main .kv-facts dt").first).to_be_visible()
         assert page.evaluate(BROKEN) == []
 

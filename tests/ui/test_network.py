@@ -26,9 +26,9 @@ def row(page: Page, name: str) -> Locator:
     return page.locator(".kv-interfaces tbody tr").filter(has=header)
 
 
-def ask(page: Page, name: str, what: str) -> None:
+def choose(page: Page, name: str, item: str) -> None:
     page.get_by_role("button", name=f"Actions for {name}").click()
-    page.get_by_role("menuitem", name=what).click()
+    page.get_by_role("menuitem", name=item).click()
 
 
 def sent(server: FakeServer, path: str) -> list[tuple[str, dict[str, str]]]:
@@ -70,7 +70,7 @@ def test_a_bridge_is_made_shown_as_a_difference_and_applied_with_the_pages_confi
 
 def test_a_page_that_cannot_confirm_reports_the_rollback(network: Page, server: FakeServer) -> None:
     server.world.network.reachable = False
-    ask(network, "vmbr0", "Remove")
+    choose(network, "vmbr0", "Remove")
     network.get_by_role("dialog").get_by_role("button", name="Remove").click()
     network.get_by_role("button", name="Apply configuration").click()
     network.get_by_role("dialog").get_by_role("button", name="Apply configuration").click()
@@ -81,7 +81,7 @@ def test_a_page_that_cannot_confirm_reports_the_rollback(network: Page, server: 
 
 
 def test_an_interface_is_changed_and_emptied_fields_are_removed(network: Page, server: FakeServer) -> None:
-    ask(network, "vmbr0", "Edit")
+    choose(network, "vmbr0", "Edit")
     network.get_by_label("Comment").fill("")
     network.get_by_label("MTU").fill("9000")
     network.get_by_role("dialog").get_by_role("button", name="OK").click()

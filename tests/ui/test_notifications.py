@@ -84,7 +84,7 @@ def test_german_on_a_phone(logged_in: Any, open_page: Any) -> None:
     expect(page.get_by_role("region", name="Regeln")).to_contain_text("keine, passt immer")
 
 
-def test_who_may_only_look_changes_nothing(page: Page, server: Any) -> None:
+def test_an_auditor_can_change_nothing(page: Page, server: Any) -> None:
     server.world.granted = AUDITOR
     page.reload()
     page.evaluate("location.hash = '#/datacenter/notifications'")

@@ -68,14 +68,14 @@ class TestLogin:
         expect(page.locator("#password")).to_be_visible()
         assert page.context.cookies() == []
 
-    def test_a_user_of_a_provider_goes_there_and_comes_back(self, open_page: Any, server: Any) -> None:
+    def test_an_openid_login_redirects_to_the_provider_and_back(self, open_page: Any, server: Any) -> None:
         page = open_page()
 
         def answer(path: str, data: object) -> None:
             page.route(f"**/api2/json/access/{path}", lambda route: route.fulfill(json={"data": data}))
 
-        came = []
-        page.on("request", lambda it: "openid/login" in it.url and came.append(it.post_data))
+        logins = []
+        page.on("request", lambda request: "openid/login" in request.url and logins.append(request.post_data))
         answer(
             "domains",
             [{"realm": "pam", "type": "pam"}, {"realm": "sso", "type": "openid", "comment": "Corp"}],
@@ -89,7 +89,7 @@ class TestLogin:
         page.get_by_role("button", name="Log in at the provider").click()
         expect(page.get_by_role("button", name="Menu of anna@sso")).to_be_visible()
         assert "code=" not in page.url
-        assert len(came) == 1 and "code=c1" in came[0]
+        assert len(logins) == 1 and "code=c1" in logins[0]
 
     def test_logging_out_forgets_the_ticket(self, page: Page) -> None:
         page.get_by_role("button", name="Menu of root@pam").click()
@@ -115,7 +115,7 @@ class TestTree:
             ]
         )
 
-    def test_the_keyboard_walks_folds_and_opens_it(self, page: Page) -> None:
+    def test_the_keyboard_navigates_collapses_and_opens_the_tree(self, page: Page) -> None:
         rows = page.get_by_role("treeitem")
         rows.first.focus()
         page.keyboard.press("ArrowDown")
@@ -224,11 +224,11 @@ class TestGuest:
         assert changes(server) == [("POST", "/nodes/pve2/qemu/102/status/start", {})]
 
     @pytest.mark.parametrize(
-        ("action", "then"),
+        ("action", "state"),
         [("Shutdown", "stopped"), ("Reboot", "running"), ("Stop", "stopped"), ("Reset", "running")],
     )
     def test_shutting_down_asks_for_confirmation(
-        self, page: Page, server: Any, action: str, then: str
+        self, page: Page, server: Any, action: str, state: str
     ) -> None:
         choose_guest(page, "web")
         press(page, action)
@@ -239,7 +239,7 @@ class TestGuest:
         press(page, action)
         dialog.get_by_role("button", name=action, exact=True).click()
         expect(page.get_by_role("log")).to_contain_text("TASK OK")
-        expect(page.locator(".kv-head .kv-state")).to_have_text(then)
+        expect(page.locator(".kv-head .kv-state")).to_have_text(state)
         form = {"overrule-shutdown": "1"} if action == "Stop" else {}
         assert changes(server) == [("POST", f"/nodes/pve/qemu/100/status/{action.lower()}", form)]
 
@@ -370,7 +370,7 @@ def test_a_guest_that_has_just_moved_is_no_error(page: Page, server: Any) -> Non
 
 
 def test_nothing_is_fetched_from_elsewhere_and_the_browser_has_nothing_to_complain_about(
-    open_page: Any, server: Any, complaints: Any, logged_in: Any
+    open_page: Any, server: Any, browser_errors: Any, logged_in: Any
 ) -> None:
     page = open_page()
     urls: list[str] = []
@@ -384,7 +384,7 @@ def test_nothing_is_fetched_from_elsewhere_and_the_browser_has_nothing_to_compla
     page.get_by_role("button", name="Open the task list").click()
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("scsi0")
     assert [url for url in urls if not url.startswith(server.address)] == []
-    assert complaints.all == []
+    assert browser_errors.all == []
 
 
 def test_a_server_that_stops_answering_leaves_the_last_state_and_says_so(page: Page, server: Any) -> None:

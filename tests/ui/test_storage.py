@@ -83,8 +83,8 @@ def test_an_upload_is_seen_everywhere_and_stopped(page: Page, content: Any) -> N
 
 
 def test_a_refused_upload_shows_why_and_can_be_retried(page: Page, content: Any) -> None:
-    said = {"data": None, "message": "storage 'local' is full"}
-    page.route(re.compile("/upload$"), lambda route: route.fulfill(status=500, json=said))
+    body = {"data": None, "message": "storage 'local' is full"}
+    page.route(re.compile("/upload$"), lambda route: route.fulfill(status=500, json=body))
     content.get_by_role("button", name="Upload").click()
     page.locator("#file").set_input_files(files=[{"name": "big.iso", "mimeType": "", "buffer": bytes(9)}])
     press(page, "Upload")

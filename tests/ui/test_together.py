@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from playwright.sync_api import Page, Route, expect
-from test_guest import choose, inside, press, visit, wait_until
+from test_guest import choose, details, press, visit, wait_until
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -16,14 +16,14 @@ def test_another_users_change_is_shown_before_it_is_replaced(page: Page, server:
     visit(page, "100/options")
     page.get_by_role("button", name="Edit: Notes").click()
     page.locator("#description").fill("mine")
-    inside(server).settings["description"] = "theirs"
+    details(server).settings["description"] = "theirs"
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("alert")).to_contain_text("Somebody else has changed this meanwhile")
     expect(dialog.get_by_role("alert")).to_contain_text("theirs")
     expect(page.locator("#description")).to_have_value("mine")
     press(page, "OK")
     expect(dialog).to_have_count(0)
-    assert inside(server).settings["description"] == "mine"
+    assert details(server).settings["description"] == "mine"
 
 
 def test_a_concurrent_save_is_refused_and_keeps_the_input(page: Page, server: Any) -> None:
@@ -32,7 +32,7 @@ def test_a_concurrent_save_is_refused_and_keeps_the_input(page: Page, server: An
     page.locator("#name").fill("shop")
 
     def meanwhile(route: Route) -> None:
-        inside(server).settings["name"] = "theirs"
+        details(server).settings["name"] = "theirs"
         route.continue_()
 
     page.route(re.compile("/config$"), meanwhile, times=1)
@@ -42,18 +42,18 @@ def test_a_concurrent_save_is_refused_and_keeps_the_input(page: Page, server: An
     expect(dialog).to_contain_text("theirs")
     expect(page.locator("#name")).to_have_value("shop")
     press(page, "OK")
-    wait_until(page, lambda: inside(server).settings["name"] == "shop")
+    wait_until(page, lambda: details(server).settings["name"] == "shop")
 
 
 def test_another_setting_changed_meanwhile_does_not_disturb(page: Page, server: Any) -> None:
     visit(page, "100/hardware")
     choose(page, "Memory", "Edit")
     page.locator("#memory").fill("4 GiB")
-    inside(server).settings["tags"] = "new"
-    wait_until(page, lambda: server.world.asked.count("/nodes/pve/qemu/100/pending") > 1)
+    details(server).settings["tags"] = "new"
+    wait_until(page, lambda: server.world.get_paths.count("/nodes/pve/qemu/100/pending") > 1)
     press(page, "OK")
-    wait_until(page, lambda: inside(server).settings["memory"] == "4096")
-    assert inside(server).settings["tags"] == "new"
+    wait_until(page, lambda: details(server).settings["memory"] == "4096")
+    assert details(server).settings["tags"] == "new"
 
 
 def target(world: Any) -> Any:

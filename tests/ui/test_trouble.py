@@ -11,7 +11,7 @@ from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
 SCRIPT = re.compile(r"/assets/.*\.js$")
-PLACES = [
+VIEWS = [
     *(f"guest/100/{tab}" for tab in ("console", "hardware", "cloudinit", "options", "snapshots")),
     "datacenter/cluster",
     "datacenter/ha",
@@ -21,54 +21,54 @@ PLACES = [
 
 
 @pytest.fixture
-def halved(open_page: Any, logged_in: Any, complaints: Any) -> Any:
+def login_code_only(open_page: Any, logged_in: Any, browser_errors: Any) -> Any:
     """A page that can't load any scripts beyond those of the login page."""
     page = open_page()
     expect(page.locator("#password")).to_be_visible()
-    had = page.evaluate("performance.getEntriesByType('resource').map(one => one.name)")
-    page.route(SCRIPT, lambda route: route.continue_() if route.request.url in had else route.abort())
+    loaded = page.evaluate("performance.getEntriesByType('resource').map(one => one.name)")
+    page.route(SCRIPT, lambda route: route.continue_() if route.request.url in loaded else route.abort())
     yield logged_in(page)
-    complaints.all.clear()
+    browser_errors.all.clear()
 
 
-def visit(page: Page, place: str) -> None:
-    page.evaluate(f"location.hash = '#/{place}'")
+def visit(page: Page, view: str) -> None:
+    page.evaluate(f"location.hash = '#/{view}'")
 
 
-@pytest.mark.parametrize("place", PLACES)
-def test_a_view_that_cannot_be_loaded_leaves_the_rest_of_the_page(halved: Page, place: str) -> None:
-    visit(halved, place)
-    alert = halved.get_by_role("main").get_by_role("alert")
+@pytest.mark.parametrize("view", VIEWS)
+def test_a_view_that_cannot_be_loaded_leaves_the_rest_of_the_page(login_code_only: Page, view: str) -> None:
+    visit(login_code_only, view)
+    alert = login_code_only.get_by_role("main").get_by_role("alert")
     expect(alert).to_contain_text("could not be loaded")
-    expect(halved.get_by_role("treeitem").first).to_be_visible()
-    expect(halved.locator("#main h1")).to_be_visible()
-    halved.unroute_all()
+    expect(login_code_only.get_by_role("treeitem").first).to_be_visible()
+    expect(login_code_only.locator("#main h1")).to_be_visible()
+    login_code_only.unroute_all()
     alert.get_by_role("button", name="Reload").click()
-    expect(halved.get_by_role("main").get_by_role("alert")).to_have_count(0)
-    expect(halved.locator(".kv-tabs [aria-selected=true]")).to_be_visible()
+    expect(login_code_only.get_by_role("main").get_by_role("alert")).to_have_count(0)
+    expect(login_code_only.locator(".kv-tabs [aria-selected=true]")).to_be_visible()
 
 
 @pytest.mark.parametrize("opener", ["Create VM", "My account"])
-def test_a_dialog_that_cannot_be_loaded_says_so_and_can_be_closed(halved: Page, opener: str) -> None:
+def test_a_dialog_that_cannot_be_loaded_says_so_and_can_be_closed(login_code_only: Page, opener: str) -> None:
     if opener == "My account":
-        halved.get_by_role("button", name="Menu of root@pam").click()
-        halved.get_by_role("menuitem", name=opener).click()
+        login_code_only.get_by_role("button", name="Menu of root@pam").click()
+        login_code_only.get_by_role("menuitem", name=opener).click()
     else:
-        halved.get_by_role("button", name=opener).click()
-    dialog = halved.get_by_role("dialog")
+        login_code_only.get_by_role("button", name=opener).click()
+    dialog = login_code_only.get_by_role("dialog")
     expect(dialog).to_contain_text("could not be loaded")
     dialog.get_by_role("button", name="Close").last.click()
     expect(dialog).to_have_count(0)
-    expect(halved.locator("#main h1")).to_be_visible()
+    expect(login_code_only.locator("#main h1")).to_be_visible()
 
 
-def test_reload_keeps_the_page_while_the_server_is_away(halved: Page) -> None:
-    visit(halved, "guest/100/hardware")
-    halved.route(re.compile(r"/$"), lambda route: route.abort())
-    alert = halved.get_by_role("main").get_by_role("alert")
+def test_reload_keeps_the_page_while_the_server_is_away(login_code_only: Page) -> None:
+    visit(login_code_only, "guest/100/hardware")
+    login_code_only.route(re.compile(r"/$"), lambda route: route.abort())
+    alert = login_code_only.get_by_role("main").get_by_role("alert")
     alert.get_by_role("button", name="Reload").click()
     expect(alert).to_contain_text("The server still does not answer")
-    expect(halved.get_by_role("treeitem").first).to_be_visible()
+    expect(login_code_only.get_by_role("treeitem").first).to_be_visible()
 
 
 def test_views_open_without_the_server_once_the_page_was_idle(open_page: Any, logged_in: Any) -> None:
@@ -88,13 +88,13 @@ def test_views_open_without_the_server_once_the_page_was_idle(open_page: Any, lo
         route.abort()
 
     page.route(SCRIPT, cut)
-    for place in PLACES:
-        visit(page, place)
+    for view in VIEWS:
+        visit(page, view)
         expect(page.locator(".kv-tabs [aria-selected=true]")).to_be_visible()
         expect(page.get_by_text("could not be loaded")).to_have_count(0)
 
 
-def test_an_action_that_nobody_answers_is_not_called_refused(page: Page) -> None:
+def test_an_unanswered_action_is_not_reported_as_refused(page: Page) -> None:
     visit(page, "guest/100")
     page.route(re.compile("/status/reboot$"), lambda route: route.abort())
     page.get_by_role("toolbar").get_by_role("button", name="Reboot").click()
@@ -105,14 +105,14 @@ def test_an_action_that_nobody_answers_is_not_called_refused(page: Page) -> None
 
 
 @pytest.mark.parametrize(
-    ("status", "said"),
+    ("status", "message"),
     [
         (0, "The server does not answer."),
         (595, "Node pve does not answer."),
         (596, "Node pve does not answer."),
     ],
 )
-def test_a_dialog_reports_a_server_that_does_not_answer(page: Page, status: int, said: str) -> None:
+def test_a_dialog_reports_a_server_that_does_not_answer(page: Page, status: int, message: str) -> None:
     visit(page, "guest/100/options")
 
     def answer(route: Route) -> None:
@@ -125,7 +125,7 @@ def test_a_dialog_reports_a_server_that_does_not_answer(page: Page, status: int,
     page.route(re.compile("/config$"), answer)
     page.locator("#name").fill("shop")
     page.get_by_role("dialog").get_by_role("button", name="OK").click()
-    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(said)
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(message)
     page.unroute_all()
 
 

@@ -46,16 +46,16 @@ class World:
                 self.end(self.full, node, at)
             case "kill":
                 self.must_run(node)
-                assert step.what in DAEMONS
-                if step.what == "corosync":
+                assert step.target in DAEMONS
+                if step.target == "corosync":
                     assert node not in self.without_corosync
                     self.without_corosync[node] = at
             case "start":
                 self.must_run(node)
-                assert step.what == "corosync"
+                assert step.target == "corosync"
                 self.end(self.without_corosync, node, at)
             case "partition":
-                named = step.what.replace("|", ",").replace(">", ",").split(",")
+                named = step.target.replace("|", ",").replace(">", ",").split(",")
                 assert sorted(named) == list(NODES)
                 self.network = self.network or at
             case "loss":
@@ -99,9 +99,9 @@ def test_a_walk_of_ten_minutes_has_every_fault_and_every_daemon():
     assert {step.fault for step in steps} == {
         "cut", "power", "freeze", "thaw", "fill", "free", "kill", "start", "partition", "loss", "heal",
     }  # fmt: skip
-    assert {step.what for step in steps if step.fault == "kill"} == set(DAEMONS)
+    assert {step.target for step in steps if step.fault == "kill"} == set(DAEMONS)
     partitions = [step for step in steps if step.fault == "partition"]
-    assert any(">" in step.what for step in partitions), "one way"
+    assert any(">" in step.target for step in partitions), "one way"
     assert {step.link for step in partitions} == {None, 0, 1}
 
 

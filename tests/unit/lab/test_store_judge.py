@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from store_judge import Held, Operation, disagreements, judge, operations
+from store_judge import Contents, Operation, disagreements, judge, operations
 
 
 def own(outcome: str = "done", version: int = 0, path: str = "chaos/own/a") -> Operation:
@@ -19,8 +19,10 @@ def renamed(outcome: str) -> Operation:
     return Operation("r", "rename", "chaos/own/a", "sha", 3.0, source="chaos/own/a.tmp", outcome=outcome)
 
 
-def holding(*paths: str, sha: str = "sha", version: int = 7, **texts: str) -> Held:
-    return Held({}, dict.fromkeys(paths, (sha, version)), {f"chaos/{k}": text for k, text in texts.items()})
+def holding(*paths: str, sha: str = "sha", version: int = 7, **texts: str) -> Contents:
+    return Contents(
+        {}, dict.fromkeys(paths, (sha, version)), {f"chaos/{k}": text for k, text in texts.items()}
+    )
 
 
 HERE = holding("chaos/own/a")
@@ -102,11 +104,11 @@ def test_a_shared_file_must_be_linearizable() -> None:
 
 
 def test_all_nodes_and_both_interfaces_of_each_must_agree() -> None:
-    whole = Held({"chaos/own/a": "sha"}, {"chaos/own/a": ("sha", 7), "user.cfg": ("x", 1)})
+    whole = Contents({"chaos/own/a": "sha"}, {"chaos/own/a": ("sha", 7), "user.cfg": ("x", 1)})
     assert disagreements({"n1": whole, "n2": whole}) == []
-    stale = Held({"chaos/own/a": "old"}, whole.stored)
+    stale = Contents({"chaos/own/a": "old"}, whole.stored)
     assert_found(disagreements({"n1": whole, "n2": stale}), "in its /etc/pve")
-    behind = Held(whole.shown, {**whole.stored, "user.cfg": ("x", 2)})
+    behind = Contents(whole.mounted, {**whole.stored, "user.cfg": ("x", 2)})
     assert_found(disagreements({"n1": whole, "n2": behind}), "'user.cfg' is ('x', 1) on n1, ('x', 2) on n2")
 
 
