@@ -20,7 +20,7 @@ def _rsa_key(number: int, *bits: int) -> certificates.Pair:
 
 @pytest.fixture(autouse=True)
 def reused_rsa_keys() -> Iterator[None]:
-    """Give every test the same sequence of RSA keys for tickets, because generating one takes 0.1 s."""
+    """Gives every test the same sequence of RSA ticket keys, because generating one takes 0.1 s."""
     numbers = itertools.count()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(certificates, "make_rsa", lambda *bits: _rsa_key(next(numbers), *bits))

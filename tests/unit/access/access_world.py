@@ -93,13 +93,13 @@ class World:
         )
 
     async def call(
-        self, verb: str, path: str, who: Identity | None = ROOT, /, **parameters: object
+        self, verb: str, path: str, identity: Identity | None = ROOT, /, **parameters: object
     ) -> object:
         """Calls a method. Two underscores in a parameter's name stand for a dash."""
-        given: Pairs = [(name.replace("__", "-"), str(value)) for name, value in parameters.items()]
+        pairs: Pairs = [(name.replace("__", "-"), str(value)) for name, value in parameters.items()]
         match = self.router.match(verb, quote(path))
-        self.caller.authorise(match, who, given)
-        return plain(await self.caller.call(match, who, given))
+        self.caller.authorise(match, identity, pairs)
+        return plain(await self.caller.call(match, identity, pairs))
 
     async def work(self, verb: str, path: str, /, **parameters: object) -> list[str]:
         """Calls a method that starts a task, runs the task, and returns its log lines."""

@@ -33,17 +33,17 @@ def key_files() -> dict[str, bytes]:
 
 @pytest.fixture
 def store() -> MemoryStore:
-    made = MemoryStore("n1")
+    store = MemoryStore("n1")
 
     async def fill() -> None:
         for path, data in key_files().items():
-            await made.write(path, data)
+            await store.write(path, data)
 
     asyncio.run(fill())
-    return made
+    return store
 
 
 @pytest.fixture(autouse=True)
 def cheap_hashes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Passwords are hashed with little memory in tests."""
+    """Makes password hashing use little memory."""
     monkeypatch.setattr("kvorum.access.realms.HASH_MEMORY_KIB", 64)

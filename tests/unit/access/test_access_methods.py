@@ -83,7 +83,9 @@ async def test_only_roots_session_survives_a_join(world: World) -> None:
     public = new.public_key().public_bytes(Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
     await world.store.write("priv/authkey.key", private)
     await world.store.write("authkey.pub", public)
-    assert world.authentication.ticket_user(root) is None, "it opens nothing, it is only renewed"
+    assert world.authentication.ticket_user(root) is None, (
+        "the ticket grants no access and can only be renewed"
+    )
     renewed = await world.login("root@pam", root)
     assert world.authentication.ticket_user(str(renewed["ticket"])) == "root@pam"
     for user, ticket in (("joe@pve", joe), ("joe@pve", root), ("root@pam", joe), ("root@pam", root + "x")):
@@ -154,12 +156,12 @@ async def test_a_time_that_user_cfg_can_not_hold_is_refused(world: World) -> Non
 
 
 async def test_a_tokens_value_is_shown_once_and_kept_as_a_hash(world: World) -> None:
-    made = await world.call("POST", "/access/users/joe@pve/token/ci", comment="for ci", expire=1_900_000_000)
-    assert isinstance(made, dict)
-    assert made["full-tokenid"] == "joe@pve!ci"
-    assert made["info"] == {"comment": "for ci", "expire": 1_900_000_000, "privsep": 1}
+    token = await world.call("POST", "/access/users/joe@pve/token/ci", comment="for ci", expire=1_900_000_000)
+    assert isinstance(token, dict)
+    assert token["full-tokenid"] == "joe@pve!ci"
+    assert token["info"] == {"comment": "for ci", "expire": 1_900_000_000, "privsep": 1}
     everything = "".join(text(world, path) for path in ("user.cfg", "priv/token.cfg"))
-    assert made["value"] not in everything
+    assert token["value"] not in everything
     with pytest.raises(Conflict):
         await world.call("POST", "/access/users/joe@pve/token/ci")
     changed = await world.call("PUT", "/access/users/joe@pve/token/ci", privsep=0, delete="comment,expire")
@@ -168,7 +170,7 @@ async def test_a_tokens_value_is_shown_once_and_kept_as_a_hash(world: World) -> 
         world.authentication.identify(Credentials(token="joe@pve!ci=guess"), modifies=False)
     await world.call("DELETE", "/access/users/joe@pve/token/ci")
     with pytest.raises(AuthenticationError):
-        world.authentication.identify(Credentials(token=f"joe@pve!ci={made['value']}"), modifies=False)
+        world.authentication.identify(Credentials(token=f"joe@pve!ci={token['value']}"), modifies=False)
 
 
 async def test_a_user_manages_only_its_own_tokens(world: World) -> None:
@@ -228,9 +230,9 @@ async def test_a_group_manager_creates_users_only_in_that_group(world: World) ->
     for path in ("/access/realm/pve", "/access/groups/customers"):
         await world.call("PUT", "/access/acl", path=path, roles="PVEUserAdmin", users="joe@pve")
     await world.call("POST", "/access/users", JOE, userid="c1@pve", groups="customers")
-    for wrong in ({"groups": "customers,admins"}, {"groups": "admins"}, {"groups": "a/b"}, {}):
+    for invalid in ({"groups": "customers,admins"}, {"groups": "admins"}, {"groups": "a/b"}, {}):
         with pytest.raises(PermissionDenied):
-            await world.call("POST", "/access/users", JOE, userid="c2@pve", **wrong)
+            await world.call("POST", "/access/users", JOE, userid="c2@pve", **invalid)
     with pytest.raises(PermissionDenied):
         await world.call("POST", "/access/users", JOE, userid="c2@pam", groups="customers")
     await world.call("PUT", "/access/users/c1@pve", JOE, comment="fine")
@@ -245,10 +247,10 @@ async def test_groups_given_twice_are_refused_instead_of_half_checked(world: Wor
     for path in ("/access/realm/pve", "/access/groups/customers"):
         await world.call("PUT", "/access/acl", path=path, roles="PVEUserAdmin", users="joe@pve")
     match = world.router.match("POST", "/access/users")
-    given = [("userid", "c1@pve"), ("groups", "admins"), ("groups", "customers")]
-    world.caller.authorise(match, JOE, given)  # this check uses the last value
+    pairs = [("userid", "c1@pve"), ("groups", "admins"), ("groups", "customers")]
+    world.caller.authorise(match, JOE, pairs)  # this check uses the last value
     with pytest.raises(ParameterError):
-        await world.caller.call(match, JOE, given)
+        await world.caller.call(match, JOE, pairs)
 
 
 async def test_a_user_who_may_allocate_grants_only_its_own_privileges(world: World) -> None:
@@ -266,7 +268,7 @@ async def test_a_user_who_may_allocate_grants_only_its_own_privileges(world: Wor
 
 
 async def test_wrong_entries_of_the_list_are_refused_by_name(world: World) -> None:
-    for wrong, parameter in (
+    for invalid, parameter in (
         ({"path": "/elsewhere", "roles": "PVEAuditor", "users": "joe@pve"}, "path"),
         ({"path": "/", "roles": "Nothing", "users": "joe@pve"}, "roles"),
         ({"path": "/", "roles": "PVEAuditor", "users": "no@pve"}, "users"),
@@ -275,15 +277,15 @@ async def test_wrong_entries_of_the_list_are_refused_by_name(world: World) -> No
         ({"path": "/", "roles": "PVEAuditor"}, "users"),
     ):
         with pytest.raises(ParameterError) as caught:
-            await world.call("PUT", "/access/acl", **wrong)
+            await world.call("PUT", "/access/acl", **invalid)
         assert list(caught.value.errors) == [parameter]
 
 
 async def test_only_custom_roles_can_be_created_changed_and_removed(world: World) -> None:
     await world.call("POST", "/access/roles", roleid="Starter", privs="VM.PowerMgmt, VM.Audit")
     await world.call("PUT", "/access/roles/Starter", privs="VM.Console", append=1)
-    held = await world.call("GET", "/access/roles/Starter")
-    assert held == {"VM.Audit": 1, "VM.Console": 1, "VM.PowerMgmt": 1}
+    role = await world.call("GET", "/access/roles/Starter")
+    assert role == {"VM.Audit": 1, "VM.Console": 1, "VM.PowerMgmt": 1}
     with pytest.raises(ParameterError) as caught:
         await world.call("PUT", "/access/roles/Starter", privs="VM.Fly")
     assert caught.value.errors == {"privs": "invalid privilege 'VM.Fly'; 'pveum role list' shows all"}
@@ -342,8 +344,8 @@ async def test_permissions_are_listed_with_their_propagation(world: World) -> No
     assert await world.call("GET", "/access/permissions", JOE, path="/vms/101") == {"/vms/101": {}}
     with pytest.raises(PermissionDenied):
         await world.call("GET", "/access/permissions", JOE, userid="root@pam")
-    told = await world.call("GET", "/access/permissions", userid="joe@pve", path="/vms/100")
-    assert told == {"/vms/100": {"VM.Audit": 0, "VM.Clone": 0}}
+    permissions = await world.call("GET", "/access/permissions", userid="joe@pve", path="/vms/100")
+    assert permissions == {"/vms/100": {"VM.Audit": 0, "VM.Clone": 0}}
 
 
 async def test_a_realm_is_described_and_a_late_change_of_it_refused(world: World) -> None:
@@ -373,7 +375,7 @@ async def test_a_user_changes_its_password_by_showing_the_old_one(world: World) 
         await world.call("PUT", "/access/password", JOE, userid="root@pam", password="battery staple")
 
 
-async def generator(world: World, user: str = "joe@pve") -> pyotp.TOTP:
+async def add_totp(world: World, user: str = "joe@pve") -> pyotp.TOTP:
     """Gives a user a TOTP generator."""
     totp = pyotp.TOTP(pyotp.random_base32(), name=user, issuer="test")
     now = pyotp.TOTP(totp.secret)
@@ -393,9 +395,9 @@ async def totp(world: World) -> pyotp.TOTP:
     import time
 
     await world.call("PUT", "/access/password", userid="joe@pve", password="correct horse")
-    made = await generator(world)
+    enrolled = await add_totp(world)
     world.clock.now = time.time() + 120  # past the code that registered the generator
-    return made
+    return enrolled
 
 
 async def test_the_second_factor_challenge_has_the_known_format(world: World, totp: pyotp.TOTP) -> None:
@@ -449,8 +451,8 @@ async def test_without_quorum_a_one_time_password_still_opens_and_counts_once(
 async def test_eight_wrong_one_time_passwords_lock_until_unlocked_or_a_recovery_key_is_shown(
     world: World, totp: pyotp.TOTP
 ) -> None:
-    made = await world.call("POST", "/access/tfa/joe@pve", type="recovery")
-    keys = made["recovery"]  # type: ignore[index]
+    recovery = await world.call("POST", "/access/tfa/joe@pve", type="recovery")
+    keys = recovery["recovery"]  # type: ignore[index]
     assert len(keys) == 10 and not any(key in text(world, "priv/tfa.cfg") for key in keys)
     for _ in range(8):
         with pytest.raises(AuthenticationError):
@@ -504,16 +506,16 @@ async def test_a_totp_generator_is_added_only_with_a_valid_code(
 async def test_a_consoles_ticket_counts_for_its_user_and_object_only(world: World) -> None:
     await world.call("PUT", "/access/acl", path="/vms/100", roles="PVEVMUser", users="joe@pve")
     ticket = world.authentication.console_ticket("joe@pve", "/vms/100")
-    asked = {"authid": "joe@pve", "path": "/vms/100", "privs": "VM.Console", "vncticket": ticket}
-    await world.call("POST", "/access/vncticket", None, **asked)
-    for wrong in ({"path": "/vms/101"}, {"authid": "root@pam"}, {"vncticket": "PVEVNC:x"}):
+    parameters = {"authid": "joe@pve", "path": "/vms/100", "privs": "VM.Console", "vncticket": ticket}
+    await world.call("POST", "/access/vncticket", None, **parameters)
+    for invalid in ({"path": "/vms/101"}, {"authid": "root@pam"}, {"vncticket": "PVEVNC:x"}):
         with pytest.raises(AuthenticationError):
-            await world.call("POST", "/access/vncticket", None, **(asked | wrong))
+            await world.call("POST", "/access/vncticket", None, **(parameters | invalid))
     with pytest.raises(PermissionDenied):
-        await world.call("POST", "/access/vncticket", None, **(asked | {"privs": "VM.Allocate"}))
+        await world.call("POST", "/access/vncticket", None, **(parameters | {"privs": "VM.Allocate"}))
     world.clock.now += 41
     with pytest.raises(AuthenticationError):
-        await world.call("POST", "/access/vncticket", None, **asked)
+        await world.call("POST", "/access/vncticket", None, **parameters)
 
 
 async def test_two_changes_at_once_are_both_kept(world: World) -> None:
@@ -531,8 +533,8 @@ async def test_every_change_is_in_the_audit_log_and_no_secret(world: World, tmp_
         await world.call("PUT", "/access/password", userid="joe@pve", password=secrets[2])
     with pytest.raises(PermissionDenied):
         await world.call("PUT", "/access/acl", JOE, path="/", roles="Administrator", users="joe@pve")
-    made = await world.call("POST", "/access/users/joe@pve/token/ci")
-    totp = await generator(world)
+    token = await world.call("POST", "/access/users/joe@pve/token/ci")
+    totp = await add_totp(world)
     await world.call("GET", "/access/users")
     written = (tmp_path / "audit.log").read_text()
     lines = [json.loads(line) for line in written.splitlines()]
@@ -547,14 +549,14 @@ async def test_every_change_is_in_the_audit_log_and_no_secret(world: World, tmp_
     assert lines[0]["address"] == "192.0.2.1"
     assert lines[0]["parameters"] == {"userid": "joe@pve", "password": None}
     assert lines[1]["parameters"] == {"username": "joe@pve", "password": None}
-    for secret in (*secrets, totp.secret, made["value"]):  # type: ignore[index]
+    for secret in (*secrets, totp.secret, token["value"]):  # type: ignore[index]
         assert secret not in written
 
 
 @given(st.text(max_size=80), st.sampled_from(["", "otpauth://totp/", "otpauth://totp/x?secret=AAAA&"]))
 def test_any_text_is_parsed_as_a_generator_or_refused(text: str, prefix: str) -> None:
-    found = read_uri(prefix + text)
-    assert found is None or found.interval >= 10
+    parsed = read_uri(prefix + text)
+    assert parsed is None or parsed.interval >= 10
 
 
 @pytest.mark.parametrize("user", ["x,joe@pve", "x;joe@pve"])
@@ -620,7 +622,7 @@ async def test_a_group_manager_does_not_remove_a_user_from_other_groups(world: W
     ("settings", "verify"),
     [({"mode": "ldaps"}, 1), ({"mode": "ldap+starttls"}, 1), ({"secure": 1}, 1), ({"verify": 0}, 0)],
 )
-async def test_a_new_realm_checks_the_certificate_unless_told_not_to(
+async def test_a_new_realm_verifies_the_certificate_by_default(
     world: World, settings: dict[str, object], verify: int
 ) -> None:
     await world.call("POST", "/access/domains", realm="corp", **DIRECTORY, **settings)

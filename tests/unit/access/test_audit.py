@@ -86,7 +86,7 @@ def test_strangers_can_not_push_the_log_out(tmp_path: Path) -> None:
         fail(f"2001:db8::{number:x}")
     assert [entry["address"] for entry in entries()] == ["192.0.2.1", "2001:db8::0"]
     fail("192.0.2.1", 200)
-    assert entries()[-1]["status"] == 200, "who comes in is always told"
+    assert entries()[-1]["status"] == 200, "a successful login is always logged"
     clock.now += module.ANONYMOUS_LOG_INTERVAL_S
     fail("192.0.2.1")
     assert entries()[-1]["more"] == 499

@@ -59,8 +59,8 @@ def test_keys_follow_the_store_even_when_it_is_replaced(
     with pytest.raises(AuthenticationError, match="invalid PVE ticket"):
         authentication.identify(Credentials(ticket=ticket), modifies=False)
     fresh, _ = authentication.issue("root@pam")
-    there = Authentication(Keys(other), AccessAuthority(other, clock), clock)
-    assert there.identify(Credentials(ticket=fresh), modifies=False) == Identity("root@pam")
+    other_authentication = Authentication(Keys(other), AccessAuthority(other, clock), clock)
+    assert other_authentication.identify(Credentials(ticket=fresh), modifies=False) == Identity("root@pam")
 
 
 def other_keys() -> dict[str, bytes]:
@@ -88,11 +88,11 @@ def test_a_ticket_ends_after_two_hours_and_may_come_from_a_clock_five_minutes_ah
         assert (authentication.ticket_user(ticket) == "root@pam") is valid
 
 
-def test_a_changed_ticket_is_refused_with_the_sentence_clients_compare(
+def test_a_changed_ticket_is_refused_with_the_message_that_clients_compare(
     authentication: Authentication,
 ) -> None:
     ticket, _ = authentication.issue("joe@pve")
-    for wrong in (
+    for forged in (
         ticket.replace("joe@pve", "root@pam"),
         ticket[:-8],
         "PVE:x",
@@ -100,9 +100,9 @@ def test_a_changed_ticket_is_refused_with_the_sentence_clients_compare(
         "PVE:a@b:00000000::",
         "é::é",
     ):
-        if wrong:
+        if forged:
             with pytest.raises(AuthenticationError) as caught:
-                authentication.identify(Credentials(ticket=wrong), modifies=False)
+                authentication.identify(Credentials(ticket=forged), modifies=False)
             assert str(caught.value) == "permission denied - invalid PVE ticket"
 
 
@@ -111,25 +111,25 @@ def test_a_change_needs_the_csrf_token_of_the_same_user(authentication: Authenti
     _, others = authentication.issue("joe@pve")
     good = Credentials(ticket=ticket, csrf=csrf)
     assert authentication.identify(good, modifies=True) == Identity("root@pam")
-    for wrong in ("", others, csrf[:-1], "zz:zz", csrf.replace(":", ":x")):
+    for forged in ("", others, csrf[:-1], "zz:zz", csrf.replace(":", ":x")):
         with pytest.raises(AuthenticationError) as caught:
-            authentication.identify(Credentials(ticket=ticket, csrf=wrong), modifies=True)
+            authentication.identify(Credentials(ticket=ticket, csrf=forged), modifies=True)
         assert str(caught.value) == "Permission denied - invalid csrf token"
 
 
 def test_a_node_ticket_is_valid_for_a_minute_and_is_no_login(
     authentication: Authentication, clock: Clock
 ) -> None:
-    word = authentication.node_ticket("n2", CALL)
-    found = authentication.identify(Credentials(node_ticket=word), modifies=True, call=CALL)
-    assert found is not None
-    assert found.node == "n2"
-    assert not AccessAuthority(MemoryStore()).allowed(found, "/", "Sys.Audit")
+    credentials = authentication.node_ticket("n2", CALL)
+    identity = authentication.identify(Credentials(node_ticket=credentials), modifies=True, call=CALL)
+    assert identity is not None
+    assert identity.node == "n2"
+    assert not AccessAuthority(MemoryStore()).allowed(identity, "/", "Sys.Audit")
     with pytest.raises(AuthenticationError):
-        authentication.identify(Credentials(ticket=word), modifies=False)
+        authentication.identify(Credentials(ticket=credentials), modifies=False)
     clock.now += 361
     with pytest.raises(AuthenticationError, match="invalid node ticket"):
-        authentication.identify(Credentials(node_ticket=word), modifies=True, call=CALL)
+        authentication.identify(Credentials(node_ticket=credentials), modifies=True, call=CALL)
 
 
 @pytest.mark.parametrize(
@@ -144,30 +144,30 @@ def test_a_node_ticket_is_valid_for_a_minute_and_is_no_login(
 def test_a_node_ticket_is_valid_for_one_call_only(
     authentication: Authentication, other: NodeCall | None
 ) -> None:
-    word = authentication.node_ticket("n2", CALL)
+    credentials = authentication.node_ticket("n2", CALL)
     with pytest.raises(AuthenticationError, match="invalid node ticket"):
-        authentication.identify(Credentials(node_ticket=word), modifies=True, call=other)
+        authentication.identify(Credentials(node_ticket=credentials), modifies=True, call=other)
 
 
 async def test_only_nodes_that_the_cluster_lists_may_call(
     authentication: Authentication, store: MemoryStore
 ) -> None:
     """A removed node still has the keys on its disk, so its signature is valid."""
-    word = Credentials(node_ticket=authentication.node_ticket("gone", CALL))
+    credentials = Credentials(node_ticket=authentication.node_ticket("gone", CALL))
     with pytest.raises(AuthenticationError, match="the cluster has no node 'gone'"):
-        authentication.identify(word, modifies=True, call=CALL)
+        authentication.identify(credentials, modifies=True, call=CALL)
     nodes = "nodelist {\n  node {\n    name: gone\n    nodeid: 4\n    ring0_addr: 192.0.2.4\n  }\n}\n"
     await store.write("corosync.conf", f"totem {{\n  version: 2\n  cluster_name: lab\n}}\n{nodes}")
-    found = authentication.identify(word, modifies=True, call=CALL)
-    assert found is not None and found.node == "gone"
+    identity = authentication.identify(credentials, modifies=True, call=CALL)
+    assert identity is not None and identity.node == "gone"
 
 
 def test_a_renamed_node_may_ask_for_its_new_name_under_its_old_one(
     authentication: Authentication,
 ) -> None:
     call = NodeCall("n1", "GET", "/kvorum/cluster/configuration")
-    word = Credentials(node_ticket=authentication.node_ticket("old", call))
-    assert authentication.identify(word, modifies=False, call=call) is not None
+    credentials = Credentials(node_ticket=authentication.node_ticket("old", call))
+    assert authentication.identify(credentials, modifies=False, call=call) is not None
 
 
 def test_a_user_ticket_is_not_a_node_ticket(authentication: Authentication) -> None:
@@ -245,7 +245,7 @@ def test_a_spice_ticket_expires(authentication: Authentication, clock: Clock) ->
     clock.now += 1
     assert authentication.spice_ticket_of(ticket) is None
     clock.now -= 40 + 300 + 1 + 301
-    assert authentication.spice_ticket_of(ticket) is None, "of a time to come"
+    assert authentication.spice_ticket_of(ticket) is None, "the ticket is dated in the future"
 
 
 @pytest.mark.parametrize(

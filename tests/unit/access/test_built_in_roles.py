@@ -29,9 +29,9 @@ def test_the_roles_are_those_of_the_manual() -> None:
 
 
 def test_the_admin_role_changes_neither_the_system_nor_rights() -> None:
-    kept_back = {"Sys.PowerMgmt", "Sys.Modify", "Realm.Allocate", "Permissions.Modify"}
-    assert not BUILT_IN["PVEAdmin"] & kept_back
-    assert BUILT_IN["PVEAdmin"] >= PRIVILEGES - kept_back - {"Sys.Incoming", "Sys.AccessNetwork"}
+    withheld = {"Sys.PowerMgmt", "Sys.Modify", "Realm.Allocate", "Permissions.Modify"}
+    assert not BUILT_IN["PVEAdmin"] & withheld
+    assert BUILT_IN["PVEAdmin"] >= PRIVILEGES - withheld - {"Sys.Incoming", "Sys.AccessNetwork"}
 
 
 @pytest.mark.parametrize("role", sorted(MUST))

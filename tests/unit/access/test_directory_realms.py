@@ -26,8 +26,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[slapd.Slapd]:
-    with slapd.running(tmp_path_factory.mktemp("slapd")) as found:
-        yield found
+    with slapd.running(tmp_path_factory.mktemp("slapd")) as server:
+        yield server
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ async def add(world: World, server: slapd.Slapd, **more: object) -> None:
 
 
 async def sync(world: World, **options: object) -> list[str]:
-    """Sync the realm; returns the lines of the task."""
+    """Syncs the realm and returns the task's log lines."""
     return await world.work("POST", "/access/domains/corp/sync", **options)
 
 
@@ -64,14 +64,14 @@ async def test_a_user_of_the_directory_logs_in_over_tls(world: World, server: sl
             await world.login(user, password)
 
 
-async def test_the_secret_is_in_priv_alone_and_goes_with_the_realm(
+async def test_the_secret_is_only_in_priv_and_is_deleted_with_the_realm(
     world: World, server: slapd.Slapd, store: MemoryStore
 ) -> None:
     await add(world, server)
-    config, kept = store.read("domains.cfg"), store.read("priv/realm/corp.pw")
+    config, secret_file = store.read("domains.cfg"), store.read("priv/realm/corp.pw")
     assert config is not None and slapd.PASSWORD not in config.text
     assert "mode ldaps" in config.text and "verify 1" in config.text
-    assert kept is not None and kept.text == f"{slapd.PASSWORD}\n"
+    assert secret_file is not None and secret_file.text == f"{slapd.PASSWORD}\n"
     assert slapd.PASSWORD not in str(await world.call("GET", "/access/domains/corp"))
     row = {"realm": "corp", "type": "ldap", "comment": "corp"}  # the login dialog shows the comment
     assert row in await world.call("GET", "/access/domains", None)  # type: ignore[operator]
@@ -194,7 +194,7 @@ async def test_a_server_that_falls_silent_ends_with_the_login(
 
 
 @pytest.mark.parametrize(
-    ("settings", "sentence"),
+    ("settings", "message"),
     [
         ({"type": "ldap", "server1": "x"}, "is required for a realm of type 'ldap'"),
         ({"type": "ad", "server1": "x", "domain": "a.b", "client-id": "x"}, "client-id"),
@@ -207,9 +207,9 @@ async def test_a_server_that_falls_silent_ends_with_the_login(
     ],
 )
 async def test_settings_that_do_not_fit_are_refused(
-    world: World, settings: dict[str, str], sentence: str
+    world: World, settings: dict[str, str], message: str
 ) -> None:
-    with pytest.raises((ParameterError, KvorumError), match=sentence):
+    with pytest.raises((ParameterError, KvorumError), match=message):
         await world.call("POST", "/access/domains", realm="corp", **settings)
     assert "corp" not in str(await world.call("GET", "/access/domains"))
 
@@ -227,5 +227,5 @@ def test_a_large_group_of_active_directory_is_read_in_parts() -> None:
             assert attrlist == ["member;range=2-*"]
             return [(dn, {"member;range=2-*": [b"c"]})]
 
-    found = {"member": [], "member;range=0-1": [b"a", b"b"]}
-    assert list(client._members(Server(), "cn=all", found)) == ["a", "b", "c"]
+    attributes = {"member": [], "member;range=0-1": [b"a", b"b"]}
+    assert list(client._members(Server(), "cn=all", attributes)) == ["a", "b", "c"]

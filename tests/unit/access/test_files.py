@@ -68,9 +68,9 @@ def test_any_text_is_read_and_its_next_version_stays_the_same(text: str) -> None
     st.lists(st.text(st.characters(blacklist_characters="\r\n", blacklist_categories=("Cs",))), max_size=5)
 )
 def test_no_line_that_is_not_understood_is_lost(lines: list[str]) -> None:
-    kept = [f"other{n}:{line}" for n, line in enumerate(lines)]
-    config = UserConfig.parse("\n".join([*kept, "user:joe@pve:1:0:::::"]))
-    assert set(kept) <= set(config.render().split("\n"))
+    unknown_lines = [f"other{n}:{line}" for n, line in enumerate(lines)]
+    config = UserConfig.parse("\n".join([*unknown_lines, "user:joe@pve:1:0:::::"]))
+    assert set(unknown_lines) <= set(config.render().split("\n"))
     assert "joe@pve" in config.users
 
 
@@ -139,7 +139,7 @@ def test_unknown_trailing_fields_are_kept() -> None:
 @given(st.dictionaries(WORD, st.from_regex(r"\$[A-Za-z0-9$,=/+]{1,40}", fullmatch=True), max_size=4))
 def test_shadow_and_token_files_survive_a_round_trip(secrets: dict[str, str]) -> None:
     assert Shadow.parse(Shadow(secrets).render()).secrets == secrets
-    tokens = {f"{name}@pve!t1": kept for name, kept in secrets.items()}
+    tokens = {f"{name}@pve!t1": digest for name, digest in secrets.items()}
     assert TokenSecrets.parse(TokenSecrets(tokens).render()).secrets == tokens
 
 
@@ -150,11 +150,13 @@ def test_strange_lines_of_the_secret_files_are_kept() -> None:
 
 def test_a_tokens_secret_is_kept_as_a_hash_and_a_bare_one_is_understood() -> None:
     secret = "0f1c3c86-6a73-4f4c-a2b6-1c5c9d0b2f11"
-    kept = TokenSecrets().put("joe@pve!ci", hashed(secret))
-    assert secret not in kept.render() and secret not in repr(kept)
-    assert kept.verify_secret("joe@pve!ci", secret)
-    assert not kept.verify_secret("joe@pve!ci", hashed(secret))
-    assert not kept.verify_secret("joe@pve!ci", "") and not kept.verify_secret("joe@pve!other", secret)
+    token_secrets = TokenSecrets().put("joe@pve!ci", hashed(secret))
+    assert secret not in token_secrets.render() and secret not in repr(token_secrets)
+    assert token_secrets.verify_secret("joe@pve!ci", secret)
+    assert not token_secrets.verify_secret("joe@pve!ci", hashed(secret))
+    assert not token_secrets.verify_secret("joe@pve!ci", "") and not token_secrets.verify_secret(
+        "joe@pve!other", secret
+    )
     assert TokenSecrets.parse(f"joe@pve!ci {secret}\n").verify_secret("joe@pve!ci", secret)
 
 
@@ -223,14 +225,14 @@ def test_an_option_of_a_realm_has_all_spellings_of_a_boolean(text: str, on: bool
     config = RealmConfig.parse(
         "openid: home\n" + "".join(f"\t{name}{text}\n" for name in names) + "\tport 636\n"
     )
-    home = config.realms["home"]
-    assert home.default is on
-    assert home.shown() == dict.fromkeys(names, on) | {"port": 636}
+    realm = config.realms["home"]
+    assert realm.default is on
+    assert realm.shown() == dict.fromkeys(names, on) | {"port": 636}
 
 
 def test_an_option_that_is_neither_true_nor_false_is_the_default() -> None:
-    home = RealmConfig.parse("openid: home\n\tautocreate maybe\n\tquery-userinfo maybe\n").realms["home"]
-    assert not home.flag("autocreate") and home.flag("query-userinfo", True)
+    realm = RealmConfig.parse("openid: home\n\tautocreate maybe\n\tquery-userinfo maybe\n").realms["home"]
+    assert not realm.flag("autocreate") and realm.flag("query-userinfo", True)
 
 
 @given(st.text(max_size=100))
@@ -250,6 +252,6 @@ def test_invalid_user_names_are_refused(name: str) -> None:
 def test_a_path_for_rights_is_normalised_or_refused() -> None:
     assert names.acl_path("vms//100/") == "/vms/100"
     assert names.acl_path("/") == "/"
-    for wrong in ("/x", "/vms/..", "/vms/a b", "/vms/\n"):
+    for invalid in ("/x", "/vms/..", "/vms/a b", "/vms/\n"):
         with pytest.raises(ValueError, match="invalid ACL path"):
-            names.acl_path(wrong)
+            names.acl_path(invalid)

@@ -23,8 +23,8 @@ NOBODY = Identity("nobody@none", address="192.0.2.9")
 
 @pytest.fixture
 async def provider() -> AsyncIterator[OpenIdProvider]:
-    async with openid_provider.running() as found:
-        yield found
+    async with openid_provider.running() as provider:
+        yield provider
 
 
 @pytest.fixture
@@ -81,14 +81,14 @@ async def test_new_users_and_their_groups_come_from_the_claims(
 
 async def test_only_an_answer_to_this_login_counts(world: World, provider: OpenIdProvider) -> None:
     await add(world, provider, autocreate=1)
-    for name, wrong in (
+    for name, bad_value in (
         ("iss", "https://other.example.com"),
         ("aud", "another client"),
         ("exp", 1),
         ("nonce", "of another login"),
         ("azp", "another client"),
     ):
-        provider.token = {name: wrong}
+        provider.token = {name: bad_value}
         with pytest.raises(AuthenticationError, match="the provider's answer is"):
             await log_in(world, provider)
     provider.token = {}
@@ -123,9 +123,9 @@ async def test_the_clients_secret_is_in_priv_alone(
     world: World, provider: OpenIdProvider, store: MemoryStore
 ) -> None:
     await add(world, provider)
-    config, kept = store.read("domains.cfg"), store.read("priv/realm/sso.pw")
+    config, secret_file = store.read("domains.cfg"), store.read("priv/realm/sso.pw")
     assert config is not None and openid_provider.SECRET not in config.text
-    assert kept is not None and kept.text == f"{openid_provider.SECRET}\n"
+    assert secret_file is not None and secret_file.text == f"{openid_provider.SECRET}\n"
 
 
 async def test_a_provider_without_tls_or_of_another_name_is_refused(
@@ -153,7 +153,7 @@ async def test_deleting_the_username_claim_cannot_change_the_names_of_users(
 
 @pytest.mark.parametrize("claims", [{}, {"groups": None}, {"groups": []}])
 @pytest.mark.parametrize(
-    ("settings", "left"),
+    ("settings", "remaining"),
     [
         ({"groups__claim": "groups", "groups__overwrite": 1}, set()),
         ({"groups__claim": "groups"}, {"admins-sso"}),
@@ -165,11 +165,11 @@ async def test_a_missing_groups_claim_means_no_groups(
     provider: OpenIdProvider,
     claims: dict[str, object],
     settings: dict[str, object],
-    left: set[str],
+    remaining: set[str],
 ) -> None:
     await add(world, provider, **settings)
     await world.call("POST", "/access/groups", groupid="admins-sso")
     await world.call("POST", "/access/users", userid="4711@sso", groups="admins-sso")
     provider.claims |= claims
     await log_in(world, provider)
-    assert world.authority.config.groups_of("4711@sso") == left
+    assert world.authority.config.groups_of("4711@sso") == remaining

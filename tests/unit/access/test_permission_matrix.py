@@ -40,7 +40,7 @@ BOTH = sorted(SCHEMA.keys() & METHODS.keys())
 
 
 @dataclass(frozen=True)
-class Right:
+class PathPrivilege:
     path: str
     name: str
 
@@ -50,47 +50,47 @@ def fill(template: str) -> str:
     return "/".join(parts)
 
 
-def met(check: Any, rights: frozenset[Right]) -> bool:
+def is_satisfied(check: Any, rights: frozenset[PathPrivilege]) -> bool:
     """Returns whether an expression of the schema admits a caller with exactly these rights."""
     kind, *rest = check
     if kind == "and":
-        return all(met(part, rights) for part in rest)
+        return all(is_satisfied(part, rights) for part in rest)
     if kind == "or":
-        return any(met(part, rights) for part in rest)
+        return any(is_satisfied(part, rights) for part in rest)
     if kind == "perm":
         template, privileges, *options = rest
-        wanted = [Right(fill(template), name) in rights for name in privileges]
-        return any(wanted) if "any" in options else all(wanted)
+        is_granted = [PathPrivilege(fill(template), name) in rights for name in privileges]
+        return any(is_granted) if "any" in options else all(is_granted)
     if kind == "userid-param":
         realm = OTHER.partition("@")[2]
-        return rest[0] != "self" and Right(f"/access/realm/{realm}", rest[0]) in rights
+        return rest[0] != "self" and PathPrivilege(f"/access/realm/{realm}", rest[0]) in rights
     if kind == "userid-group":
-        places = ("/access/groups", f"/access/groups/{GROUP}")
-        return any(Right(path, name) in rights for path in places for name in rest[0])
+        paths = ("/access/groups", f"/access/groups/{GROUP}")
+        return any(PathPrivilege(path, name) in rights for path in paths for name in rest[0])
     if kind == "perm-modify":
         path = VALUES["path"]
         names = ("Permissions.Modify", ALLOCATES[path.split("/")[1]])
-        return any(Right(path, name) in rights for name in names)
+        return any(PathPrivilege(path, name) in rights for name in names)
     raise AssertionError(f"the schema has a form this test does not know: {kind}")
 
 
-def named(check: Any) -> set[Right]:
+def rights_in(check: Any) -> set[PathPrivilege]:
     """Returns every right that an expression names, with values filled in."""
     kind, *rest = check
     if kind in ("and", "or"):
-        return set().union(*(named(part) for part in rest))
+        return set().union(*(rights_in(part) for part in rest))
     if kind == "perm":
-        return {Right(fill(rest[0]), name) for name in rest[1]}
+        return {PathPrivilege(fill(rest[0]), name) for name in rest[1]}
     if kind == "userid-param":
-        return set() if rest[0] == "self" else {Right("/access/realm/pve", rest[0])}
+        return set() if rest[0] == "self" else {PathPrivilege("/access/realm/pve", rest[0])}
     if kind == "userid-group":
-        places = ("/access/groups", f"/access/groups/{GROUP}")
-        return {Right(path, name) for path in places for name in rest[0]}
+        paths = ("/access/groups", f"/access/groups/{GROUP}")
+        return {PathPrivilege(path, name) for path in paths for name in rest[0]}
     path = VALUES["path"]
-    return {Right(path, "Permissions.Modify"), Right(path, ALLOCATES[path.split("/")[1]])}
+    return {PathPrivilege(path, "Permissions.Modify"), PathPrivilege(path, ALLOCATES[path.split("/")[1]])}
 
 
-def config(rights: frozenset[Right], role: str = "") -> UserConfig:
+def config(rights: frozenset[PathPrivilege], role: str = "") -> UserConfig:
     """Returns a user.cfg that gives the caller exactly these rights, without propagation."""
     by_path: dict[str, set[str]] = {}
     for right in rights:
@@ -107,25 +107,25 @@ def config(rights: frozenset[Right], role: str = "") -> UserConfig:
     )
 
 
-def let_in(method: Method, who: UserConfig, identity: Identity = Identity(CALLER)) -> bool:  # noqa: B008
+def is_admitted(method: Method, user_config: UserConfig, identity: Identity = Identity(CALLER)) -> bool:  # noqa: B008
     """Returns whether our permission check admits the caller to the method."""
     store = MemoryStore()
-    asyncio.run(store.write("user.cfg", who.render()))
+    asyncio.run(store.write("user.cfg", user_config.render()))
     caller = Caller(store, Services(), AccessAuthority(store))
     names = [field.alias or name for name, field in method.parameters.model_fields.items()]
     values = {name: VALUES.get(name, name) for name in names}
     in_path = {name: value for name, value in values.items() if "{" + name + "}" in method.path}
-    given = [(name, value) for name, value in values.items() if name not in in_path]
+    pairs = [(name, value) for name, value in values.items() if name not in in_path]
     try:
-        caller.authorise(Match(Route(method), in_path), identity, given)
+        caller.authorise(Match(Route(method), in_path), identity, pairs)
     except PermissionDenied:
         return False
     return True
 
 
-def cases(check: Any) -> list[frozenset[Right]]:
+def cases(check: Any) -> list[frozenset[PathPrivilege]]:
     """Returns the sets of rights to try: none, each single one, each pair, and all."""
-    single = sorted(named(check), key=lambda right: (right.path, right.name))
+    single = sorted(rights_in(check), key=lambda right: (right.path, right.name))
     pairs = itertools.combinations(single, 2) if len(single) <= 8 else ()
     return [frozenset(), *(frozenset({r}) for r in single), *map(frozenset, pairs), frozenset(single)]
 
@@ -139,17 +139,17 @@ def test_a_method_admits_the_callers_that_the_schema_admits(key: tuple[str, str]
     permissions, _ = SCHEMA[key]
     method = METHODS[key]
     if permissions is None:  # without an expression, only root itself may call it
-        assert not let_in(method, config(frozenset(), "Administrator"))
-        assert let_in(method, config(frozenset()), Identity("root@pam"))
+        assert not is_admitted(method, config(frozenset(), "Administrator"))
+        assert is_admitted(method, config(frozenset()), Identity("root@pam"))
         return
     if "check" not in permissions:
         assert permissions["user"] in ("all", "world")
-        assert let_in(method, config(frozenset()))
+        assert is_admitted(method, config(frozenset()))
         return
     for rights in cases(permissions["check"]):
-        expected = permissions.get("user") == "all" or met(permissions["check"], rights)
-        assert let_in(method, config(rights)) is expected, f"with {sorted(map(str, rights))}"
-    assert let_in(method, config(frozenset(), "Administrator"))
+        expected = permissions.get("user") == "all" or is_satisfied(permissions["check"], rights)
+        assert is_admitted(method, config(rights)) is expected, f"with {sorted(map(str, rights))}"
+    assert is_admitted(method, config(frozenset(), "Administrator"))
 
 
 @pytest.mark.parametrize("key", BOTH, ids=identifier)
@@ -157,8 +157,8 @@ def test_a_token_may_call_the_methods_that_the_schema_allows_for_tokens(key: tup
     permissions, tokens = SCHEMA[key]
     if permissions is None:
         return  # only root itself, no token
-    whole = config(frozenset(), "Administrator")
-    assert let_in(METHODS[key], whole, Identity(CALLER, token="tok")) is bool(tokens)
+    administrator = config(frozenset(), "Administrator")
+    assert is_admitted(METHODS[key], administrator, Identity(CALLER, token="tok")) is bool(tokens)
 
 
 def test_the_matrix_covers_the_core_methods_of_access() -> None:
@@ -179,7 +179,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         for key, method in METHODS.items()
         if key[1].startswith("/kvorum/")
         and not isinstance(method.permission, NodeOnly)
-        and let_in(method, nobody)
+        and is_admitted(method, nobody)
     }
     assert open_to_all == {
         (
@@ -202,5 +202,5 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
 
 
 def test_changes_run_where_they_can_be_audited() -> None:
-    wrong = [identifier(key) for key, m in METHODS.items() if m.verb != "GET" and not m.protected]
-    assert wrong == []
+    offenders = [identifier(key) for key, m in METHODS.items() if m.verb != "GET" and not m.protected]
+    assert offenders == []

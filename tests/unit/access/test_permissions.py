@@ -35,8 +35,8 @@ def config(
     )
 
 
-def names(given: UserConfig, path: str, who: str = JOE) -> set[str]:
-    return set(Permissions(given).of(who, NOW).permissions(path))
+def names(user_config: UserConfig, path: str, authid: str = JOE) -> set[str]:
+    return set(Permissions(user_config).of(authid, NOW).permissions(path))
 
 
 def test_nothing_granted_is_nothing_allowed() -> None:
@@ -44,62 +44,64 @@ def test_nothing_granted_is_nothing_allowed() -> None:
 
 
 def test_rights_propagate_to_paths_below() -> None:
-    given = config(("/vms", JOE, "PVETemplateUser"))
-    assert names(given, "/vms/100") == names(given, "/vms") == {"VM.Audit", "VM.Clone"}
-    assert names(given, "/") == names(given, "/vmsx") == names(given, "/storage/vms") == set()
+    user_config = config(("/vms", JOE, "PVETemplateUser"))
+    assert names(user_config, "/vms/100") == names(user_config, "/vms") == {"VM.Audit", "VM.Clone"}
+    assert (
+        names(user_config, "/") == names(user_config, "/vmsx") == names(user_config, "/storage/vms") == set()
+    )
 
 
 def test_without_propagation_they_hold_on_their_own_path_only() -> None:
-    given = config(("/vms", JOE, "PVETemplateUser", False))
-    assert names(given, "/vms") == {"VM.Audit", "VM.Clone"}
-    assert names(given, "/vms/100") == set()
-    held = Permissions(given).of(JOE, NOW).permissions("/vms")
-    assert set(held.values()) == {False}
+    user_config = config(("/vms", JOE, "PVETemplateUser", False))
+    assert names(user_config, "/vms") == {"VM.Audit", "VM.Clone"}
+    assert names(user_config, "/vms/100") == set()
+    granted = Permissions(user_config).of(JOE, NOW).permissions("/vms")
+    assert set(granted.values()) == {False}
 
 
 def test_a_nearer_entry_replaces_inherited_rights() -> None:
-    given = config(("/", JOE, "Administrator"), ("/vms/100", JOE, "PVEPoolUser"))
-    assert names(given, "/vms/100") == {"Pool.Audit"}
-    assert names(given, "/vms/101") == set(PRIVILEGES)
+    user_config = config(("/", JOE, "Administrator"), ("/vms/100", JOE, "PVEPoolUser"))
+    assert names(user_config, "/vms/100") == {"Pool.Audit"}
+    assert names(user_config, "/vms/101") == set(PRIVILEGES)
 
 
 def test_a_nearer_entry_that_does_not_propagate_lets_the_farther_through() -> None:
-    given = config(("/", JOE, "PVEPoolUser"), ("/vms", JOE, "PVETemplateUser", False))
-    assert names(given, "/vms") == {"VM.Audit", "VM.Clone"}
-    assert names(given, "/vms/100") == {"Pool.Audit"}
+    user_config = config(("/", JOE, "PVEPoolUser"), ("/vms", JOE, "PVETemplateUser", False))
+    assert names(user_config, "/vms") == {"VM.Audit", "VM.Clone"}
+    assert names(user_config, "/vms/100") == {"Pool.Audit"}
 
 
 def test_groups_add_up() -> None:
-    given = config(
+    user_config = config(
         ("/vms", "@ops", "PVETemplateUser"), ("/vms", "@dev", "Start"), ("/vms", "@others", "PVEAdmin")
     )
-    assert names(given, "/vms/100") == {"VM.Audit", "VM.Clone", "VM.PowerMgmt"}
+    assert names(user_config, "/vms/100") == {"VM.Audit", "VM.Clone", "VM.PowerMgmt"}
 
 
 def test_a_users_own_entries_replace_its_groups_on_the_same_path_only() -> None:
-    given = config(
+    user_config = config(
         ("/vms", "@ops", "PVEVMAdmin"), ("/vms", JOE, "PVETemplateUser"), ("/vms/7", "@ops", "Start")
     )
-    assert names(given, "/vms/100") == {"VM.Audit", "VM.Clone"}
-    assert names(given, "/vms/7") == {"VM.PowerMgmt"}
+    assert names(user_config, "/vms/100") == {"VM.Audit", "VM.Clone"}
+    assert names(user_config, "/vms/7") == {"VM.PowerMgmt"}
 
 
 def test_a_groups_entry_counts_where_the_users_own_does_not_propagate() -> None:
-    given = config(("/vms", "@ops", "Start"), ("/vms", JOE, "PVETemplateUser", False))
-    assert names(given, "/vms/100") == {"VM.PowerMgmt"}
-    assert names(given, "/vms") == {"VM.Audit", "VM.Clone"}
+    user_config = config(("/vms", "@ops", "Start"), ("/vms", JOE, "PVETemplateUser", False))
+    assert names(user_config, "/vms/100") == {"VM.PowerMgmt"}
+    assert names(user_config, "/vms") == {"VM.Audit", "VM.Clone"}
 
 
 def test_no_access_cancels_all_other_roles_on_its_path() -> None:
-    given = config(
+    user_config = config(
         ("/", JOE, "Administrator"),
         ("/vms", JOE, "PVEVMAdmin"),
         ("/vms", JOE, "NoAccess"),
         ("/vms/7", JOE, "Start"),
     )
-    assert names(given, "/vms") == names(given, "/vms/100") == set()
-    assert names(given, "/vms/7") == {"VM.PowerMgmt"}
-    assert names(given, "/nodes/n1") == set(PRIVILEGES)
+    assert names(user_config, "/vms") == names(user_config, "/vms/100") == set()
+    assert names(user_config, "/vms/7") == {"VM.PowerMgmt"}
+    assert names(user_config, "/nodes/n1") == set(PRIVILEGES)
 
 
 def test_no_access_of_one_group_cancels_another_groups_rights() -> None:
@@ -114,47 +116,49 @@ POOLS = {
 
 
 def test_a_pools_rights_apply_to_its_members() -> None:
-    given = config(("/pool/web", JOE, "PVEVMUser"), ("/pool/shared", JOE, "PVEDatastoreUser"), pools=POOLS)
-    assert names(given, "/vms/100") == set(BUILT_IN["PVEVMUser"])
-    assert names(given, "/vms/300") == names(given, "/vms") == set()
-    assert names(given, "/vms/200") == set(BUILT_IN["PVEVMUser"]), "a pool in a pool inherits"
-    assert names(given, "/storage/fast") == BUILT_IN["PVEVMUser"] | BUILT_IN["PVEDatastoreUser"]
+    user_config = config(
+        ("/pool/web", JOE, "PVEVMUser"), ("/pool/shared", JOE, "PVEDatastoreUser"), pools=POOLS
+    )
+    assert names(user_config, "/vms/100") == set(BUILT_IN["PVEVMUser"])
+    assert names(user_config, "/vms/300") == names(user_config, "/vms") == set()
+    assert names(user_config, "/vms/200") == set(BUILT_IN["PVEVMUser"]), "a pool in a pool inherits"
+    assert names(user_config, "/storage/fast") == BUILT_IN["PVEVMUser"] | BUILT_IN["PVEDatastoreUser"]
 
 
-def test_a_pools_rights_come_beside_the_members_own_unless_it_has_no_access() -> None:
-    given = config(("/pool/web", JOE, "Start"), ("/vms/100", JOE, "PVETemplateUser"), pools=POOLS)
-    assert names(given, "/vms/100") == {"VM.PowerMgmt", "VM.Audit", "VM.Clone"}
+def test_a_pools_rights_add_to_the_members_own_unless_it_has_no_access() -> None:
+    user_config = config(("/pool/web", JOE, "Start"), ("/vms/100", JOE, "PVETemplateUser"), pools=POOLS)
+    assert names(user_config, "/vms/100") == {"VM.PowerMgmt", "VM.Audit", "VM.Clone"}
     denied = config(("/pool/web", JOE, "Start"), ("/vms/100", JOE, "NoAccess"), pools=POOLS)
     assert names(denied, "/vms/100") == set()
 
 
 def test_a_separated_token_has_its_own_rights_and_of_those_only_its_users() -> None:
-    given = config(("/vms", JOE, "PVETemplateUser"), ("/vms/100", CI, "PVEVMAdmin"))
-    assert names(given, "/vms/100", CI) == {"VM.Audit", "VM.Clone"}
-    assert names(given, "/vms/101", CI) == set()
-    assert names(given, "/vms/101") == {"VM.Audit", "VM.Clone"}
+    user_config = config(("/vms", JOE, "PVETemplateUser"), ("/vms/100", CI, "PVEVMAdmin"))
+    assert names(user_config, "/vms/100", CI) == {"VM.Audit", "VM.Clone"}
+    assert names(user_config, "/vms/101", CI) == set()
+    assert names(user_config, "/vms/101") == {"VM.Audit", "VM.Clone"}
 
 
 def test_a_token_that_is_not_separated_is_as_its_user() -> None:
-    given = config(("/vms", "@ops", "PVETemplateUser"), token=Token(privsep=False))
-    assert names(given, "/vms/100", CI) == {"VM.Audit", "VM.Clone"}
+    user_config = config(("/vms", "@ops", "PVETemplateUser"), token=Token(privsep=False))
+    assert names(user_config, "/vms/100", CI) == {"VM.Audit", "VM.Clone"}
 
 
 def test_a_tokens_rights_propagate_no_farther_than_its_users() -> None:
-    given = config(("/vms", JOE, "Start", False), ("/vms", CI, "Start"))
-    assert Permissions(given).of(CI, NOW).permissions("/vms") == {"VM.PowerMgmt": False}
-    assert names(given, "/vms/100", CI) == set()
+    user_config = config(("/vms", JOE, "Start", False), ("/vms", CI, "Start"))
+    assert Permissions(user_config).of(CI, NOW).permissions("/vms") == {"VM.PowerMgmt": False}
+    assert names(user_config, "/vms/100", CI) == set()
 
 
 def test_root_has_everything_and_its_tokens_as_they_are_made() -> None:
-    given = config(("/vms", "root@pam!sep", "Start"), ("/", "root@pam", "NoAccess"))
-    assert Permissions(given).of("root@pam", NOW).permissions("/vms/100") is EVERYTHING
-    assert names(given, "/vms/100", "root@pam!full") == set(PRIVILEGES)
-    assert names(given, "/vms/100", "root@pam!sep") == {"VM.PowerMgmt"}
+    user_config = config(("/vms", "root@pam!sep", "Start"), ("/", "root@pam", "NoAccess"))
+    assert Permissions(user_config).of("root@pam", NOW).permissions("/vms/100") is EVERYTHING
+    assert names(user_config, "/vms/100", "root@pam!full") == set(PRIVILEGES)
+    assert names(user_config, "/vms/100", "root@pam!sep") == {"VM.PowerMgmt"}
 
 
 @pytest.mark.parametrize(
-    ("user", "who"),
+    ("user", "authid"),
     [
         (User(enable=False, tokens={"ci": Token(privsep=False)}), JOE),
         (User(enable=False, tokens={"ci": Token(privsep=False)}), CI),
@@ -167,9 +171,9 @@ def test_root_has_everything_and_its_tokens_as_they_are_made() -> None:
         (User(), ""),
     ],
 )
-def test_a_removed_disabled_or_expired_user_has_no_rights(user: User, who: str) -> None:
+def test_a_removed_disabled_or_expired_user_has_no_rights(user: User, authid: str) -> None:
     assert (
-        names(config(("/", JOE, "Administrator"), ("/", "@ops", "Administrator"), user=user), "/", who)
+        names(config(("/", JOE, "Administrator"), ("/", "@ops", "Administrator"), user=user), "/", authid)
         == set()
     )
 
@@ -180,10 +184,12 @@ def test_cached_rights_end_when_a_user_expires() -> None:
     assert not permissions.of(JOE, NOW + 1).permissions("/")
 
 
-def test_an_own_role_cannot_take_a_built_in_ones_place_or_hold_unknown_privileges() -> None:
-    given = UserConfig(roles={"PVEAuditor": Role(PRIVILEGES), "Mine": Role(frozenset({"Sys.Audit", "X"}))})
-    assert all_roles(given)["PVEAuditor"] == BUILT_IN["PVEAuditor"]
-    assert all_roles(given)["Mine"] == {"Sys.Audit"}
+def test_a_custom_role_cannot_replace_a_built_in_one_or_hold_unknown_privileges() -> None:
+    user_config = UserConfig(
+        roles={"PVEAuditor": Role(PRIVILEGES), "Mine": Role(frozenset({"Sys.Audit", "X"}))}
+    )
+    assert all_roles(user_config)["PVEAuditor"] == BUILT_IN["PVEAuditor"]
+    assert all_roles(user_config)["Mine"] == {"Sys.Audit"}
 
 
 def test_an_unknown_role_grants_nothing() -> None:
@@ -215,12 +221,12 @@ def test_a_token_never_has_more_than_its_user(
 def test_the_order_of_questions_does_not_change_the_answers(
     entries: list[tuple[str, str, str, bool]],
 ) -> None:
-    given = config(*entries, pools=POOLS)
+    user_config = config(*entries, pools=POOLS)
     paths = ["/", "/vms", "/vms/100", "/vms/200", "/pool/web/test", "/storage/fast"]
-    forwards, backwards = Permissions(given).of(JOE, NOW), Permissions(given).of(JOE, NOW)
-    one = {path: dict(forwards.permissions(path)) for path in paths}
+    forwards, backwards = Permissions(user_config).of(JOE, NOW), Permissions(user_config).of(JOE, NOW)
+    by_path = {path: dict(forwards.permissions(path)) for path in paths}
     other = {path: dict(backwards.permissions(path)) for path in reversed(paths)}
-    assert one == other
+    assert by_path == other
 
 
 def test_the_authority_follows_user_cfg_at_once() -> None:

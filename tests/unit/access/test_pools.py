@@ -17,15 +17,15 @@ STORAGES = "dir: local\n\tpath /var/lib/vz\n\ndir: nas\n\tpath /mnt/nas\n"
 
 @pytest.fixture
 async def world(store: MemoryStore) -> World:
-    made = World(store)
+    world = World(store)
     for vmid in (100, 101, 102):
         await store.write(f"nodes/n1/qemu-server/{vmid}.conf", "")
     await store.write("storage.cfg", STORAGES)
-    await made.call("POST", "/pools", poolid="dev", comment="Development")
-    await made.call("POST", "/pools", poolid="dev/test")
-    await made.call("PUT", "/pools", poolid="dev", vms="100,999", storage="local")
-    await made.call("PUT", "/pools", poolid="dev/test", vms="101")
-    return made
+    await world.call("POST", "/pools", poolid="dev", comment="Development")
+    await world.call("POST", "/pools", poolid="dev/test")
+    await world.call("PUT", "/pools", poolid="dev", vms="100,999", storage="local")
+    await world.call("PUT", "/pools", poolid="dev/test", vms="101")
+    return world
 
 
 def ids(rows: object) -> list[str]:
@@ -33,8 +33,8 @@ def ids(rows: object) -> list[str]:
     return [row["id"] for row in rows]
 
 
-async def members(world: World, pool: str, who: Identity, **more: object) -> list[str]:
-    rows = await world.call("GET", "/pools", who, poolid=pool, **more)
+async def members(world: World, pool: str, identity: Identity, **more: object) -> list[str]:
+    rows = await world.call("GET", "/pools", identity, poolid=pool, **more)
     assert isinstance(rows, list)
     return ids(rows[0]["members"]) if rows else []
 
@@ -44,9 +44,9 @@ async def test_a_pool_shows_its_members_once_each_and_forgets_none_that_exist(wo
     assert await members(world, "dev", root) == ["qemu/100", "storage/n1/local"]
     assert await members(world, "dev", root, type="storage") == ["storage/n1/local"]
     assert await members(world, "dev/test", root, type="qemu") == ["qemu/101"]
-    shown = await world.call("GET", "/pools/dev", root)
-    assert isinstance(shown, dict)
-    assert shown["comment"] == "Development" and ids(shown["members"]) == ["qemu/100", "storage/n1/local"]
+    pool = await world.call("GET", "/pools/dev", root)
+    assert isinstance(pool, dict)
+    assert pool["comment"] == "Development" and ids(pool["members"]) == ["qemu/100", "storage/n1/local"]
     with pytest.raises(KvorumError, match="pool 'none' does not exist"):
         await world.call("GET", "/pools/none", root)
     with pytest.raises(ParameterError):
@@ -61,7 +61,7 @@ async def test_pools_are_listed_for_those_who_may_audit_them(world: World) -> No
         await world.call("GET", "/pools/dev", JOE)
     await world.call("PUT", "/access/acl", path="/pool/dev/test", roles="PVEPoolUser", users="joe@pve")
     assert await world.call("GET", "/pools", JOE) == [{"poolid": "dev/test"}]
-    assert await members(world, "dev/test", JOE) == [], "its guests are not joe's to see"
+    assert await members(world, "dev/test", JOE) == [], "joe may not see the pool's guests"
     await world.call("PUT", "/access/acl", path="/pool/dev", roles="PVEAuditor", users="joe@pve")
     assert await members(world, "dev", JOE) == ["qemu/100", "storage/n1/local"]
 

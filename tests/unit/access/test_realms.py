@@ -66,7 +66,7 @@ async def test_a_hanging_pam_module_blocks_only_a_few_threads(monkeypatch: pytes
     await asyncio.gather(*(realm.check("joe", "x") for _ in range(4)))
 
 
-def test_our_service_of_pam_is_asked_where_there_is_one(tmp_path: Path) -> None:
+def test_kvorums_pam_service_is_used_if_it_exists(tmp_path: Path) -> None:
     assert pam_service(tmp_path) == "login"
     (tmp_path / "kvorum").write_text("@include common-auth\n")
     assert pam_service(tmp_path) == "kvorum"

@@ -41,7 +41,7 @@ def authentication(store: MemoryStore, clock: Clock) -> Authentication:
     return Authentication(Keys(store), AccessAuthority(store, clock), clock)
 
 
-def said(authentication: Authentication) -> Credentials:
+def signed_credentials(authentication: Authentication) -> Credentials:
     ticket = authentication.node_ticket("n2", CALL)
     return Credentials(
         node_ticket=ticket, parameters_signature=authentication.parameters_signature(ticket, PAIRS)
@@ -49,7 +49,7 @@ def said(authentication: Authentication) -> Credentials:
 
 
 def test_the_parameters_of_a_call_are_those_that_were_signed(authentication: Authentication) -> None:
-    sent = said(authentication)
+    sent = signed_credentials(authentication)
     arrived = read_form(urlencode(PAIRS))
     authentication.check_parameters(sent, arrived, required=True, once=False)
     others = (
@@ -67,12 +67,12 @@ def test_the_parameters_of_a_call_are_those_that_were_signed(authentication: Aut
 
 
 def test_a_signed_change_cannot_be_replayed(authentication: Authentication, clock: Clock) -> None:
-    sent = said(authentication)
+    sent = signed_credentials(authentication)
     authentication.check_parameters(sent, PAIRS, required=True, once=True)
     with pytest.raises(AuthenticationError, match="sent twice"):
         authentication.check_parameters(sent, PAIRS, required=True, once=True)
     clock.now += NODE_TICKET_MAX_VALIDITY_S + 1  # its ticket has expired by then
-    authentication.check_parameters(said(authentication), PAIRS, required=True, once=True)
+    authentication.check_parameters(signed_credentials(authentication), PAIRS, required=True, once=True)
     assert len(authentication._seen_nonces) == 1
 
 

@@ -25,10 +25,10 @@ USER = "joe@pve"
 
 @pytest.fixture
 async def world(store: MemoryStore) -> World:
-    made = World(store)
+    world = World(store)
     await store.write("datacenter.cfg", "webauthn: id=example.com,rp=Home\n")
-    await made.call("PUT", "/access/password", userid=USER, password="correct horse")
-    return made
+    await world.call("PUT", "/access/password", userid=USER, password="correct horse")
+    return world
 
 
 async def register(world: World, key: SoftAuthenticator, **more: Any) -> str:
@@ -43,14 +43,14 @@ async def register(world: World, key: SoftAuthenticator, **more: Any) -> str:
     return str(second["id"])
 
 
-def asked(login: dict[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(unquote(login["ticket"].split(":")[1].removeprefix("!tfa!")))
-    return found
+def challenge_of(login: dict[str, Any]) -> dict[str, Any]:
+    challenge: dict[str, Any] = json.loads(unquote(login["ticket"].split(":")[1].removeprefix("!tfa!")))
+    return challenge
 
 
 async def challenge(world: World) -> tuple[str, dict[str, Any]]:
     login = await world.login(USER, "correct horse")
-    return str(login["ticket"]), asked(login)["webauthn"]
+    return str(login["ticket"]), challenge_of(login)["webauthn"]
 
 
 async def answer(world: World, ticket: str, value: str) -> dict[str, Any]:
@@ -151,7 +151,7 @@ async def test_without_a_domain_the_error_says_how_to_set_it(world: World) -> No
     with pytest.raises(KvorumError, match="pvesh set /cluster/options --webauthn id="):
         await register(world, key)
     login: Any = await world.login(USER, "correct horse")
-    assert login["NeedTFA"] == 1 and "webauthn" not in asked(login)
+    assert login["NeedTFA"] == 1 and "webauthn" not in challenge_of(login)
 
 
 async def test_a_disabled_or_removed_key_is_not_asked_for(world: World) -> None:

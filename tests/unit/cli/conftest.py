@@ -85,8 +85,8 @@ class Api:
 
     socket: Path
     answers: dict[str, list[tuple[str, bytes]]] = field(default_factory=dict)
-    asked: list[tuple[str, str, list[tuple[str, str]]]] = field(default_factory=list)
-    otherwise: tuple[str, bytes] = ("501 Not Implemented", b"{}")
+    requests: list[tuple[str, str, list[tuple[str, str]]]] = field(default_factory=list)
+    default_answer: tuple[str, bytes] = ("501 Not Implemented", b"{}")
     """The answer to a call that has no entry in ``answers``."""
 
     def answer(self, key: str, *data: object) -> None:
@@ -103,15 +103,15 @@ def api(tmp_path: Path) -> Iterator[Api]:
     """A daemon at ``run/pvedaemon.sock`` under the test's directory."""
     run = tmp_path / "run"
     run.mkdir()
-    here = Api(run / "pvedaemon.sock")
+    api = Api(run / "pvedaemon.sock")
 
     class Handler(BaseHTTPRequestHandler):
         def _do(self) -> None:
             url = urlsplit(self.path)
             text = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode() or url.query
             path = url.path.removeprefix("/api2/json")
-            here.asked.append((self.command, path, parse_qsl(text, keep_blank_values=True)))
-            answers = here.answers.get(f"{self.command} {path}", [here.otherwise])
+            api.requests.append((self.command, path, parse_qsl(text, keep_blank_values=True)))
+            answers = api.answers.get(f"{self.command} {path}", [api.default_answer])
             status, body = answers.pop(0) if len(answers) > 1 else answers[0]
             self.wfile.write(f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
 
@@ -127,9 +127,9 @@ def api(tmp_path: Path) -> Iterator[Api]:
             connection, _ = super().get_request()
             return connection, ("local", 0)
 
-    with Server(str(here.socket), Handler) as server:
+    with Server(str(api.socket), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
-        yield here
+        yield api
         server.shutdown()
         thread.join()

@@ -59,9 +59,9 @@ def test_an_argument_may_also_be_an_option(table: Table) -> None:
 
 def test_a_quiet_that_the_method_takes_also_silences_the_command() -> None:
     entry, rest = Table.load().find("vzdump", ["--all", "--quiet", "1"])
-    found = parse(entry, rest)
-    assert found.parameters["quiet"] == "1"
-    assert found.presentation.quiet
+    parsed = parse(entry, rest)
+    assert parsed.parameters["quiet"] == "1"
+    assert parsed.presentation.quiet
 
 
 def test_every_setting_of_a_guest_that_is_a_boolean_may_stand_alone() -> None:
@@ -73,9 +73,9 @@ def test_every_setting_of_a_guest_that_is_a_boolean_may_stand_alone() -> None:
 
 def test_a_numbered_family_takes_its_numbers_only(table: Table) -> None:
     assert parsed(table, "set 100 --net31 virtio")["net31"] == "virtio"
-    for wrong in ("net32", "net", "net01"):
+    for invalid in ("net32", "net", "net01"):
         with pytest.raises(UsageFailure, match="Unknown option"):
-            parsed(table, f"set 100 --{wrong} virtio")
+            parsed(table, f"set 100 --{invalid} virtio")
 
 
 def test_the_last_argument_takes_the_rest_even_after_dashes(table: Table) -> None:
@@ -83,7 +83,7 @@ def test_the_last_argument_takes_the_rest_even_after_dashes(table: Table) -> Non
 
 
 @pytest.mark.parametrize(
-    ("line", "sentence"),
+    ("line", "message"),
     [
         ("start", "400 not enough arguments"),
         ("start 100 101", "400 too many arguments"),
@@ -94,8 +94,8 @@ def test_the_last_argument_takes_the_rest_even_after_dashes(table: Table) -> Non
         ("start 100 --vmid 101", "by position"),
     ],
 )
-def test_a_wrong_command_line_gives_an_error_message(table: Table, line: str, sentence: str) -> None:
-    with pytest.raises(UsageFailure, match=sentence):
+def test_a_wrong_command_line_gives_an_error_message(table: Table, line: str, message: str) -> None:
+    with pytest.raises(UsageFailure, match=message):
         parsed(table, line)
 
 
@@ -123,11 +123,11 @@ def test_output_options_are_not_sent_as_parameters(table: Table) -> None:
 def test_any_words_are_read_or_refused(words: list[str]) -> None:
     method = MethodEntry("GET", "/x", parameters={"a": Parameter("a"), "b": Parameter("b", "boolean")})
     try:
-        found = parse_options(method, list(words))
+        parsed = parse_options(method, list(words))
     except UsageFailure as failure:
         assert str(failure)
     else:
-        assert set(found.parameters) <= {"a", "b"}
+        assert set(parsed.parameters) <= {"a", "b"}
 
 
 @pytest.mark.parametrize(
@@ -151,9 +151,11 @@ def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None
             method = real.entry(program, name).method
             if method.open:  # it takes options of any name
                 continue
-            options = [each for each in method.parameters if not each.endswith("[n]")]
+            options = [parameter for parameter in method.parameters if not parameter.endswith("[n]")]
             for option in options:
-                others = {each for each in (*method.parameters, *arguments._COMMON) if each != option}
+                others = {
+                    parameter for parameter in (*method.parameters, *arguments._COMMON) if parameter != option
+                }
                 short = next(
                     (
                         option[:n]
@@ -167,7 +169,7 @@ def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None
 
 @pytest.mark.parametrize("command", ["add dir store", "set store"])
 @pytest.mark.parametrize(
-    ("option", "shown"),
+    ("option", "expected"),
     [
         ("--output-format json", {"format": "json"}),
         ("--output-format=yaml", {"format": "yaml"}),
@@ -179,11 +181,11 @@ def test_every_option_of_every_command_is_found_by_its_shortest_prefix() -> None
     ],
 )
 def test_a_method_that_takes_any_option_does_not_get_the_common_ones(
-    command: str, option: str, shown: dict[str, object]
+    command: str, option: str, expected: dict[str, object]
 ) -> None:
     table = Table.load()
     plain = parse(*table.find("pvesm", f"{command} --unlisted x".split()))
-    found = parse(*table.find("pvesm", f"{command} {option} --unlisted x".split()))
-    assert found.parameters == plain.parameters
-    assert found.parameters["unlisted"] == "x"
-    assert found.presentation._asdict() == plain.presentation._asdict() | shown
+    parsed = parse(*table.find("pvesm", f"{command} {option} --unlisted x".split()))
+    assert parsed.parameters == plain.parameters
+    assert parsed.parameters["unlisted"] == "x"
+    assert parsed.presentation._asdict() == plain.presentation._asdict() | expected

@@ -29,7 +29,7 @@ class Terminal:
             os.execv(sys.executable, [sys.executable, "-c", code, *argv])
 
     def expect(self, text: str) -> None:
-        """Read until ``text`` appears. Discard the output up to and including ``text``."""
+        """Reads until ``text`` appears. Discards the output up to and including ``text``."""
         end = time.monotonic() + DEADLINE_S
         while text not in self.seen:
             assert select.select([self._fd], [], [], max(0, end - time.monotonic()))[0], self.seen
@@ -62,7 +62,7 @@ def peer(api) -> None:
 
 
 def joins(api) -> list[dict[str, str]]:
-    return [dict(given) for verb, path, given in api.asked if verb == "POST"]
+    return [dict(pairs) for verb, path, pairs in api.requests if verb == "POST"]
 
 
 def test_at_a_terminal_the_fingerprint_is_shown_and_accepted(api, tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_at_a_terminal_the_fingerprint_is_shown_and_accepted(api, tmp_path: Path
     assert terminal.end() == 0
     assert "secret" not in terminal.seen
     assert joins(api) == [{"hostname": "198.18.10.1", "fingerprint": FINGERPRINT, "password": "secret"}]
-    assert ("GET", "/kvorum/cluster/fingerprint", [("hostname", "198.18.10.1")]) in api.asked
+    assert ("GET", "/kvorum/cluster/fingerprint", [("hostname", "198.18.10.1")]) in api.requests
 
 
 def test_rejecting_the_fingerprint_skips_the_password_prompt(api, tmp_path: Path) -> None:
@@ -96,18 +96,18 @@ def test_a_given_fingerprint_is_not_asked_for(api, tmp_path: Path) -> None:
     terminal.expect(PASSWORD)
     terminal.type("secret")
     assert terminal.end() == 0
-    assert [path for _, path, _ in api.asked] == ["/cluster/config/join"]
+    assert [path for _, path, _ in api.requests] == ["/cluster/config/join"]
 
 
 def test_a_silent_peer_gives_one_error_message(api, tmp_path: Path) -> None:
-    sentence = "198.18.10.1:8006 can't be reached"
-    api.refuse("GET /kvorum/cluster/fingerprint", f"595 {sentence}", {"message": sentence})
+    message = "198.18.10.1:8006 can't be reached"
+    api.refuse("GET /kvorum/cluster/fingerprint", f"595 {message}", {"message": message})
     terminal = Terminal(tmp_path, "add", "198.18.10.1")
     assert terminal.end() == 255
-    assert terminal.seen == f"{sentence}\n"
+    assert terminal.seen == f"{message}\n"
 
 
-def test_without_a_terminal_nobody_is_asked(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_terminal_there_is_no_prompt(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     import io
 
     from kvorum.cli.main import main
@@ -116,7 +116,7 @@ def test_without_a_terminal_nobody_is_asked(api, tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(sys, "stdin", io.StringIO("secret\n"))
     assert main("pvecm", ["add", "198.18.10.1"]) == 0
     assert joins(api) == [{"hostname": "198.18.10.1", "password": "secret"}]
-    assert not [path for verb, path, _ in api.asked if verb == "GET"]
+    assert not [path for verb, path, _ in api.requests if verb == "GET"]
 
 
 HOST_KEY = "SHA256:" + "k" * 43
@@ -133,8 +133,8 @@ def test_the_host_key_is_shown_for_the_port_that_was_given_or_not(
     terminal.expect(QUESTION)
     terminal.type("yes")
     assert terminal.end() == 0
-    asked = {name for verb, _, given in api.asked if verb == "GET" for name, _ in given}
-    assert asked == ({"address", "ssh-port"} if port else {"address"})
+    queried = {name for verb, _, pairs in api.requests if verb == "GET" for name, _ in pairs}
+    assert queried == ({"address", "ssh-port"} if port else {"address"})
 
 
 WAITING = "waiting for n1, last seen together at 2026-11-28 05:00:00 UTC"
@@ -164,23 +164,23 @@ def test_adopt_does_not_ask_if_confirmed_beforehand(api, tmp_path: Path) -> None
     api.answer("POST /kvorum/cluster/adopt", None)
     terminal = Terminal(tmp_path, "adopt", "--yes")
     assert terminal.end() == 0
-    assert joins(api) == [{"yes": "1"}] and len(api.asked) == 1
+    assert joins(api) == [{"yes": "1"}] and len(api.requests) == 1
 
 
 def test_a_node_that_waits_for_nobody_asks_nothing(api, tmp_path: Path) -> None:
-    sentence = "nothing to adopt: this node waits for no other node"
-    api.refuse("GET /kvorum/cluster/adopt", f"500 {sentence}", {"message": sentence})
+    message = "nothing to adopt: this node waits for no other node"
+    api.refuse("GET /kvorum/cluster/adopt", f"500 {message}", {"message": message})
     terminal = Terminal(tmp_path, "adopt")
     assert terminal.end() == 255
-    assert terminal.seen == f"{sentence}\n" and joins(api) == []
+    assert terminal.seen == f"{message}\n" and joins(api) == []
 
 
 @pytest.mark.parametrize(
-    ("given", "asked"),
+    ("parameters", "prompts"),
     [({}, True), ({"key": "/root/k"}, False), ({"manual": "1"}, False), ({"password": "x"}, False)],
 )
 def test_an_optional_value_is_asked_for_unless_another_way_was_given(
-    given: dict[str, str], asked: bool
+    parameters: dict[str, str], prompts: bool
 ) -> None:
     from kvorum.cli.ask import missing_answers
     from kvorum.cli.table import MethodEntry, Parameter
@@ -193,5 +193,5 @@ def test_an_optional_value_is_asked_for_unless_another_way_was_given(
         questions.append(question)
         return "secret"
 
-    answers = missing_answers(method, {"address": "q1", **given}, read)
-    assert (questions, answers) == ((["Password of q1: "], {"password": "secret"}) if asked else ([], {}))
+    answers = missing_answers(method, {"address": "q1", **parameters}, read)
+    assert (questions, answers) == ((["Password of q1: "], {"password": "secret"}) if prompts else ([], {}))

@@ -11,10 +11,10 @@ from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, DaemonSilent
 
 
-def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] | None = None) -> object:
+def raw_answer(path: Path, answer: bytes, verb: str = "GET", requests: list[bytes] | None = None) -> object:
     """Returns the client's result when the server replies with the bytes ``answer``.
 
-    The client's request is appended to ``asked``.
+    The client's request is appended to ``requests``.
     """
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(path))
@@ -23,18 +23,18 @@ def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] 
         def serve() -> None:
             connection, _ = listening.accept()
             with connection:
-                said = connection.recv(65536)
-                while verb != "GET" and not said.endswith(b"geheim"):
-                    said += connection.recv(65536)
-                if asked is not None:
-                    asked.append(said)
+                received = connection.recv(65536)
+                while verb != "GET" and not received.endswith(b"geheim"):
+                    received += connection.recv(65536)
+                if requests is not None:
+                    requests.append(received)
                 connection.sendall(answer)
 
         thread = threading.Thread(target=serve)
         thread.start()
         try:
-            given = {"password": "geheim"} if verb != "GET" else None
-            return Client(path, timeout_s=10).call(verb, "/version", given)
+            parameters = {"password": "geheim"} if verb != "GET" else None
+            return Client(path, timeout_s=10).call(verb, "/version", parameters)
         finally:
             thread.join(10)
 
@@ -43,9 +43,9 @@ def raw_answer(path: Path, answer: bytes, verb: str = "GET", asked: list[bytes] 
 def test_a_write_request_carries_its_parameters_in_the_body_and_not_in_the_url(
     tmp_path: Path, verb: str
 ) -> None:
-    asked: list[bytes] = []
-    raw_answer(tmp_path / "s", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", verb, asked)
-    head, _, body = asked[0].partition(b"\r\n\r\n")
+    requests: list[bytes] = []
+    raw_answer(tmp_path / "s", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", verb, requests)
+    head, _, body = requests[0].partition(b"\r\n\r\n")
     assert body == b"password=geheim" and b"geheim" not in head
     assert head.startswith(f"{verb} /api2/json/version HTTP/1.1\r\n".encode())
     assert b"Content-Length: 15" in head
@@ -57,7 +57,10 @@ def test_a_get_carries_its_parameters_in_the_url_and_a_post_in_its_body(api) -> 
     client = Client(api.socket)
     assert client.call("GET", "/x", {"q": "ä &=", "l": ["1", "2"]}) == {"a": 1}
     assert client.call("POST", "/x", {"q": "ü"}) is None
-    assert api.asked == [("GET", "/x", [("q", "ä &="), ("l", "1"), ("l", "2")]), ("POST", "/x", [("q", "ü")])]
+    assert api.requests == [
+        ("GET", "/x", [("q", "ä &="), ("l", "1"), ("l", "2")]),
+        ("POST", "/x", [("q", "ü")]),
+    ]
 
 
 def test_a_refusal_names_each_wrong_parameter(api) -> None:

@@ -30,7 +30,7 @@ class Daemon:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.status: dict[str, object] = {}
-        self.heard: list[bytes] = []
+        self.received: list[bytes] = []
         self._loop = asyncio.new_event_loop()
         self._up = threading.Event()
         self._end = asyncio.Event()
@@ -79,7 +79,7 @@ class Daemon:
             await socket.send_bytes(b"login: ")
         await socket.ping(b"there?")
         async for message in socket:
-            self.heard.append(message.data)
+            self.received.append(message.data)
             if b"end" in message.data:
                 await socket.close(code=WSCloseCode.POLICY_VIOLATION, message=b"VM 100 is off")
             elif b"big" in message.data:
@@ -125,7 +125,7 @@ def test_bytes_pass_through_a_display_as_they_are(daemon: Daemon) -> None:
         assert until(process.stdout.fileno(), b"RFB") == b"\0\xff\x0fRFB"
         process.stdin.close()
         assert process.wait(30) == 0
-    assert daemon.heard == [b"\0\xff\x0fRFB"]
+    assert daemon.received == [b"\0\xff\x0fRFB"]
 
 
 def test_a_terminal_stays_open_until_its_escape_is_typed(daemon: Daemon) -> None:
@@ -140,7 +140,7 @@ def test_a_terminal_stays_open_until_its_escape_is_typed(daemon: Daemon) -> None
         os.write(master, b"\x0f")
         assert process.wait(30) == 0
     os.close(master)
-    assert b"".join(daemon.heard).startswith(b"0:6:ro\x03ot\r")
+    assert b"".join(daemon.received).startswith(b"0:6:ro\x03ot\r")
 
 
 def test_the_reason_for_closing_is_printed(daemon: Daemon) -> None:
@@ -159,14 +159,14 @@ def test_a_refusal_is_printed(daemon: Daemon, capsys: pytest.CaptureFixture[str]
 def test_waiting_ends_with_the_process_and_at_the_deadline(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main("qm", ["wait", "100"]) == 0, "it does not run"
+    assert main("qm", ["wait", "100"]) == 0, "the guest is not running"
     with subprocess.Popen(["sleep", "600"]) as process:
         daemon.status = {"pid": process.pid}
         assert main("qm", ["wait", "100", "--timeout", "0"]) == 255
         assert capsys.readouterr().err == "VM 100 is still running after 0 s\n"
         threading.Timer(0.2, process.kill).start()
         assert main("qm", ["wait", "100"]) == 0
-    assert main("qm", ["wait", "100"]) == 0, "it has ended meanwhile"
+    assert main("qm", ["wait", "100"]) == 0, "the guest has stopped meanwhile"
     assert main("qm", ["wait", "100", "--timeout", "soon"]) == 255
     assert "timeout: 'soon' is not a whole number" in capsys.readouterr().err
 

@@ -67,7 +67,7 @@ def test_node_only_methods_have_no_command() -> None:
 
 
 @pytest.mark.parametrize(
-    ("methods", "sentence"),
+    ("methods", "message"),
     [
         ([declare(), declare(verb="PUT")], "declared twice"),
         ([declare(commands=(Command("qm x", "other"),))], "does not take"),
@@ -75,17 +75,17 @@ def test_node_only_methods_have_no_command() -> None:
         ([declare(), declare(verb="PUT", commands=(Command("qm", "vmid"),))], "is a command itself"),
     ],
 )
-def test_a_wrong_declaration_is_refused(methods: list[Method], sentence: str) -> None:
-    with pytest.raises(ValueError, match=sentence):
+def test_a_wrong_declaration_is_refused(methods: list[Method], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         build(methods)
 
 
 def test_numbered_parameters_become_a_family() -> None:
-    one = {"description": "card 0"}
+    first_card = {"description": "card 0"}
     folded = fold_families(
-        {"net0": one, "net1": {"description": "card 1"}, "link1": {}, "link2": {}, "ipv4": {}}
+        {"net0": first_card, "net1": {"description": "card 1"}, "link1": {}, "link2": {}, "ipv4": {}}
     )
-    assert folded == {"net[n]": {**one, "count": 2}, "link1": {}, "link2": {}, "ipv4": {}}
+    assert folded == {"net[n]": {**first_card, "count": 2}, "link1": {}, "link2": {}, "ipv4": {}}
 
 
 def test_open_parameters_take_any_name() -> None:

@@ -12,7 +12,7 @@ from kvorum.cli.file_parameters import resolve_files
 
 
 @pytest.fixture(autouse=True)
-def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", "/home/eva")
     (tmp_path / "odd:name.img").touch()
@@ -48,15 +48,15 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     ],
 )
 def test_a_file_is_named_absolutely_to_the_daemon(
-    here: Path, program: str, name: str, value: str, expected: str
+    workdir: Path, program: str, name: str, value: str, expected: str
 ) -> None:
-    wanted = expected.replace("HERE", str(here)).replace("ABOVE", str(here.parent))
-    assert resolve_files(program, {name: value}) == {name: wanted}
+    expected_value = expected.replace("HERE", str(workdir)).replace("ABOVE", str(workdir.parent))
+    assert resolve_files(program, {name: value}) == {name: expected_value}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
-def test_a_file_is_read_in_any_usual_encoding(here: Path, encoding: str) -> None:
-    (here / "windows.pub").write_bytes("ssh-ed25519 AAAA müller@büro\r\n".encode(encoding))
+def test_a_file_is_read_in_any_usual_encoding(workdir: Path, encoding: str) -> None:
+    (workdir / "windows.pub").write_bytes("ssh-ed25519 AAAA müller@büro\r\n".encode(encoding))
     expected = "ssh-ed25519 AAAA müller@büro\r\n"
     assert resolve_files("qm", {"sshkeys": "windows.pub"}) == {"sshkeys": quote(expected, safe="")}
     assert resolve_files("pvenode", {"certificates": "windows.pub"}) == {"certificates": expected}

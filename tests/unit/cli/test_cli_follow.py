@@ -69,7 +69,7 @@ def test_an_interrupt_asks_the_task_to_stop_and_goes_on_watching(api, capsys) ->
     )
     api.answer(f"GET {PATH}/log", log("one"))
     assert follow(Client(api.socket), UPID, sleep=pause) == 255
-    assert ("DELETE", PATH.replace("%3A", "%3A"), []) in api.asked
+    assert ("DELETE", PATH.replace("%3A", "%3A"), []) in api.requests
     assert "interrupted" in capsys.readouterr().err
 
 
@@ -118,4 +118,4 @@ def test_pvesh_answers_a_program_with_the_task_s_id_alone(api, capsys, monkeypat
 def test_an_invalid_task_id_is_not_followed(api, answer: str) -> None:
     with pytest.raises(CommandFailure, match="which is not a task id"):
         follow(Client(api.socket), answer)
-    assert not api.asked
+    assert not api.requests

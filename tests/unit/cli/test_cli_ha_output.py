@@ -9,16 +9,16 @@ from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output import ha, plain, result_warnings
 from kvorum.cli.table import Table
 
-SHOWN = Presentation()
+PRESENTATION = Presentation()
 
 
 def test_ha_manager_status_is_a_line_for_each_part() -> None:
-    assert ha.status([{"type": "quorum", "status": "OK"}], SHOWN) == "quorum OK\n"
+    assert ha.status([{"type": "quorum", "status": "OK"}], PRESENTATION) == "quorum OK\n"
     lost = [
         {"type": "quorum", "status": "No quorum!", "node": "n1"},
         {"type": "service", "status": "vm:100 (n1, started)"},
     ]
-    assert ha.status(lost, SHOWN) == "quorum No quorum on node 'n1'!\nservice vm:100 (n1, started)\n"
+    assert ha.status(lost, PRESENTATION) == "quorum No quorum on node 'n1'!\nservice vm:100 (n1, started)\n"
 
 
 def test_ha_manager_config_has_each_resource_with_its_settings() -> None:
@@ -26,45 +26,47 @@ def test_ha_manager_config_has_each_resource_with_its_settings() -> None:
         {"sid": "vm:101", "type": "vm", "state": "started", "failback": True},
         {"sid": "vm:100", "type": "vm"},
     ]
-    assert ha.sections(rows, SHOWN) == "vm:100\n\nvm:101\n\tfailback 1\n\tstate started\n\n"
+    assert ha.sections(rows, PRESENTATION) == "vm:100\n\nvm:101\n\tfailback 1\n\tstate started\n\n"
     groups = [{"group": "fast", "type": "group", "nodes": "n1,n2"}]
-    assert ha.sections(groups, SHOWN) == "group: fast\n\tnodes n1,n2\n\n"
+    assert ha.sections(groups, PRESENTATION) == "group: fast\n\tnodes n1,n2\n\n"
 
 
 def test_the_group_of_a_resource_and_of_a_rule_is_a_setting() -> None:
-    assert ha.sections([{"sid": "vm:100", "type": "vm", "group": "g"}], SHOWN) == "vm:100\n\tgroup g\n\n"
+    assert (
+        ha.sections([{"sid": "vm:100", "type": "vm", "group": "g"}], PRESENTATION) == "vm:100\n\tgroup g\n\n"
+    )
     rule = {"rule": "ha-group-g", "type": "node-affinity", "nodes": "n1", "kvorum-group": "g"}
-    assert ha.sections([rule], SHOWN) == "node-affinity: ha-group-g\n\tgroup g\n\tnodes n1\n\n"
+    assert ha.sections([rule], PRESENTATION) == "node-affinity: ha-group-g\n\tgroup g\n\tnodes n1\n\n"
 
 
 def test_ha_manager_status_ends_with_the_full_record_when_asked_for() -> None:
     rows = [{"type": "quorum", "status": "OK"}, {"type": "full", "full": {"manager_status": {}}}]
-    assert ha.status(rows, SHOWN) == 'quorum OK\nfull cluster state:\n{\n   "manager_status" : {}\n}\n'
+    assert ha.status(rows, PRESENTATION) == 'quorum OK\nfull cluster state:\n{\n   "manager_status" : {}\n}\n'
 
 
 def test_a_move_lists_dependent_guests_and_fails_for_blocking_ones() -> None:
     answer: dict[str, object] = {"sid": "vm:100", "requested-node": "n2", "comigrated-resources": ["vm:101"]}
-    assert ha.move(answer, SHOWN) == "vm:101 moves to n2 too.\n"
+    assert ha.move(answer, PRESENTATION) == "vm:101 moves to n2 too.\n"
     answer["blocking-resources"] = [{"sid": "vm:102", "cause": "resource-affinity"}]
     with pytest.raises(CommandFailure, match="vm:100 can't move to n2: vm:102 is there"):
-        ha.move(answer, SHOWN)
+        ha.move(answer, PRESENTATION)
 
 
-def test_warnings_of_an_added_resource_go_beside_the_output() -> None:
+def test_warnings_of_an_added_resource_are_printed_apart_from_the_output() -> None:
     entry = Table.load().entry("ha-manager", "add")
-    assert plain.nothing({"warnings": ["Two nodes."]}, SHOWN) == ""
+    assert plain.nothing({"warnings": ["Two nodes."]}, PRESENTATION) == ""
     assert result_warnings(entry, {"warnings": ["Two nodes."]}) == ["WARN: Two nodes."]
     assert result_warnings(entry, None) == []
 
 
-def test_a_rule_without_effect_is_named_beside_the_output() -> None:
+def test_a_rule_without_effect_is_reported_apart_from_the_output() -> None:
     entry = Table.load().entry("ha-manager", "rules config")
     rows = [{"rule": "apart", "type": "resource-affinity", "kvorum-trouble": "Two nodes are too few."}]
-    assert ha.sections(rows, SHOWN) == "resource-affinity: apart\n\n"
+    assert ha.sections(rows, PRESENTATION) == "resource-affinity: apart\n\n"
     assert result_warnings(entry, rows) == ["Rule 'apart' has no effect: Two nodes are too few."]
 
 
-def test_ha_manager_status_names_troubles_beside_the_output() -> None:
+def test_ha_manager_status_reports_problems_apart_from_the_output() -> None:
     entry = Table.load().entry("ha-manager", "status")
     rows = [{"type": "lrm", "status": "n2 (unable to read lrm status)", "kvorum-trouble": "HA does not run."}]
     assert result_warnings(entry, rows) == ["HA does not run."]
@@ -83,7 +85,7 @@ def test_ha_manager_outlook_shows_the_outcome_for_each_guest() -> None:
         {"node": "n1", "quorate": True, "guests": guests, "shutdown": "recover", "reboot": "wait"},
         {"node": "n2", "quorate": True, "guests": [], "shutdown": "move", "reboot": "move"},
     ]
-    assert ha.outlook(rows, SHOWN).splitlines() == [
+    assert ha.outlook(rows, PRESENTATION).splitlines() == [
         "If n1 fails:",
         "\t100 starts on n2",
         "\t101 stays off. It is not under HA.",

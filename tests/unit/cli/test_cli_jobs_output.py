@@ -7,7 +7,7 @@ import time
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import jobs
 
-SHOWN = Presentation()
+PRESENTATION = Presentation()
 
 
 def test_pvesr_list_is_in_the_known_columns_by_guest() -> None:
@@ -23,7 +23,7 @@ def test_pvesr_list_is_in_the_known_columns_by_guest() -> None:
         },
         {"id": "100-1", "guest": 100, "jobnum": 1, "target": "n2"},
     ]
-    assert jobs.replications(rows, SHOWN) == (
+    assert jobs.replications(rows, PRESENTATION) == (
         "JobID                Target                 Schedule  Rate  Enabled\n"
         "100-1                local/n2                   */15     -      yes\n"
         "101-0                local/n3                    */5    10       no\n"
@@ -38,7 +38,7 @@ def test_pvesr_status_shows_how_the_last_run_ended() -> None:
         {"id": "100-1", "guest": 100, "jobnum": 1, "target": "n3", "error": "no space", "fail_count": 2},
         {"id": "100-2", "guest": 100, "jobnum": 2, "target": "n4", "pid": 77, "disable": True},
     ]  # fmt: skip
-    lines = jobs.replication_status(rows, SHOWN).splitlines()
+    lines = jobs.replication_status(rows, PRESENTATION).splitlines()
     assert [line.split()[0] for line in lines] == ["JobID", "100-0", "100-1", "100-2"]
     assert "2026-11-28_12:00:00  2026-11-28_12:01:00        3.5          0 OK" in lines[1]
     assert "pending" in lines[2]

@@ -16,7 +16,7 @@ from kvorum.cli import pvesh  # isort: skip
 
 
 @pytest.fixture(autouse=True)
-def here(api, table: Table, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def fake_node(api, table: Table, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVORUM_ROOT", str(tmp_path))
     monkeypatch.setattr(table_module.Table, "load", lambda: table)
 
@@ -114,11 +114,11 @@ def test_a_command_imports_little(api, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("encoding", "target", "status", "told"),
+    ("encoding", "target", "status", "message"),
     [("utf-8", "/dev/full", 255, "can't write the output: No space left"), ("ascii", "/dev/null", 0, "")],
 )
 def test_an_unwritable_output_gives_an_error_message(
-    api, tmp_path: Path, encoding: str, target: str, status: int, told: str
+    api, tmp_path: Path, encoding: str, target: str, status: int, message: str
 ) -> None:
     api.answer("GET /access/users", [{"userid": "a@pve", "comment": "Jörg"}])
     code = "import sys; from kvorum.cli.main import main; sys.exit(main('pveum', ['user', 'list']))"
@@ -128,7 +128,7 @@ def test_an_unwritable_output_gives_an_error_message(
             timeout=60, env={**os.environ, "PYTHONIOENCODING": encoding},
         )  # fmt: skip
     assert done.returncode == status
-    assert done.stderr.startswith(told) and "Traceback" not in done.stderr
+    assert done.stderr.startswith(message) and "Traceback" not in done.stderr
 
 
 def test_a_volume_s_id_names_its_storage_for_the_path() -> None:

@@ -51,7 +51,7 @@ def test_the_page_of_kvorum_has_the_commands_of_the_lab() -> None:
 def test_the_page_of_pvesh_has_its_commands_with_descriptions() -> None:
     text = plain("pvesh")
     assert all(
-        f".SS pvesh {verb} <api_path>" in text and about in text for verb, about in pvesh.ABOUT.items()
+        f".SS pvesh {verb} <api_path>" in text and summary in text for verb, summary in pvesh.ABOUT.items()
     )
 
 
@@ -75,7 +75,7 @@ def test_groff_renders_a_page_without_warnings(program: str, tmp_path: Path) -> 
     source = tmp_path / "page.1"
     source.write_text(PAGES[program])
     command = ["groff", "-Kutf8", "-man", "-ww", "-Tutf8", "-P-c", source]
-    made = subprocess.run(command, capture_output=True, text=True, check=True)
-    assert made.stderr == ""
-    shown = re.sub(r".\x08", "", made.stdout)
-    assert f"{program} - {PROGRAMS[program].summary}"[:60] in " ".join(shown.split())
+    groff = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert groff.stderr == ""
+    rendered = re.sub(r".\x08", "", groff.stdout)
+    assert f"{program} - {PROGRAMS[program].summary}"[:60] in " ".join(rendered.split())

@@ -9,7 +9,7 @@ from kvorum.cli.output import boxes, guests, history, human, links, plain, rende
 from kvorum.cli.output.formats import encode
 from kvorum.cli.table import Table
 
-SHOWN = Presentation()
+PRESENTATION = Presentation()
 
 
 def test_qm_list_is_in_the_known_columns() -> None:
@@ -17,7 +17,7 @@ def test_qm_list_is_in_the_known_columns() -> None:
         {"vmid": 101, "name": "b", "status": "stopped", "maxmem": 512 << 20, "maxdisk": 0},
         {"vmid": 100, "name": "a", "status": "running", "maxmem": 1 << 30, "maxdisk": 3 << 29, "pid": 77},
     ]
-    assert guests.listing(rows, SHOWN) == (
+    assert guests.listing(rows, PRESENTATION) == (
         "      VMID NAME                 STATUS     MEM(MB)    BOOTDISK(GB) PID       \n"
         "       100 a                    running    1024               1.50 77        \n"
         "       101 b                    stopped    512                0.00 0         \n"
@@ -25,24 +25,24 @@ def test_qm_list_is_in_the_known_columns() -> None:
 
 
 def test_qm_list_of_nothing_prints_nothing() -> None:
-    assert guests.listing([], SHOWN) == ""
+    assert guests.listing([], PRESENTATION) == ""
 
 
 def test_qm_status_is_one_line_unless_verbose() -> None:
     value = {"status": "running", "vmid": 100}
-    assert guests.status(value, SHOWN) == "status: running\n"
+    assert guests.status(value, PRESENTATION) == "status: running\n"
     assert guests.status(value, Presentation(verbose=True)) == "status: running\nvmid: 100\n"
 
 
 def test_qm_config_hides_the_digest_and_encodes_the_description() -> None:
     value = {"name": "web", "digest": "ab", "description": "a: 50%\nü", "cores": 2}
-    assert guests.config(value, SHOWN) == "cores: 2\ndescription: a%3A 50%25%0A%C3%BC\nname: web\n"
+    assert guests.config(value, PRESENTATION) == "cores: 2\ndescription: a%3A 50%25%0A%C3%BC\nname: web\n"
 
 
 def test_qm_showcmd_is_valid_shell_and_pretty_has_one_option_per_line() -> None:
-    assert guests.command_line(["qemu", "-name", "a b"], SHOWN) == "qemu -name 'a b'\n"
+    assert guests.command_line(["qemu", "-name", "a b"], PRESENTATION) == "qemu -name 'a b'\n"
     assert (
-        guests.command_line([["qemu"], ["-S"], ["-name", "a b"]], SHOWN)
+        guests.command_line([["qemu"], ["-S"], ["-name", "a b"]], PRESENTATION)
         == "qemu \\\n  -S \\\n  -name 'a b'\n"
     )
 
@@ -53,7 +53,7 @@ def test_qm_pending_separates_current_and_pending_values() -> None:
         {"key": "name", "value": "x"},
         {"key": "net0", "value": "y", "delete": 1},
     ]
-    assert guests.pending(rows, SHOWN) == "cur cores: 1\nnew cores: 2\ncur name: x\ndel net0: y\n"
+    assert guests.pending(rows, PRESENTATION) == "cur cores: 1\nnew cores: 2\ncur name: x\ndel net0: y\n"
 
 
 def test_snapshots_are_shown_as_a_tree() -> None:
@@ -62,9 +62,9 @@ def test_snapshots_are_shown_as_a_tree() -> None:
         {"name": "a"},
         {"name": "b", "parent": "a"},
     ]
-    names = [line.split("`-> ")[1].split()[0] for line in guests.snapshots(rows, SHOWN).splitlines()]
+    names = [line.split("`-> ")[1].split()[0] for line in guests.snapshots(rows, PRESENTATION).splitlines()]
     assert names == ["a", "b", "current"]
-    assert guests.snapshots(rows, SHOWN).splitlines()[2].startswith("  `-> current")
+    assert guests.snapshots(rows, PRESENTATION).splitlines()[2].startswith("  `-> current")
 
 
 def test_a_snapshot_is_shown_with_its_time_and_description(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -74,7 +74,7 @@ def test_a_snapshot_is_shown_with_its_time_and_description(monkeypatch: pytest.M
         {"name": "a", "snaptime": 86400},
         {"name": "b", "parent": "a", "snaptime": 0, "description": "x y\nz"},
     ]
-    assert [line.split() for line in guests.snapshots(rows, SHOWN).splitlines()] == [
+    assert [line.split() for line in guests.snapshots(rows, PRESENTATION).splitlines()] == [
         ["`->", "a", "1970-01-02", "00:00:00", "no-description"],
         ["`->", "b", "1970-01-01", "00:00:00", "x", "y"],
     ]
@@ -84,13 +84,13 @@ def test_tables_show_sizes_and_times_for_people_and_numbers_for_programs() -> No
     entry = Table.load().entry("pvesm", "status")
     entry = entry._replace(program="pvesh", name="get", output="")
     row = {"storage": "local", "total": 3 << 29, "used_fraction": 0.125}
-    assert "│ 1.50 GiB │        12.50% │" in render(entry, [row], SHOWN)
+    assert "│ 1.50 GiB │        12.50% │" in render(entry, [row], PRESENTATION)
     assert "1610612736" in render(entry, [row], Presentation(human_readable=False))
     assert '"total":1610612736' in render(entry, [row], Presentation(format="json"))
 
 
 @pytest.mark.parametrize(
-    ("text", "wanted"),
+    ("text", "expected"),
     [
         (human.size(0), "0.00 B"),
         (human.size(1536), "1.50 KiB"),
@@ -100,8 +100,8 @@ def test_tables_show_sizes_and_times_for_people_and_numbers_for_programs() -> No
         (human.clock(0), "1970-01-01 00:00:00"),
     ],
 )
-def test_numbers_are_formatted_for_people(text: str, wanted: str) -> None:
-    assert text == wanted
+def test_numbers_are_formatted_for_people(text: str, expected: str) -> None:
+    assert text == expected
 
 
 def test_a_table_has_lines_and_numbers_on_the_right() -> None:
@@ -118,11 +118,11 @@ def test_a_table_has_lines_and_numbers_on_the_right() -> None:
 
 @pytest.mark.parametrize("value", [None, [], {}])
 def test_nothing_prints_nothing(value: object) -> None:
-    assert boxes.table(value, SHOWN) == plain.generic(value, SHOWN) == ""
+    assert boxes.table(value, PRESENTATION) == plain.generic(value, PRESENTATION) == ""
 
 
 def test_an_object_of_a_command_is_key_value() -> None:
-    assert plain.generic({"b": True, "a": [1], "c": None}, SHOWN) == "a: [1]\nb: 1\n"
+    assert plain.generic({"b": True, "a": [1], "c": None}, PRESENTATION) == "a: [1]\nb: 1\n"
 
 
 def test_pvesm_status_counts_in_kib() -> None:
@@ -138,7 +138,7 @@ def test_pvesm_status_counts_in_kib() -> None:
         },
         {"storage": "zz", "type": "nfs", "active": 0, "enabled": 1},
     ]
-    assert storages.status(rows, SHOWN).splitlines() == [
+    assert storages.status(rows, PRESENTATION).splitlines() == [
         "Name  Type   Status Total (KiB) Used (KiB) Available (KiB)      %",
         "local dir    active           4          1               3 25.00%",
         "zz    nfs  inactive           0          0               0    N/A",
@@ -150,9 +150,9 @@ def test_pvesm_list_shows_restore_tests_if_there_are_any() -> None:
         {"volid": "nas:backup/a", "format": "vma", "content": "backup", "size": 1, "vmid": 100},
         {"volid": "nas:backup/b", "format": "vma", "content": "backup", "size": 1, "vmid": 100},
     ]
-    assert storages.content(rows, SHOWN).splitlines()[0] == "Volid        Format Type   Size VMID"
+    assert storages.content(rows, PRESENTATION).splitlines()[0] == "Volid        Format Type   Size VMID"
     rows[1]["verification"] = {"state": "ok", "time": int(time.time()) - 3 * 86400, "text": "it booted"}
-    assert storages.content(rows, SHOWN).splitlines() == [
+    assert storages.content(rows, PRESENTATION).splitlines() == [
         "Volid        Format Type   Size VMID   Restore test",
         "nas:backup/a vma    backup    1  100",
         "nas:backup/b vma    backup    1  100 ok, 3 days ago",
@@ -185,14 +185,14 @@ def test_a_history_is_a_line_for_each_revision(monkeypatch: pytest.MonkeyPatch) 
         {"revision": 12, "until": 1_000_000_000, "size": 4, "node": "n1", "who": "root@pam", "version": 9},
         {"revision": 7, "until": 999_999_000, "size": None, "node": "", "who": "", "version": 3},
     ]
-    assert history.rows(rows, SHOWN) == (
+    assert history.rows(rows, PRESENTATION) == (
         "REVISION UNTIL                   SIZE NODE CHANGED BY\n"
         "      12 2001-09-09 01:46:40        4 n1   root@pam\n"
         "       7 2001-09-09 01:30:00        - -    -\n"
     )
-    assert history.rows([], SHOWN) == ""
-    assert history.content({"content": "a: b\n"}, SHOWN) == "a: b\n"
-    assert history.diff({"diff": "", "digest": "x"}, SHOWN) == ""
+    assert history.rows([], PRESENTATION) == ""
+    assert history.content({"content": "a: b\n"}, PRESENTATION) == "a: b\n"
+    assert history.diff({"diff": "", "digest": "x"}, PRESENTATION) == ""
     monkeypatch.undo()
     time.tzset()
 
@@ -209,7 +209,7 @@ def test_links_and_clocks_are_two_tables_with_warnings() -> None:
         "warnings": [{"kind": "link-down", "nodes": ["n1", "n2"], "link": 0, "sentence": "Link 0 is down."}],
         "silent": ["n3"],
     }  # fmt: skip
-    assert links.status(value, SHOWN) == (
+    assert links.status(value, PRESENTATION) == (
         "Node  To  Link  Address   To address  State      Latency  Loss   Downs\n"
         "n1    n2  0     10.0.0.1  10.0.0.2    connected  0.31 ms  1.5 %  0\n"
         "n2    n1  0     10.0.0.2  10.0.0.1    down       -        -      2\n"
@@ -219,7 +219,7 @@ def test_links_and_clocks_are_two_tables_with_warnings() -> None:
         "\n"
         "Link 0 is down.\nn3 has not reported its links and clocks yet.\n"
     )
-    assert links.status({}, SHOWN).startswith("This node is not in a cluster")
+    assert links.status({}, PRESENTATION).startswith("This node is not in a cluster")
 
 
 def test_qm_guest_shows_the_agents_answer_alone() -> None:

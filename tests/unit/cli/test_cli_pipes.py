@@ -17,14 +17,14 @@ MONITOR = f"/nodes/{local_node()}/qemu/100/monitor"
 
 
 class Bytes(io.TextIOWrapper):
-    """Standard input or output with these bytes."""
+    """A fake standard input or output that holds bytes."""
 
     def __init__(self, content: bytes = b"") -> None:
         super().__init__(io.BytesIO(content))
 
 
 @pytest.fixture(autouse=True)
-def here(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def fake_node(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVORUM_ROOT", str(tmp_path))
     monkeypatch.setattr(backup_pipe, "_TEMP_DIR", str(tmp_path))
 
@@ -34,16 +34,18 @@ def test_the_monitor_answers_each_line_until_quit(api, capsys, monkeypatch) -> N
     api.answer(f"POST {MONITOR}", "VM status: running\r\n", "web")
     assert main("qm", ["monitor", "100"]) == 0
     assert capsys.readouterr().out.split() == ["VM", "status:", "running", "web"]
-    assert [dict(asked)["command"] for _, _, asked in api.asked] == ["info status", "info name"]
+    assert [dict(pairs)["command"] for _, _, pairs in api.requests] == ["info status", "info name"]
 
 
 def test_a_restore_reads_the_backup_from_standard_input(api, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr("sys.stdin", Bytes(b"VMA content"))
-    api.otherwise = ("200 OK", b'{"data":null}')
+    api.default_answer = ("200 OK", b'{"data":null}')
     read: list[bytes] = []
     monkeypatch.setattr(
         "kvorum.cli.main._Run._call",
-        lambda run, entry, given, shown: read.append(Path(given["archive"]).read_bytes()) or 0,
+        lambda run, entry, parameters, presentation: (
+            read.append(Path(parameters["archive"]).read_bytes()) or 0
+        ),
     )
     assert main("qmrestore", ["-", "100"]) == main("qm", ["create", "100", "--archive", "-"]) == 0
     assert read == [b"VMA content", b""]
@@ -54,10 +56,10 @@ def test_a_backup_goes_to_standard_output_and_its_log_does_not(tmp_path, monkeyp
     out = Bytes()
     monkeypatch.setattr("sys.stdout", out)
 
-    def run(given: backup_pipe.Parameters) -> int:
-        (Path(str(given["dumpdir"])) / "vzdump-qemu-100.vma.zst").write_bytes(b"backup")
-        (Path(str(given["dumpdir"])) / "vzdump-qemu-100.log").write_bytes(b"log")
-        assert given.keys() == {"vmid", "dumpdir"}
+    def run(parameters: backup_pipe.Parameters) -> int:
+        (Path(str(parameters["dumpdir"])) / "vzdump-qemu-100.vma.zst").write_bytes(b"backup")
+        (Path(str(parameters["dumpdir"])) / "vzdump-qemu-100.log").write_bytes(b"log")
+        assert parameters.keys() == {"vmid", "dumpdir"}
         return 0
 
     assert backup_pipe.write_backup({"vmid": ["100"], "stdout": "1", "storage": "nas"}, run) == 0
@@ -75,7 +77,7 @@ def test_a_backup_to_standard_output_fails_if_the_vm_is_on_another_node(api, cap
 
 def test_a_closed_pipe_fails_a_backup_but_not_a_list(api, capsys, monkeypatch) -> None:
     def follow(*_: object, **__: object) -> int:
-        (Path(dict(api.asked[-1][2])["dumpdir"]) / "vzdump-qemu-100.vma").write_bytes(b"backup")
+        (Path(dict(api.requests[-1][2])["dumpdir"]) / "vzdump-qemu-100.vma").write_bytes(b"backup")
         return 0
 
     monkeypatch.setattr("kvorum.cli.follow.follow", follow)
@@ -93,15 +95,15 @@ def test_a_closed_pipe_fails_a_backup_but_not_a_list(api, capsys, monkeypatch) -
 
 def test_a_list_of_vms_in_one_word_does_not_go_to_standard_output(api, capsys) -> None:
     assert main("vzdump", ["100,101", "--stdout"]) == UsageFailure.exit_status
-    assert "give one VM id" in capsys.readouterr().err and not api.asked
+    assert "give one VM id" in capsys.readouterr().err and not api.requests
 
 
 def test_all_second_factors_are_deleted_unless_one_is_named(api, capsys) -> None:
     api.answer("GET /access/tfa/a%40pve", [{"id": "totp1"}, {"id": "recovery"}])
-    api.otherwise = ("200 OK", json.dumps({"data": None}).encode())
+    api.default_answer = ("200 OK", json.dumps({"data": None}).encode())
     assert main("pveum", ["user", "tfa", "delete", "a@pve"]) == 0
     assert capsys.readouterr().out == "removed 'totp1'\nremoved 'recovery'\n"
-    assert [verb for verb, _, _ in api.asked] == ["GET", "DELETE", "DELETE"]
+    assert [verb for verb, _, _ in api.requests] == ["GET", "DELETE", "DELETE"]
 
 
 @pytest.mark.parametrize(("text", "character"), [("^O", b"\x0f"), ("^]", b"\x1d"), ("none", b"")])

@@ -41,18 +41,18 @@ def daemon(tmp_path: Path) -> Iterator[Callable[..., tuple[Path, list[bytes]]]]:
     threads = []
 
     def start(*answers: bytes) -> tuple[Path, list[bytes]]:
-        asked: list[bytes] = []
+        requests: list[bytes] = []
 
         def serve() -> None:
             for answer in answers:
                 connection, _ = server.accept()
                 with connection:
-                    asked.append(connection.recv(1 << 16))
+                    requests.append(connection.recv(1 << 16))
                     connection.sendall(answer)
 
         threads.append(threading.Thread(target=serve, daemon=True))
         threads[-1].start()
-        return path, asked
+        return path, requests
 
     yield start
     for thread in threads:
@@ -66,44 +66,44 @@ def answer(data: object) -> bytes:
 
 
 def test_lines_and_the_end_arrive_without_polling(daemon, capsys) -> None:
-    told = b": hello\n\n" + frame("log", n=1, t="one") + frame("log", n=2, t="TASK OK")
-    path, asked = daemon(HEAD + chunk(told) + chunk(frame("end", exitstatus="OK", endtime=1)) + END)
+    events = b": hello\n\n" + frame("log", n=1, t="one") + frame("log", n=2, t="TASK OK")
+    path, requests = daemon(HEAD + chunk(events) + chunk(frame("end", exitstatus="OK", endtime=1)) + END)
     assert follow(Client(path), UPID, sleep=lambda seconds: pytest.fail("it was to wait for events")) == 0
     assert capsys.readouterr().out == "one\n"
-    assert len(asked) == 1
-    assert asked[0].startswith(b"GET /api2/events?task=UPID%3An2%3A")
+    assert len(requests) == 1
+    assert requests[0].startswith(b"GET /api2/events?task=UPID%3An2%3A")
 
 
 @pytest.mark.parametrize("size", [1, 7, 4096])
 def test_it_does_not_matter_how_the_stream_is_cut(daemon, size: int) -> None:
-    told = (
+    events = (
         b": still here\n\n" + frame("progress", progress=0.5, doing="x") + frame("log", n=1, t="eins: zwei")
     )
-    pieces = b"".join(chunk(told[at : at + size]) for at in range(0, len(told), size))
-    path, _ = daemon(HEAD + pieces + END)
+    chunks = b"".join(chunk(events[at : at + size]) for at in range(0, len(events), size))
+    path, _ = daemon(HEAD + chunks + END)
     assert list(task_events(path, UPID, 0)) == [
         ("progress", {"progress": 0.5, "doing": "x"}),
         ("log", {"n": 1, "t": "eins: zwei"}),
     ]
 
 
-def test_a_stream_that_breaks_goes_on_after_the_last_line(daemon, capsys) -> None:
-    path, asked = daemon(
+def test_a_broken_stream_resumes_after_the_last_line(daemon, capsys) -> None:
+    path, requests = daemon(
         HEAD + chunk(frame("log", n=1, t="one")),  # cut off: no last chunk
         answer({"status": "running"}),
         answer([{"n": 1, "t": "one"}, {"n": 2, "t": "two"}]),
         HEAD + chunk(frame("log", n=3, t="three") + frame("end", exitstatus="no space left")) + END,
     )
     assert follow(Client(path), UPID, sleep=lambda seconds: None) == following.FAILED
-    said = capsys.readouterr()
-    assert said.out == "one\ntwo\nthree\n"
-    assert said.err == "no space left\n"
-    assert b"Last-Event-ID: 0\r\n" in asked[0]
-    assert b"Last-Event-ID: 2\r\n" in asked[3]
+    output = capsys.readouterr()
+    assert output.out == "one\ntwo\nthree\n"
+    assert output.err == "no space left\n"
+    assert b"Last-Event-ID: 0\r\n" in requests[0]
+    assert b"Last-Event-ID: 2\r\n" in requests[3]
 
 
 def test_a_daemon_without_streams_is_polled_from_then_on(daemon) -> None:
-    path, asked = daemon(
+    path, requests = daemon(
         b"HTTP/1.1 501 Method 'GET /events' not implemented\r\n\r\n",
         answer({"status": "running"}),
         answer([]),
@@ -111,11 +111,11 @@ def test_a_daemon_without_streams_is_polled_from_then_on(daemon) -> None:
         answer([]),
     )
     assert follow(Client(path), UPID, sleep=lambda seconds: None) == 0
-    assert len([request for request in asked if b"/events" in request]) == 1
+    assert len([request for request in requests if b"/events" in request]) == 1
 
 
 def test_an_interrupt_while_listening_asks_the_task_to_stop(daemon, capsys, monkeypatch) -> None:
-    path, asked = daemon(answer(None), HEAD + chunk(frame("end", exitstatus="received interrupt")) + END)
+    path, requests = daemon(answer(None), HEAD + chunk(frame("end", exitstatus="received interrupt")) + END)
     listened = []
 
     def interrupted(*arguments: object) -> object:
@@ -126,7 +126,7 @@ def test_an_interrupt_while_listening_asks_the_task_to_stop(daemon, capsys, monk
 
     monkeypatch.setattr(following, "task_events", interrupted)
     assert follow(Client(path), UPID, sleep=lambda seconds: None) == following.FAILED
-    assert asked[0].startswith(b"DELETE /api2/json/nodes/n2/tasks/")
+    assert requests[0].startswith(b"DELETE /api2/json/nodes/n2/tasks/")
     assert "asking the task to stop (press Ctrl-C again to leave it running)" in capsys.readouterr().err
 
 

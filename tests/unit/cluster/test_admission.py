@@ -16,7 +16,7 @@ from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 CLEAN = HostFacts("n2", ("10.0.0.2", "10.1.0.2"), False, False, False)
 
 
-def one(*links: str) -> Configuration:
+def one_node(*links: str) -> Configuration:
     return new_cluster("home", ConfiguredNode("n1", 1, 1, dict(enumerate(links or ("10.0.0.1",)))))
 
 
@@ -52,7 +52,7 @@ def test_the_same_address_for_two_links_is_refused() -> None:
 
 
 def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> None:
-    old = one()
+    old = one_node()
     new, refusals = admit(old, Admission("n2", {}, address="10.0.0.2", api_version=1))
     assert new is not None and refusals == []
     node = new.node("n2")
@@ -62,7 +62,7 @@ def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> Non
 
 
 @pytest.mark.parametrize(
-    ("request_", "sentence"),
+    ("request_", "message"),
     [
         (Admission("n1", {}, address="10.0.0.9"), "can't add existing node 'n1'"),
         (Admission("n2", {}, address="10.0.0.1"), "address '10.0.0.1' is already used by node 'n1'"),
@@ -73,14 +73,14 @@ def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> Non
         (Admission("n2", {}, address="10.0.0.2", api_version=0), "upgrade node 'n2' first"),
     ],
 )
-def test_a_node_is_refused_with_the_reason(request_: Admission, sentence: str) -> None:
-    new, refusals = admit(one(), request_)
+def test_a_node_is_refused_with_the_reason(request_: Admission, message: str) -> None:
+    new, refusals = admit(one_node(), request_)
     assert new is None
-    assert any(sentence in refusal for refusal in refusals), refusals
+    assert any(message in refusal for refusal in refusals), refusals
 
 
 def test_a_cluster_with_two_links_wants_both() -> None:
-    cluster = one("10.0.0.1", "10.1.0.1")
+    cluster = one_node("10.0.0.1", "10.1.0.1")
     assert "set exactly --link0 ADDRESS --link1 ADDRESS" in admit(cluster, Admission("n2", {}))[1][0]
     new, _ = admit(cluster, Admission("n2", {0: Link("10.0.0.2"), 1: Link("10.1.0.2")}))
     assert new is not None
@@ -88,10 +88,10 @@ def test_a_cluster_with_two_links_wants_both() -> None:
 
 def test_a_broken_off_join_may_be_repeated_with_force() -> None:
     request = Admission("n2", {}, address="10.0.0.2")
-    listed, _ = admit(one(), request)
+    listed, _ = admit(one_node(), request)
     assert listed is not None
-    again, refusals = admit(listed, Admission("n2", {}, force=True, address="10.0.0.2"))
-    assert again is listed and refusals == []
+    readmitted, refusals = admit(listed, Admission("n2", {}, force=True, address="10.0.0.2"))
+    assert readmitted is listed and refusals == []
     assert admit(listed, Admission("n2", {}, force=True, votes=3, address="10.0.0.2"))[0] is None
 
 

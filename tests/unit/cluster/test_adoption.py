@@ -43,7 +43,7 @@ async def test_adopt_names_the_missing_nodes_and_continues_when_confirmed() -> N
 
 
 @pytest.mark.parametrize(
-    ("membership", "sentence"),
+    ("membership", "message"),
     [
         (Membership("home", (N2,), True, 1), "nothing to adopt"),
         (
@@ -52,10 +52,10 @@ async def test_adopt_names_the_missing_nodes_and_continues_when_confirmed() -> N
         ),
     ],
 )
-async def test_adopt_reports_when_it_would_not_help(membership: Membership, sentence: str) -> None:
-    with pytest.raises(Conflict, match=sentence):
+async def test_adopt_reports_when_it_would_not_help(membership: Membership, message: str) -> None:
+    with pytest.raises(Conflict, match=message):
         await adoption.waiting_for(context(membership), NoParameters())
-    with pytest.raises(Conflict, match=sentence):
+    with pytest.raises(Conflict, match=message):
         await adoption.adopt(context(membership), Adopt(yes=True))
 
 

@@ -92,12 +92,12 @@ async def test_two_nodes_at_once_get_different_ids(ctx: Context) -> None:
         async for change in ctx.store.watch("corosync.conf"):
             assert change.file is not None
             newest = Configuration.read(change.file.text).nodes[-1].name
-            own = ctx.store.read("nodes/n1/pve-ssl.pem")
-            assert own is not None
+            certificate = ctx.store.read("nodes/n1/pve-ssl.pem")
+            assert certificate is not None
             joining.append(newest)
             await asyncio.sleep(0.05)
-            assert configuration(ctx).nodes[-1].name == newest, "nobody comes between"
-            await ctx.store.write(f"nodes/{newest}/pve-ssl.pem", own.data)
+            assert configuration(ctx).nodes[-1].name == newest, "no other node is added in between"
+            await ctx.store.write(f"nodes/{newest}/pve-ssl.pem", certificate.data)
 
     joining: list[str] = []
     joined = asyncio.create_task(finishes_each())
@@ -151,14 +151,14 @@ async def test_a_withdrawal_leaves_a_node_that_has_joined_and_its_guests(ctx: Co
 
 
 async def test_join_information_has_the_fields_that_the_dialog_copies(ctx: Context) -> None:
-    told = await information.join_information(ctx, JoinInfoOf())
-    assert isinstance(told, dict)
-    (row,) = told["nodelist"]
+    info = await information.join_information(ctx, JoinInfoOf())
+    assert isinstance(info, dict)
+    (row,) = info["nodelist"]
     assert row["name"] == "n1" and row["pve_addr"] == row["ring0_addr"] == "10.0.0.1"
     assert len(row["pve_fp"]) == 95
-    assert told["preferred_node"] == "n1"
-    assert told["totem"]["cluster_name"] == "home"
-    assert told["totem"]["interface"] == {"0": {"linknumber": "0"}}
+    assert info["preferred_node"] == "n1"
+    assert info["totem"]["cluster_name"] == "home"
+    assert info["totem"]["interface"] == {"0": {"linknumber": "0"}}
     with pytest.raises(ParameterError):
         await information.join_information(ctx, JoinInfoOf(node="n9"))
 
@@ -180,8 +180,8 @@ async def test_status_has_the_cluster_first_then_its_nodes(ctx: Context) -> None
     assert rows[0]["quorate"] is True and rows[0]["nodes"] == 1
     assert rows[1]["local"] is True and rows[1]["ip"] == "10.0.0.1"
     assert rows[1]["pveversion"] == f"kvorum/{kvorum.__version__}"
-    told = await information.quorum(ctx, NoParameters())
-    assert told["quorate"] and told["needed"] == 1
+    info = await information.quorum(ctx, NoParameters())
+    assert info["quorate"] and info["needed"] == 1
 
 
 async def test_a_newer_configuration_is_written_to_the_node(ctx: Context) -> None:
@@ -212,32 +212,32 @@ async def test_corosync_reloads_only_when_the_change_is_acknowledged(
     node would have to retry.
     """
     store, reloaded, loop = ctx.store, asyncio.Event(), asyncio.get_running_loop()
-    looked, asked, on_every_disk = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    checked, requested, on_every_disk = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
-    async def tell(*_: object, **__: object) -> None:
-        looked.set()
+    async def acknowledge(*_: object, **__: object) -> None:
+        checked.set()
 
-    monkeypatch.setattr(store, "publish", tell)
+    monkeypatch.setattr(store, "publish", acknowledge)
     corosync = Corosync(ctx, 1, lambda: loop.call_soon_threadsafe(reloaded.set))
     follower = CorosyncConfiguration(store, ctx.service(Cluster).host, corosync=corosync)
-    following = asyncio.create_task(follower.follow())
-    await asyncio.wait_for(looked.wait(), 10)
+    follow_task = asyncio.create_task(follower.follow())
+    await asyncio.wait_for(checked.wait(), 10)
     newer = configuration(ctx).with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).bumped()
 
     async def answer_late(*_: object, **__: object) -> int:
-        asked.set()
+        requested.set()
         await on_every_disk.wait()
         return 1
 
     await store.write("corosync.conf", newer.text)
     monkeypatch.setattr(store, "transact", answer_late)
     try:
-        await asyncio.wait_for(asked.wait(), 10)
+        await asyncio.wait_for(requested.wait(), 10)
         assert not reloaded.is_set()
         on_every_disk.set()
         await asyncio.wait_for(reloaded.wait(), 10)
     finally:
-        following.cancel()
+        follow_task.cancel()
 
 
 async def test_a_configuration_that_was_written_but_not_reloaded_is_reloaded(ctx: Context) -> None:
@@ -276,7 +276,7 @@ LOOPS = (
 async def test_a_failed_loop_starts_again_and_ends_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
 ) -> None:
-    started, ended, again = list[str](), list[str](), asyncio.Event()
+    started, ended, next_round = list[str](), list[str](), asyncio.Event()
 
     def played(name: str) -> object:
         async def loop(*_: object) -> None:
@@ -284,7 +284,7 @@ async def test_a_failed_loop_starts_again_and_ends_no_other(
             if name == failing:
                 if started.count(name) == 1:
                     raise KvorumError("unexpected")
-                again.set()
+                next_round.set()
             try:
                 await asyncio.Event().wait()
             finally:
@@ -298,6 +298,6 @@ async def test_a_failed_loop_starts_again_and_ends_no_other(
     services = Services()
     services.add(Peers, Mock(Peers))
     async with running(services, MemoryStore("n1"), Paths.under(tmp_path)):
-        await asyncio.wait_for(again.wait(), 5)
+        await asyncio.wait_for(next_round.wait(), 5)
         assert not ended
     assert sorted(ended) == sorted(LOOPS)

@@ -22,10 +22,10 @@ from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
 def cluster(*votes: int) -> Configuration:
     nodes = [ConfiguredNode(f"n{i}", i, v, {0: f"10.0.0.{i}"}) for i, v in enumerate(votes, 1)]
-    made = new_cluster("home", nodes[0])
+    config = new_cluster("home", nodes[0])
     for node in nodes[1:]:
-        made = made.with_node(node)
-    return made.with_version(5)
+        config = config.with_node(node)
+    return config.with_version(5)
 
 
 TRIAL = Trial(6, cluster(2, 1).text)

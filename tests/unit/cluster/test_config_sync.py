@@ -66,8 +66,10 @@ class Corosync(LocalCorosync):
     def reload(self) -> None:
         self.reloads += 1
         new = self._on_disk()
-        known = {node.nodeid: node.addresses for node in self.runs.nodes}
-        moved = any(known.get(node.nodeid, node.addresses) != node.addresses for node in new.nodes)
+        running_addresses = {node.nodeid: node.addresses for node in self.runs.nodes}
+        moved = any(
+            running_addresses.get(node.nodeid, node.addresses) != node.addresses for node in new.nodes
+        )
         if self.refuses or moved:
             raise KvorumError("corosync did not reload its configuration: no")
         self.runs = new
@@ -102,17 +104,17 @@ async def store() -> MemoryStore:
 
 @pytest.fixture
 def cluster(store: MemoryStore, tmp_path: Path) -> Cluster:
-    made = cluster_on(store, Paths.under(tmp_path))
-    made.host.write_authkey(b"secret")
-    made.host.write_configuration(OLD.text)
-    return made
+    cluster = cluster_on(store, Paths.under(tmp_path))
+    cluster.host.write_authkey(b"secret")
+    cluster.host.write_configuration(OLD.text)
+    return cluster
 
 
 @pytest.fixture
 def corosync(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Corosync:
-    it = Corosync(cluster.host)
-    monkeypatch.setattr(config_sync, "LocalCorosync", lambda: it)
-    return it
+    corosync = Corosync(cluster.host)
+    monkeypatch.setattr(config_sync, "LocalCorosync", lambda: corosync)
+    return corosync
 
 
 def local(cluster: Cluster) -> Configuration:
@@ -158,14 +160,14 @@ async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
 
     # The daemon restarts: the trial continues, and its timer starts again.
     follower = CorosyncConfiguration.of(cluster, None, notes.append)
-    begun = config_sync.time.monotonic()
-    monkeypatch.setattr(config_sync.time, "monotonic", lambda: begun + ROLLBACK_AFTER_S + 1)
+    started_at = config_sync.time.monotonic()
+    monkeypatch.setattr(config_sync.time, "monotonic", lambda: started_at + ROLLBACK_AFTER_S + 1)
     await follower.check_trial()
     assert corosync.runs.version == 7 and local(cluster).text == OLD.with_version(7).text
     await follower.check_trial()
     assert stored(store).config_version == 6, "the store can't be written yet"
     await follower.apply_and_publish()
-    assert local(cluster).config_version == 7, "what was taken back is not applied again"
+    assert local(cluster).config_version == 7, "a rolled back version is not applied again"
 
     store.set_membership(Membership("home", (N1,), quorate=True, version=3))
     await follower.check_trial()
@@ -183,7 +185,7 @@ async def test_a_version_that_corosync_refuses_is_rolled_back_everywhere(
     corosync.refuses = True
     await store.write("corosync.conf", NEW.text)
     await CorosyncConfiguration.of(cluster, None).apply_and_publish()
-    assert local(cluster).text == OLD.text, "a restart must find what runs"
+    assert local(cluster).text == OLD.text, "the file on disk must match the running version"
     assert stored(store).text == OLD.with_version(7).text
     assert "corosync refused version 6" in store.published(REFUSED)["n1"].decode()
 
@@ -324,11 +326,11 @@ async def test_corosync_stays_off_while_this_node_leaves(
     assert not started
     cluster.changing.release()
     await follower.catching_up.catch_up()
-    assert started, "and it is started when nothing is under way"
+    assert started, "Corosync is started once no change is in progress"
 
 
 @pytest.mark.parametrize("step", ["pause_for_readdress", "catch_up"])
-async def test_following_goes_on_after_an_error_in_catching_up(
+async def test_the_follower_continues_after_an_error_in_catching_up(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     follower, calls = CorosyncConfiguration.of(cluster, None), asyncio.Queue[None]()
@@ -338,19 +340,19 @@ async def test_following_goes_on_after_an_error_in_catching_up(
         raise KvorumError("corosync did not report its members; try again")
 
     monkeypatch.setattr(follower.catching_up, step, fails)
-    following = asyncio.create_task(follower.follow())
+    follow_task = asyncio.create_task(follower.follow())
     await asyncio.wait_for(calls.get(), 5)
-    assert not following.done()
-    following.cancel()
+    assert not follow_task.done()
+    follow_task.cancel()
 
 
 async def test_votes_change_in_steps_of_one_and_their_effect_is_reported(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def followed(store: MemoryStore, version: int) -> list[str]:
+    async def wait_for_version(store: MemoryStore, version: int) -> list[str]:
         return []
 
-    monkeypatch.setattr(votes, "wait_until_applied", followed)
+    monkeypatch.setattr(votes, "wait_until_applied", wait_for_version)
     services = Services()
     services.add(Cluster, cluster)
     ctx = Context(store, services, Identity("root@pam"), Everything())
@@ -374,14 +376,14 @@ async def test_votes_that_cost_the_present_nodes_their_quorum_are_refused(store:
 
 async def test_the_effect_of_new_votes_is_shown_before_they_are_changed(store: MemoryStore) -> None:
     ctx = Context(store, Services(), Identity("root@pam"), Everything())
-    told = await votes.forecast(ctx, NewVotes(node="n2", votes=2))
-    assert (told["total"], told["needed"], told["present"]) == (4, 3, 4)
-    assert [caution["kind"] for caution in told["cautions"]] == ["same-votes", "one-link"]
-    assert told["refusals"] == []
+    forecast = await votes.forecast(ctx, NewVotes(node="n2", votes=2))
+    assert (forecast["total"], forecast["needed"], forecast["present"]) == (4, 3, 4)
+    assert [caution["kind"] for caution in forecast["cautions"]] == ["same-votes", "one-link"]
+    assert forecast["refusals"] == []
     store.set_membership(Membership("home", (N1,), quorate=True, version=2))
-    told = await votes.forecast(ctx, NewVotes(node="n1", votes=0))
-    assert ["would have 1 of the 2 votes needed" in refusal for refusal in told["refusals"]] == [True]
-    assert stored(store).text == OLD.text, "nothing is changed by asking"
+    forecast = await votes.forecast(ctx, NewVotes(node="n1", votes=0))
+    assert ["would have 1 of the 2 votes needed" in refusal for refusal in forecast["refusals"]] == [True]
+    assert stored(store).text == OLD.text, "a forecast changes nothing"
     with pytest.raises(ParameterError, match="the cluster has no node 'n9', only n1, n2"):
         await votes.forecast(ctx, NewVotes(node="n9", votes=1))
 
@@ -406,8 +408,8 @@ async def test_advice_on_votes_considers_the_quorum_settings(
 ) -> None:
     await store.write("corosync.conf", text)
     ctx = Context(store, Services(), Identity("root@pam"), Everything())
-    told = await votes.forecast(ctx, NewVotes(node="n1", votes=1))
-    assert [caution["kind"] for caution in told["cautions"]] == kinds
+    forecast = await votes.forecast(ctx, NewVotes(node="n1", votes=1))
+    assert [caution["kind"] for caution in forecast["cautions"]] == kinds
 
 
 async def test_votes_stop_where_a_node_does_not_follow(
@@ -431,8 +433,8 @@ def moving() -> Readdress:
     return Readdress.of(OLD, listed, "10.0.0.11")
 
 
-ASIDE = OLD.without_node("n1").bumped()
-ANEW = Configuration.read(OLD.text.replace("10.0.0.1\n", "10.0.0.11\n")).with_version(7)
+WITHOUT_N1 = OLD.without_node("n1").bumped()
+READDRESSED = Configuration.read(OLD.text.replace("10.0.0.1\n", "10.0.0.11\n")).with_version(7)
 
 
 @pytest.fixture
@@ -462,19 +464,19 @@ async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
     await follower.catching_up.pause_for_readdress()
     assert stopped == []
     await store.write(FILE, PendingLinkChange(moving(), "n2").text())
-    await store.write("corosync.conf", ASIDE.text)
+    await store.write("corosync.conf", WITHOUT_N1.text)
     await follower.apply_and_publish()
     await follower.catching_up.pause_for_readdress()
     await follower.catching_up.catch_up()
     assert stopped == ["pause"] and local(cluster).text == OLD.text
-    assert follower._poll_interval_s() == config_sync.TRIAL_EVERY_S, "it asks often now"
-    others.answers = {"n2": ASIDE.text}
+    assert follower._poll_interval_s() == config_sync.TRIAL_EVERY_S, "the follower now polls often"
+    others.answers = {"n2": WITHOUT_N1.text}
     await follower.catching_up.catch_up()
     assert stopped == ["pause"]
-    others.answers = {"n2": ANEW.text}
+    others.answers = {"n2": READDRESSED.text}
     await follower.catching_up.catch_up()
     await follower.catching_up.pause_for_readdress()
-    assert stopped == ["pause", "restart"] and local(cluster).text == ANEW.text
+    assert stopped == ["pause", "restart"] and local(cluster).text == READDRESSED.text
 
 
 async def test_a_node_that_is_no_part_of_an_unended_change_stays(
@@ -488,7 +490,7 @@ async def test_a_node_that_is_no_part_of_an_unended_change_stays(
     assert stopped == []
 
 
-async def test_a_corosync_that_meets_nobody_is_started_with_the_version_that_the_others_have(
+async def test_an_isolated_corosync_is_started_with_the_other_nodes_version(
     store: MemoryStore,
     cluster: Cluster,
     corosync: Corosync,
@@ -496,20 +498,20 @@ async def test_a_corosync_that_meets_nobody_is_started_with_the_version_that_the
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """This node has missed a change of its own address, so the other nodes expect it at the new address."""
-    follower = CorosyncConfiguration.of(cluster, Others({"n2": ANEW.text}))
+    follower = CorosyncConfiguration.of(cluster, Others({"n2": READDRESSED.text}))
     store.set_membership(Membership("home", (N1,), quorate=False, version=2, reason="no quorum"))
     corosync.quorate = False
     await follower.catching_up.catch_up()
-    assert stopped == [], "it may only have to wait"
-    begun = config_sync.time.monotonic()
-    monkeypatch.setattr(config_sync.time, "monotonic", lambda: begun + config_catch_up.CUT_OFF_S + 1)
+    assert stopped == [], "the node may only have to wait"
+    started_at = config_sync.time.monotonic()
+    monkeypatch.setattr(config_sync.time, "monotonic", lambda: started_at + config_catch_up.CUT_OFF_S + 1)
     corosync.quorate = True
     await follower.catching_up.catch_up()
     assert stopped == [], "corosync has quorum: the store follows by itself"
     corosync.quorate = False
     await CorosyncConfiguration.of(cluster, Others({"n2": OLD.text})).catching_up.catch_up()
     await follower.catching_up.catch_up()
-    assert stopped == ["restart"] and local(cluster).text == ANEW.text
+    assert stopped == ["restart"] and local(cluster).text == READDRESSED.text
 
 
 # Configurations activated by hand
@@ -533,7 +535,7 @@ async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
     cluster.host.write_configuration(MOVED.text)
     await follower.apply_and_publish()
     await follower.manual_edits.adopt_running()
-    assert (stored(store).text, corosync.reloads) == (OLD.text, 0), "it merely lies on disk"
+    assert (stored(store).text, corosync.reloads) == (OLD.text, 0), "the edit is only on disk so far"
     corosync.start()
     store._published[RUNS_KEY] = {"n2": (Running.of(OLD).digest().encode(), 1e12)}
     await follower.manual_edits.adopt_running()
@@ -603,11 +605,11 @@ async def test_automatic_versions_do_not_repeat_for_ever(
     corosync.refuses = True
     follower = CorosyncConfiguration.of(cluster, None)
     text = NEW
-    for turn in range(3 * MAX_IN_A_ROW):
-        await store.write("corosync.conf", text.text) if not turn else None
+    for attempt in range(3 * MAX_IN_A_ROW):
+        await store.write("corosync.conf", text.text) if not attempt else None
         by_hand(cluster, corosync, MOVED.with_version(stored(store).config_version).text)
         corosync.runs = Running.of(
-            MOVED.with_votes("n2", turn + 5).with_version(stored(store).config_version)
+            MOVED.with_votes("n2", attempt + 5).with_version(stored(store).config_version)
         )
         store._published[RUNS_KEY] = {"n2": (corosync.runs.digest().encode(), 1e12)}
         await follower.manual_edits.adopt_running()
@@ -617,9 +619,7 @@ async def test_automatic_versions_do_not_repeat_for_ever(
     await store.write("corosync.conf", admins.text)
     by_hand(cluster, corosync, MOVED.with_version(admins.config_version).text)
     await follower.manual_edits.adopt_running()
-    assert stored(store).config_version == admins.config_version + 1, (
-        "an admin's change begins the count anew"
-    )
+    assert stored(store).config_version == admins.config_version + 1, "an admin's change resets the count"
 
 
 async def test_a_refusal_is_over_with_the_next_version(
@@ -654,7 +654,7 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
 
 
 @pytest.mark.parametrize("failing", ["adopt_running", "note_refusals"])
-async def test_following_goes_on_after_a_step_has_failed(
+async def test_the_follower_continues_after_a_failed_step(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, failing: str
 ) -> None:
     follower = CorosyncConfiguration.of(cluster, None)

@@ -30,7 +30,7 @@ class Nodes(Peers):
         for host in self.hosts.values():
             host.authkey.parent.mkdir(parents=True)
             host.write_authkey(b"old")
-        self.away: dict[str, str] = {}
+        self.silent_at: dict[str, str] = {}
         """Maps a node's name to the step at which the node does not answer."""
         self.keys = [b"old"]
 
@@ -39,7 +39,7 @@ class Nodes(Peers):
         timeout: float = 10.0,
     ) -> object:  # fmt: skip
         step = str((parameters or {})["step"])
-        if self.away.get(node) == step:
+        if self.silent_at.get(node) == step:
             raise Unreachable(f"{node} does not answer")
         copy_key(self.store, self.hosts[node], step)
         return None
@@ -62,10 +62,10 @@ class Nodes(Peers):
 @pytest.fixture
 async def nodes(tmp_path: Path) -> Nodes:
     store = MemoryStore("n1")
-    made = new_cluster("lab", ConfiguredNode("n1", 1, 1, {0: "192.0.2.1"}))
+    config = new_cluster("lab", ConfiguredNode("n1", 1, 1, {0: "192.0.2.1"}))
     for number in (2, 3):
-        made = made.with_node(ConfiguredNode(f"n{number}", number, 1, {0: f"192.0.2.{number}"}))
-    await store.write("corosync.conf", made.text)
+        config = config.with_node(ConfiguredNode(f"n{number}", number, 1, {0: f"192.0.2.{number}"}))
+    await store.write("corosync.conf", config.text)
     return Nodes(store, tmp_path)
 
 
@@ -80,11 +80,11 @@ async def test_all_nodes_change_to_a_new_key_at_once(nodes: Nodes) -> None:
 
 @pytest.mark.parametrize("step", ["stage", "adopt"])
 async def test_a_missing_node_stops_it_and_the_next_attempt_ends_it(nodes: Nodes, step: str) -> None:
-    nodes.away = {"n3": step}
+    nodes.silent_at = {"n3": step}
     with pytest.raises(KvorumError, match="but 'n3' does not:"):
         await nodes.renew()
     assert nodes.store.read(KEY) is None
-    nodes.away = {}
+    nodes.silent_at = {}
     await nodes.renew()
     assert len({host.authkey.read_bytes() for host in nodes.hosts.values()}) == 1
     assert nodes.keys[-1] != b"old"

@@ -22,7 +22,7 @@ HERE = (Member(name="n1", nodeid=1, address="10.0.0.1", online=True),)
 KEY = "a2V5"
 
 
-class DaemonEnds(BaseException):
+class DaemonDied(BaseException):
     """Simulates the death of pvedaemon at the point where it is raised."""
 
 
@@ -40,11 +40,11 @@ class FakeHost(Host):
         self.fail = self.die = ""
         self.database = paths.database
 
-    async def _reached(self, what: str) -> None:
-        if self.die == what:
-            raise DaemonEnds
-        if self.fail == what:
-            raise RuntimeError(f"{what} failed")
+    async def _reached(self, step: str) -> None:
+        if self.die == step:
+            raise DaemonDied
+        if self.fail == step:
+            raise RuntimeError(f"{step} failed")
 
     async def start_corosync(self) -> None:
         self.corosync_runs = True
@@ -73,10 +73,10 @@ class FakePeer:
     def __init__(self) -> None:
         self.listed = False
         self.refuses = False
-        self.silent = self.hears_not = False
+        self.silent = self.misses_withdrawal = False
         """With ``silent``, the peer adds the joining node, but its answer is lost.
 
-        With ``hears_not``, the node's withdrawal does not reach the peer.
+        With ``misses_withdrawal``, the node's withdrawal does not reach the peer.
         """
 
     async def admit(self) -> dict[str, str]:
@@ -89,7 +89,7 @@ class FakePeer:
         return {"configuration": TEXT, "key": KEY}
 
     async def withdraw(self) -> None:
-        if self.hears_not:
+        if self.misses_withdrawal:
             raise Unreachable("10.0.0.9: no answer in time")
         self.listed = False
 
@@ -168,12 +168,12 @@ async def test_a_storage_that_comes_with_a_joining_node_keeps_its_password(
     node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, host, store = node
-    own, both = (f"cifs: {id}\n\tserver nas\n\tshare {id}\n\tusername me\n" for id in ("own", "both"))
-    await store.write("storage.cfg", f"{own}\n{both}")
+    own_storage, both = (f"cifs: {id}\n\tserver nas\n\tshare {id}\n\tusername me\n" for id in ("own", "both"))
+    await store.write("storage.cfg", f"{own_storage}\n{both}")
     await store.transact([*put_password("own", "secret"), *put_password("both", "mine")])
 
     async def the_clusters_files_arrive() -> None:
-        await store.write("storage.cfg", f"{both}\n{own}\tnodes n1\n")
+        await store.write("storage.cfg", f"{both}\n{own_storage}\tnodes n1\n")
         await store.transact([*drop_passwords(store, "own", "password"), *put_password("both", "theirs")])
 
     monkeypatch.setattr(host, "start_corosync", the_clusters_files_arrive)
@@ -217,7 +217,7 @@ async def test_a_join_broken_off_by_the_daemons_end_is_undone_at_its_next_start(
 ) -> None:
     cluster, host, store = node
     host.die = die
-    with pytest.raises(DaemonEnds):
+    with pytest.raises(DaemonDied):
         await join(cluster, FakePeer(), lambda _line: None)
     host.die = ""
     log: list[str] = []
@@ -236,42 +236,42 @@ async def test_a_peer_that_misses_the_withdrawal_gets_it_later(
     node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch, silent: bool
 ) -> None:
     cluster, host, store = node
-    peer, told = FakePeer(), list[Withdrawal]()
-    peer.silent, peer.hears_not, host.fail = silent, True, "stop_store"
+    peer, withdrawals = FakePeer(), list[Withdrawal]()
+    peer.silent, peer.misses_withdrawal, host.fail = silent, True, "stop_store"
     with pytest.raises(
         SequenceFailed, match="not all changes were reverted: 10\\.0\\.0\\.9 may still list this node 'n1'"
     ):
         await join(cluster, peer, lambda _line: None, NOTES)
     assert alone_as_before(host, store) and peer.listed
 
-    async def say(withdrawal: Withdrawal) -> None:
-        told.append(withdrawal)
+    async def withdraw(withdrawal: Withdrawal) -> None:
+        withdrawals.append(withdrawal)
 
-    monkeypatch.setattr(service, "_send_withdrawal", say)
+    monkeypatch.setattr(service, "_send_withdrawal", withdraw)
     assert not await service.finish(cluster)
-    (heard,) = told
-    assert (heard.node, heard.secret, heard.cluster) == ("n1", "00" * 16, "" if silent else "home")
+    (received,) = withdrawals
+    assert (received.node, received.secret, received.cluster) == ("n1", "00" * 16, "" if silent else "home")
 
 
 async def test_an_earlier_joins_withdrawal_does_not_remove_a_new_join(
     node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, _host, _store = node
-    kept = Withdrawal.of("n1", NOTES)
-    assert kept is not None
-    cluster.withdrawals.add(kept)
-    saying, stopped = asyncio.Event(), asyncio.Event()
+    stored = Withdrawal.of("n1", NOTES)
+    assert stored is not None
+    cluster.withdrawals.add(stored)
+    withdrawing, stopped = asyncio.Event(), asyncio.Event()
 
-    async def say(withdrawal: Withdrawal) -> None:
-        saying.set()
+    async def withdraw(withdrawal: Withdrawal) -> None:
+        withdrawing.set()
         try:
             await asyncio.Event().wait()
         finally:
             stopped.set()
 
-    monkeypatch.setattr(service, "_send_withdrawal", say)
+    monkeypatch.setattr(service, "_send_withdrawal", withdraw)
     finishing = asyncio.create_task(service.finish(cluster))
-    await saying.wait()
+    await withdrawing.wait()
     await join(cluster, FakePeer(), lambda _line: None, NOTES)
     assert await finishing and stopped.is_set()
 
@@ -305,7 +305,7 @@ async def test_a_join_broken_off_after_its_commit_is_finished(
 ) -> None:
     cluster, host, store = node
     host.die = "restart_proxy"
-    with pytest.raises(DaemonEnds):
+    with pytest.raises(DaemonDied):
         await join(cluster, FakePeer(), lambda _line: None)
     host.die = ""
     await recover(cluster, lambda _line: None)
@@ -328,4 +328,4 @@ async def test_a_join_cancels_only_the_unanswered_withdrawals_for_its_own_cluste
     for host, fingerprint in peers.items():
         cluster.withdrawals.add(Withdrawal("n1", host, fingerprint, "secret", "", 0.0))
     await join(cluster, FakePeer(), lambda _line: None, {"host": "peer.example.org", "fingerprint": "DD"})
-    assert [left.host for left in cluster.withdrawals.read()] == ["other.example.org"]
+    assert [withdrawal.host for withdrawal in cluster.withdrawals.read()] == ["other.example.org"]

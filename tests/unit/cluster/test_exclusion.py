@@ -15,42 +15,42 @@ CONF = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "198.18.10.1", 1: "fd0
 
 
 def test_an_address_that_is_on_no_interface_is_named_with_those_that_are() -> None:
-    said = exclusion.missing_address_message(CONF, "n1", ["198.18.20.1", "fd00::1"])
-    assert "This node's address 198.18.10.1 is on no interface (198.18.20.1 is)" in said
-    assert "pvecm link set n1" in said and "systemctl restart corosync" in said
+    message = exclusion.missing_address_message(CONF, "n1", ["198.18.20.1", "fd00::1"])
+    assert "This node's address 198.18.10.1 is on no interface (198.18.20.1 is)" in message
+    assert "pvecm link set n1" in message and "systemctl restart corosync" in message
     assert exclusion.missing_address_message(CONF, "n1", ["198.18.10.1", "fd00::1"]) == ""
     named = Configuration.read(CONF.text.replace("198.18.10.1", "n1.example.org"))
     assert exclusion.missing_address_message(named, "n1", ["198.18.20.1", "fd00::1"]) == "", (
-        "a name is corosync's to look up"
+        "Corosync resolves host names itself"
     )
 
 
 @pytest.mark.parametrize(
-    ("here", "options"),
+    ("addresses", "options"),
     [
         (["fd00::1"], "--link0 ADDRESS"),
         (["198.18.10.1"], "--link1 ADDRESS"),
         ([], "--link0 ADDRESS --link1 ADDRESS"),
     ],
 )
-def test_the_advice_names_the_links_whose_addresses_are_lost(here: list[str], options: str) -> None:
-    assert f"'pvecm link set n1 {options}'" in exclusion.missing_address_message(CONF, "n1", here)
+def test_the_advice_names_the_links_whose_addresses_are_lost(addresses: list[str], options: str) -> None:
+    assert f"'pvecm link set n1 {options}'" in exclusion.missing_address_message(CONF, "n1", addresses)
 
 
 @pytest.fixture
 def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
-    made = Paths.under(tmp_path)
-    made.corosync.mkdir(parents=True, exist_ok=True)
-    made.database.parent.mkdir(parents=True, exist_ok=True)
-    (made.corosync / "corosync.conf").write_text(CONF.text)
-    monkeypatch.setattr(Paths, "system", lambda: made)
+    paths = Paths.under(tmp_path)
+    paths.corosync.mkdir(parents=True, exist_ok=True)
+    paths.database.parent.mkdir(parents=True, exist_ok=True)
+    (paths.corosync / "corosync.conf").write_text(CONF.text)
+    monkeypatch.setattr(Paths, "system", lambda: paths)
     monkeypatch.setattr(status.socket, "gethostname", lambda: "n1.example.org")
 
     def gone() -> None:
         raise CorosyncGone("cmap_initialize", "CS_ERR_LIBRARY")
 
     monkeypatch.setattr(status, "read_cluster_view", gone)
-    return made
+    return paths
 
 
 @pytest.mark.parametrize("command", [status.status_text, status.nodes_text])

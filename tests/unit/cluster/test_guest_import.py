@@ -33,12 +33,12 @@ def test_other_data_is_refused(text: str) -> None:
 
 def test_every_clash_is_named_with_its_node() -> None:
     taken = {"100": "nodes/n1/qemu-server/100.conf", "101": "nodes/n3/lxc/101.conf"}
-    (said,) = clashes(GuestImport({"101": "", "100": "", "102": ""}), taken, "n2")
-    assert "VM 100 (exists on node n1), VM 101 (exists on node n3)" in said and "102" not in said
+    (message,) = clashes(GuestImport({"101": "", "100": "", "102": ""}), taken, "n2")
+    assert "VM 100 (exists on node n1), VM 101 (exists on node n3)" in message and "102" not in message
     assert clashes(GuestImport({"100": ""}), {"100": "nodes/n2/qemu-server/100.conf"}, "n2") == []
 
 
-def test_a_storage_of_the_node_alone_comes_along_for_it_alone() -> None:
+def test_a_storage_that_only_the_joining_node_has_is_imported_for_that_node_only() -> None:
     text, refusals = with_storages(LOCAL, GuestImport({"100": GUEST}, OWN), "n2")
     assert refusals == []
     assert text.startswith(LOCAL) and "dir: fast\n\tpath /mnt/fast\n\tcontent images\n\tnodes n2\n" in text
@@ -53,7 +53,7 @@ def test_a_disk_on_a_storage_that_is_another_one_in_the_cluster_is_refused() -> 
 
 
 @pytest.mark.parametrize(
-    ("own", "other"),
+    ("own_storages", "other"),
     [
         ("nfs: fast\n\tserver a\n\texport /vms\n", "nfs: fast\n\tserver b\n\texport /vms\n"),
         ("nfs: fast\n\tserver a\n\texport /vms\n", "nfs: fast\n\tserver a\n\texport /other\n"),
@@ -61,10 +61,10 @@ def test_a_disk_on_a_storage_that_is_another_one_in_the_cluster_is_refused() -> 
         ("cifs: fast\n\tserver a\n\tshare vms\n", "cifs: fast\n\tserver a\n\tshare vms\n\tsubdir /x\n"),
     ],
 )
-def test_a_disk_on_another_server_or_share_of_the_same_name_is_refused(own: str, other: str) -> None:
-    brought = GuestImport({"100": GUEST}, own)
-    assert len(with_storages(other, brought, "n2")[1]) == 1
-    assert with_storages(own, brought, "n2") == (own, [])
+def test_a_disk_on_another_server_or_share_of_the_same_name_is_refused(own_storages: str, other: str) -> None:
+    guest_import = GuestImport({"100": GUEST}, own_storages)
+    assert len(with_storages(other, guest_import, "n2")[1]) == 1
+    assert with_storages(own_storages, guest_import, "n2") == (own_storages, [])
 
 
 def test_a_disk_on_a_storage_not_for_this_node_or_unknown_is_refused() -> None:
@@ -80,8 +80,8 @@ def test_a_disk_on_a_storage_not_for_this_node_or_unknown_is_refused() -> None:
 
 
 def test_items_that_stay_behind_are_listed_with_their_command() -> None:
-    (said,) = lost_storage_warnings(LOCAL, OWN, "n2")
-    assert said.endswith("pvesm add dir fast --path '/mnt/fast' --content 'images' --nodes n2")
+    (message,) = lost_storage_warnings(LOCAL, OWN, "n2")
+    assert message.endswith("pvesm add dir fast --path '/mnt/fast' --content 'images' --nodes n2")
     assert lost_storage_warnings(OWN, OWN, "n2") == []
 
 
@@ -110,6 +110,6 @@ async def test_jobs_ha_resources_and_pools_that_stay_behind_are_named() -> None:
     await store.write("ha/resources.cfg", "vm: 100\n\nvm: 101\n")
     await store.write("user.cfg", "pool:web::100::\n")
     assert lost_settings_warnings(store) == [
-        f"the {what} of this node were not taken into the cluster: {names}; add them again if you need them"
-        for what, names in (("backup jobs", "nightly"), ("HA resources", "vm:100, vm:101"), ("pools", "web"))
+        f"the {kind} of this node were not taken into the cluster: {names}; add them again if you need them"
+        for kind, names in (("backup jobs", "nightly"), ("HA resources", "vm:100, vm:101"), ("pools", "web"))
     ]

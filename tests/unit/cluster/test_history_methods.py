@@ -18,12 +18,12 @@ PATH = "storage.cfg"
 @pytest.fixture
 async def store() -> MemoryStore:
     """Returns a store with five revisions of a file: absent, "one", "two", "three", and absent again."""
-    it = MemoryStore("n1")
+    store = MemoryStore("n1")
     for text in ("one\n", "two\n", "three\n"):
-        await it.write(PATH, text, who=f"who wrote {text.strip()}")
-    await it.transact([Delete(PATH)], who="a cleaner")
-    await it.write(PATH, "now\n", who="root@pam")
-    return it
+        await store.write(PATH, text, who=f"who wrote {text.strip()}")
+    await store.transact([Delete(PATH)], who="a cleaner")
+    await store.write(PATH, "now\n", who="root@pam")
+    return store
 
 
 @pytest.fixture
@@ -58,8 +58,8 @@ async def test_revisions_are_listed_newest_first_with_the_previous_content(root:
 async def test_a_revision_is_shown_and_compared_with_the_current_file(
     root: Context, store: MemoryStore
 ) -> None:
-    shown = await history.show(root, OneRevision(node="n1", revision=3, path=PATH))
-    assert shown["content"] == "two\n"
+    revision = await history.show(root, OneRevision(node="n1", revision=3, path=PATH))
+    assert revision["content"] == "two\n"
     compared = await history.diff(root, OneRevision(node="n1", revision=3, path=PATH))
     head, body = compared["diff"].split("@@\n")
     assert body == "-two\n+now\n"
@@ -76,18 +76,18 @@ async def test_a_revision_is_shown_and_compared_with_the_current_file(
 
 
 async def test_a_revision_is_brought_back_and_can_be_undone_too(root: Context, store: MemoryStore) -> None:
-    said = await history.restore(root, Restored(node="n1", revision=2, path=PATH))
-    assert said.startswith("'storage.cfg' (4 bytes) was restored to what it was until ")
+    message = await history.restore(root, Restored(node="n1", revision=2, path=PATH))
+    assert message.startswith("'storage.cfg' (4 bytes) was restored to what it was until ")
     assert text(store) == "one\n"
     newest = (await history.history(root, HistoryOf(node="n1", path=PATH, limit=1)))[0]
     assert newest["who"] == "root@pam (pvecm config restore, revision 2)"
     await history.restore(root, Restored(node="n1", revision=newest["revision"], path=PATH))
     assert text(store) == "now\n"
-    said = await history.restore(root, Restored(node="n1", revision=1, path=PATH))
-    assert "was removed, because it did not exist until" in said and text(store) is None
+    message = await history.restore(root, Restored(node="n1", revision=1, path=PATH))
+    assert "was removed, because it did not exist until" in message and text(store) is None
     version = store.version
-    said = await history.restore(root, Restored(node="n1", revision=5, path=PATH))
-    assert said.endswith("; nothing was changed") and store.version == version
+    message = await history.restore(root, Restored(node="n1", revision=5, path=PATH))
+    assert message.endswith("; nothing was changed") and store.version == version
 
 
 async def test_a_file_that_somebody_changes_meanwhile_is_left_alone(
@@ -159,7 +159,7 @@ async def test_only_root_sees_the_history_of_private_files_and_any_content(
 
 
 @pytest.mark.parametrize(
-    ("given", "path"),
+    ("given_path", "path"),
     [
         ("storage.cfg", "storage.cfg"),
         ("/etc/pve/storage.cfg", "storage.cfg"),
@@ -170,8 +170,8 @@ async def test_only_root_sees_the_history_of_private_files_and_any_content(
         ("local", "local"),
     ],
 )
-def test_files_are_named_as_under_etc_pve(given: str, path: str) -> None:
-    assert store_path(given, "n1") == path
+def test_files_are_named_as_under_etc_pve(given_path: str, path: str) -> None:
+    assert store_path(given_path, "n1") == path
 
 
 def test_a_path_without_a_file_name_is_refused() -> None:

@@ -39,18 +39,18 @@ class Cluster:
 @pytest.fixture(autouse=True)
 def silent(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[int]]:
     """Lets a test set the links on which each node does not answer."""
-    found: dict[str, list[int]] = {}
+    silent: dict[str, list[int]] = {}
 
-    async def silent_links(own: object, nodes: object) -> dict[str, list[int]]:
-        return found
+    async def silent_links(own_links: object, nodes: object) -> dict[str, list[int]]:
+        return silent
 
     monkeypatch.setattr(peer, "silent_links", silent_links)
-    return found
+    return silent
 
 
-async def refusal(cluster: Any, own: dict[int, str], node: str = "n3", **more: Any) -> str:
+async def refusal(cluster: Any, own_links: dict[int, str], node: str = "n3", **more: Any) -> str:
     with pytest.raises(Conflict) as refused:
-        await check_cluster(cluster, node, own, None, **more)
+        await check_cluster(cluster, node, own_links, None, **more)
     return str(refused.value)
 
 
@@ -64,7 +64,7 @@ async def test_a_node_that_fits_may_join(secret: str | None) -> None:
 async def test_all_reasons_are_named_at_once() -> None:
     cluster = Cluster(**{"/cluster/config/apiversion": 2})
     cluster.clock_ahead_s = 120.0
-    said = await refusal(cluster, {0: "192.0.2.2", 1: "198.51.100.3"}, node="n1")
+    message = await refusal(cluster, {0: "192.0.2.2", 1: "198.51.100.3"}, node="n1")
     for part in (
         "the clock of this node is 120 s behind that of n1",
         "n1 uses version 2 of the join protocol",
@@ -72,7 +72,7 @@ async def test_all_reasons_are_named_at_once() -> None:
         "link 0: address '192.0.2.2' is already used by node 'n2'",
         "the cluster has link 0; set exactly --link0 ADDRESS",
     ):
-        assert part in said
+        assert part in message
 
 
 async def test_an_interrupted_join_may_be_repeated() -> None:
@@ -92,8 +92,8 @@ async def test_a_silent_link_is_named(silent: dict[str, list[int]]) -> None:
     ]
     cluster = Cluster(**{"/cluster/config/join": {"nodelist": rows}})
     silent |= {"n1": [], "n2": [1]}
-    said = await refusal(cluster, {0: "192.0.2.3", 1: "198.51.100.3"})
-    assert "link 1: node 'n2' does not answer at 198.51.100.2" in said
+    message = await refusal(cluster, {0: "192.0.2.3", 1: "198.51.100.3"})
+    assert "link 1: node 'n2' does not answer at 198.51.100.2" in message
 
 
 async def test_a_node_that_is_in_no_cluster_is_named() -> None:

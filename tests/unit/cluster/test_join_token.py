@@ -41,19 +41,19 @@ def test_a_token_cut_short_is_refused() -> None:
 
 
 def test_the_secret_is_not_kept() -> None:
-    tokens, kept, secret = Tokens().with_new_token("root@pam", 10, NOW)
+    tokens, token, secret = Tokens().with_new_token("root@pam", 10, NOW)
     assert secret not in tokens.text() and Tokens.read(tokens.text()) == tokens
-    assert tokens.check(secret, NOW + 599) == kept
+    assert tokens.check(secret, NOW + 599) == token
     assert states(tokens.rows, NOW)[0].keys() == {"id", "by", "expires", "state"}
 
 
 def test_wrong_used_and_expired_tokens_have_different_errors() -> None:
-    tokens, kept, secret = Tokens().with_new_token("root@pam", 10, NOW)
+    tokens, token, secret = Tokens().with_new_token("root@pam", 10, NOW)
     with pytest.raises(AuthenticationError, match="not valid for this cluster"):
         tokens.check("00" * 16, NOW)
     with pytest.raises(AuthenticationError, match="expired at 2027-01-15 08:10 UTC"):
         tokens.check(secret, NOW + 600)
-    used = tokens.bind_to_node(kept, "n2", NOW)
+    used = tokens.bind_to_node(token, "n2", NOW)
     assert used.check(secret, NOW + 1, "n2").node == "n2", "its own join may be repeated"
     with pytest.raises(AuthenticationError, match="was used by node 'n2' at 2027-01-15 08:00 UTC"):
         used.check(secret, NOW + 1, "n3")
@@ -61,11 +61,11 @@ def test_wrong_used_and_expired_tokens_have_different_errors() -> None:
 
 
 def test_a_revoked_token_counts_as_unknown() -> None:
-    tokens, kept, secret = Tokens().with_new_token("root@pam", 10, NOW)
+    tokens, token, secret = Tokens().with_new_token("root@pam", 10, NOW)
     with pytest.raises(ParameterError, match="join token 'x' does not exist"):
         tokens.revoked("x")
     with pytest.raises(AuthenticationError, match="not valid for this cluster"):
-        tokens.revoked(kept.id).check(secret, NOW)
+        tokens.revoked(token.id).check(secret, NOW)
 
 
 def test_the_file_stays_small() -> None:

@@ -41,13 +41,13 @@ class Nodes(Peers):
     def __init__(self, store: MemoryStore) -> None:
         self.store = store
         self.addresses = {"n1": ["10.0.0.1", "10.2.0.1"], "n2": ["10.0.0.2", "10.2.0.2"]}
-        self.away: set[str] = set()
+        self.offline: set[str] = set()
 
     async def call(
         self, node: str, verb: str, path: str, parameters: Mapping[str, object] | None = None, *,
         timeout: float = 10.0,
     ) -> object:  # fmt: skip
-        if node in self.away:
+        if node in self.offline:
             raise Unreachable(f"can't reach node '{node}'")
         if path == ADDRESSES.format(node=node):
             return self.addresses[node]
@@ -67,23 +67,23 @@ class Anything:
         return True
 
 
-async def followed(version: int) -> list[str]:
+async def wait_for_version(version: int) -> list[str]:
     return []
 
 
 @pytest.fixture
-async def here() -> tuple[Context, Nodes]:
+async def simulated() -> tuple[Context, Nodes]:
     store, services = MemoryStore("n1"), Services()
     await store.write("corosync.conf", TWO.text)
     store.set_membership(Membership("home", HERE, quorate=True, version=1, config_version=2))
     nodes = Nodes(store)
     services.add(Peers, nodes)
-    services.add(Relinker, Relinker(store, nodes, followed))
+    services.add(Relinker, Relinker(store, nodes, wait_for_version))
     return Context(store, services, Identity("root@pam"), Anything()), nodes
 
 
-async def test_a_link_is_added_by_its_network_moved_and_removed(here: tuple[Context, Nodes]) -> None:
-    ctx, _ = here
+async def test_a_link_is_added_by_its_network_moved_and_removed(simulated: tuple[Context, Nodes]) -> None:
+    ctx, _ = simulated
     store, log = ctx.store, Log()
     assert isinstance(store, MemoryStore)
     work = await add_link(ctx, Addition(link=2, addresses="10.2.0.0/24", priority=5))
@@ -105,7 +105,7 @@ async def test_a_link_is_added_by_its_network_moved_and_removed(here: tuple[Cont
 
 
 @pytest.mark.parametrize(
-    ("addresses", "sentence"),
+    ("addresses", "message"),
     [
         ("10.2.0.0/33", "is neither NODE=ADDRESS"),
         ("10.9.0.0/24", "node 'n1' has none in 10.9.0.0/24"),
@@ -115,21 +115,25 @@ async def test_a_link_is_added_by_its_network_moved_and_removed(here: tuple[Cont
         ("n1=10.2.0.1,=10.2.0.2", "is not NODE=ADDRESS"),
     ],
 )
-async def test_wrong_addresses_are_named(here: tuple[Context, Nodes], addresses: str, sentence: str) -> None:
+async def test_wrong_addresses_are_named(
+    simulated: tuple[Context, Nodes], addresses: str, message: str
+) -> None:
     with pytest.raises(ParameterError) as refused:
-        await add_link(here[0], Addition(link=2, addresses=addresses))
-    assert sentence in refused.value.errors["addresses"]
+        await add_link(simulated[0], Addition(link=2, addresses=addresses))
+    assert message in refused.value.errors["addresses"]
 
 
-async def test_an_impossible_change_is_refused_before_anything_changes(here: tuple[Context, Nodes]) -> None:
-    ctx, nodes = here
+async def test_an_impossible_change_is_refused_before_anything_changes(
+    simulated: tuple[Context, Nodes],
+) -> None:
+    ctx, nodes = simulated
     with pytest.raises(ParameterError):
         await set_link(ctx, Move(node="n9", link1="10.1.0.9"))
     with pytest.raises(ParameterError):
         await set_link(ctx, Move(node="n2"))
     with pytest.raises(Conflict, match="the cluster has no link 5"):
         await remove_link(ctx, LinkRemoval(link=5))
-    nodes.away = {"n2"}
+    nodes.offline = {"n2"}
     with pytest.raises(Conflict, match="can't ask node 'n2'"):
         await add_link(ctx, Addition(link=2, addresses="n1=10.2.0.1,n2=10.2.0.2"))
     store = ctx.store
@@ -139,8 +143,8 @@ async def test_an_impossible_change_is_refused_before_anything_changes(here: tup
         await remove_link(ctx, LinkRemoval(link=1))
 
 
-async def test_another_node_gives_a_node_its_address_on_link_0(here: tuple[Context, Nodes]) -> None:
-    ctx, _ = here
+async def test_another_node_gives_a_node_its_address_on_link_0(simulated: tuple[Context, Nodes]) -> None:
+    ctx, _ = simulated
     store, log = ctx.store, Log()
     assert isinstance(store, MemoryStore)
     with pytest.raises(Conflict, match=r"run 'pvecm link set n1 --link0 10.5.0.1' on n2"):

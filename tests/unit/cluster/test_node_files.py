@@ -154,8 +154,8 @@ async def test_a_running_node_renews_its_certificate(
     await ensure_node_files(store, paths, addresses=["10.0.0.1"], fqdn="n1")
     first = store.read("nodes/n1/pve-ssl.pem")
     assert first is not None
-    here = ["10.0.0.1"]
-    monkeypatch.setattr(node_files, "local_addresses", lambda: here)
+    addresses = ["10.0.0.1"]
+    monkeypatch.setattr(node_files, "local_addresses", lambda: addresses)
     changes = store.watch("nodes/n1/pve-ssl.pem")
     changed = asyncio.ensure_future(anext(changes))
     if reason.startswith("it runs out"):
@@ -163,13 +163,13 @@ async def test_a_running_node_renews_its_certificate(
         monkeypatch.setattr(node_files, "_now", lambda: soon)
         renewing = asyncio.create_task(renew(store, paths, every_s=0.01))
     else:
-        first_place = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
-        store.set_membership(Membership("home", (first_place,), quorate=True, version=8))
+        at_first_address = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
+        store.set_membership(Membership("home", (at_first_address,), quorate=True, version=8))
         renewing = asyncio.create_task(renew(store, paths))
         await asyncio.sleep(0)
-        here[:] = ["10.0.0.9"]
+        addresses[:] = ["10.0.0.9"]
         store.set_membership(
-            Membership("home", (replace(first_place, address="10.0.0.9"),), quorate=True, version=9)
+            Membership("home", (replace(at_first_address, address="10.0.0.9"),), quorate=True, version=9)
         )
     async with asyncio.timeout(10):
         await changed
@@ -212,7 +212,9 @@ async def test_a_certificate_is_regenerated_on_request(tmp_path: Path) -> None:
     services.add(Cluster, cluster_on(store, paths))
     ctx = Context(store, services, Identity("root@pam"), Everything())
     first = node_fingerprint(store, "n1")
-    kept = await page_certificates.update_certificates(ctx, page_certificates.Renewal(node="n1"))
-    assert kept == {"renewed": False, "fingerprint": first, "page": "cluster"}
-    made = await page_certificates.update_certificates(ctx, page_certificates.Renewal(node="n1", force=True))
-    assert made["renewed"] and made["fingerprint"] == node_fingerprint(store, "n1") != first
+    unforced = await page_certificates.update_certificates(ctx, page_certificates.Renewal(node="n1"))
+    assert unforced == {"renewed": False, "fingerprint": first, "page": "cluster"}
+    forced = await page_certificates.update_certificates(
+        ctx, page_certificates.Renewal(node="n1", force=True)
+    )
+    assert forced["renewed"] and forced["fingerprint"] == node_fingerprint(store, "n1") != first

@@ -22,7 +22,7 @@ from kvorum.store import Delete
 from kvorum.store.memory import MemoryStore
 
 
-async def alone(tmp_path: Path) -> MemoryStore:
+async def standalone_store(tmp_path: Path) -> MemoryStore:
     store = MemoryStore("n2")
     await ensure_node_files(store, Paths.under(tmp_path), addresses=["10.0.0.2"])
     return store
@@ -31,33 +31,38 @@ async def alone(tmp_path: Path) -> MemoryStore:
 async def test_browsers_go_on_with_the_certificate_that_they_know_until_the_admin_switches(
     tmp_path: Path,
 ) -> None:
-    before, cluster = await alone(tmp_path), MemoryStore("n2")
-    known = node_fingerprint(before, "n2")
+    before, cluster = await standalone_store(tmp_path), MemoryStore("n2")
+    fingerprint = node_fingerprint(before, "n2")
     await keep_page_certificate(cluster, page_certificate(before))
     await ensure_node_files(cluster, Paths.under(tmp_path), addresses=["10.0.0.2"])
-    assert node_fingerprint(cluster, "n2") == known and active_certificate_name(cluster, "n2") == "former-ssl"
+    assert (
+        node_fingerprint(cluster, "n2") == fingerprint
+        and active_certificate_name(cluster, "n2") == "former-ssl"
+    )
     certificates = Certificates(cluster)
     assert certificates.page() is not certificates.node()
     assert await delete_former(cluster, "n2", "root@pam")
     assert certificates.page() is certificates.node()
-    assert not await delete_former(cluster, "n2", "root@pam") and node_fingerprint(cluster, "n2") != known
+    assert (
+        not await delete_former(cluster, "n2", "root@pam") and node_fingerprint(cluster, "n2") != fingerprint
+    )
 
 
 async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> None:
-    before, cluster = await alone(tmp_path), MemoryStore("n2")
+    before, cluster = await standalone_store(tmp_path), MemoryStore("n2")
     for end in ("pem", "key"):
         file = before.read(f"nodes/n2/pve-ssl.{end}")
         assert file is not None
         await before.write(f"nodes/n2/pveproxy-ssl.{end}", file.data)
     await keep_page_certificate(cluster, page_certificate(before))
     assert active_certificate_name(cluster, "n2") == "pveproxy-ssl"
-    assert not await delete_former(cluster, "n2", "root@pam"), "it is not ours to take away"
+    assert not await delete_former(cluster, "n2", "root@pam"), "Kvorum must not delete this certificate"
 
 
 async def test_the_page_keeps_its_last_certificate_while_the_new_store_has_none(
     tmp_path: Path,
 ) -> None:
-    store = await alone(tmp_path)
+    store = await standalone_store(tmp_path)
     certificates = Certificates(store)
     last = certificates.page()
     for end in ("pem", "key"):
@@ -66,11 +71,11 @@ async def test_the_page_keeps_its_last_certificate_while_the_new_store_has_none(
 
 
 async def test_the_page_reports_both_fingerprints(ctx: Context) -> None:
-    told = await page_certificates.page_certificate(ctx, OneNode(node="n1"))
-    assert told["shows"] == "cluster" and told["fingerprint"] == told["cluster_fingerprint"] != ""
-    own = ctx.store.read("nodes/n1/pve-ssl.pem"), ctx.store.read("nodes/n1/pve-ssl.key")
-    assert own[0] is not None and own[1] is not None
-    former = {"page": "former-ssl", "page_pem": own[0].text, "page_key": own[1].text}
+    info = await page_certificates.page_certificate(ctx, OneNode(node="n1"))
+    assert info["shows"] == "cluster" and info["fingerprint"] == info["cluster_fingerprint"] != ""
+    own_pair = ctx.store.read("nodes/n1/pve-ssl.pem"), ctx.store.read("nodes/n1/pve-ssl.key")
+    assert own_pair[0] is not None and own_pair[1] is not None
+    former = {"page": "former-ssl", "page_pem": own_pair[0].text, "page_key": own_pair[1].text}
     await keep_page_certificate(ctx.store, former)
     assert (await page_certificates.page_certificate(ctx, OneNode(node="n1")))["shows"] == "former"
     assert await page_certificates.use_cluster_certificate(ctx, OneNode(node="n1")) is True
@@ -80,11 +85,11 @@ async def test_the_page_reports_both_fingerprints(ctx: Context) -> None:
 async def test_a_certificate_about_to_expire_is_renewed(
     tmp_path: Path, days_left: int, renewed: bool
 ) -> None:
-    store = await alone(tmp_path)
+    store = await standalone_store(tmp_path)
     files = store.read("pve-root-ca.pem"), store.read("priv/pve-root-ca.key")
     assert files[0] is not None and files[1] is not None
-    made_at = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=NODE_DAYS - days_left)
-    old = make_node(Pair(files[0].data, files[1].data), "n2", "n2", ["10.0.0.2"], made_at)
+    issued_at = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=NODE_DAYS - days_left)
+    old = make_node(Pair(files[0].data, files[1].data), "n2", "n2", ["10.0.0.2"], issued_at)
     await store.write("nodes/n2/pve-ssl.key", old.key)
     await store.write("nodes/n2/pve-ssl.pem", old.certificate)
     await ensure_node_files(store, Paths.under(tmp_path), addresses=["10.0.0.2"])

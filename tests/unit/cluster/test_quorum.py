@@ -27,13 +27,13 @@ def shapes(draw: st.DrawFn) -> Shape:
     device = draw(
         st.none() | st.builds(Device, st.integers(1, 5), st.booleans(), st.sampled_from(["ffsplit", "lms"]))
     )
-    alone = device is None  # votequorum refuses its options beside a QDevice
+    no_device = device is None  # votequorum refuses its options beside a QDevice
     rules = Rules(
-        two_node=alone and len(votes) == 2 and draw(st.booleans()),
-        auto_tie_breaker=alone and draw(st.booleans()),
+        two_node=no_device and len(votes) == 2 and draw(st.booleans()),
+        auto_tie_breaker=no_device and draw(st.booleans()),
     )
-    here = draw(st.lists(st.booleans(), min_size=len(votes), max_size=len(votes)))
-    voters = tuple(Voter(f"n{i}", v, p) for i, (v, p) in enumerate(zip(votes, here, strict=True), 1))
+    is_online = draw(st.lists(st.booleans(), min_size=len(votes), max_size=len(votes)))
+    voters = tuple(Voter(f"n{i}", v, p) for i, (v, p) in enumerate(zip(votes, is_online, strict=True), 1))
     return Shape(voters, device, rules)
 
 
@@ -42,21 +42,21 @@ def majority(shape: Shape, voters: frozenset[str]) -> bool:
 
     This is the tests' oracle: a naive second implementation of votequorum(5) and corosync-qdevice(8).
     """
-    there = [node for node in shape.nodes if node.name in voters]
-    if not there:
+    voting_nodes = [node for node in shape.nodes if node.name in voters]
+    if not voting_nodes:
         return False
-    gathered = sum(node.votes for node in there)
+    votes = sum(node.votes for node in voting_nodes)
     total = sum(node.votes for node in shape.nodes)
     if shape.device is not None:
         total += shape.device.votes
-        half = len(there) * 2 >= len(shape.nodes)
+        half = len(voting_nodes) * 2 >= len(shape.nodes)
         if DEVICE in voters and (shape.device.algorithm == "lms" or half):
-            gathered += shape.device.votes
+            votes += shape.device.votes
     if shape.rules.two_node:
-        return gathered >= 1
-    if shape.rules.auto_tie_breaker and total and gathered * 2 == total and shape.nodes[0] in there:
+        return votes >= 1
+    if shape.rules.auto_tie_breaker and total and votes * 2 == total and shape.nodes[0] in voting_nodes:
         return True
-    return gathered * 2 > total
+    return votes * 2 > total
 
 
 def subsets(voters: frozenset[str]) -> Iterator[frozenset[str]]:
@@ -64,75 +64,77 @@ def subsets(voters: frozenset[str]) -> Iterator[frozenset[str]]:
         yield from map(frozenset, combinations(sorted(voters), size))
 
 
-def minimal(found: Iterator[frozenset[str]]) -> set[frozenset[str]]:
-    every = set(found)
-    return {one for one in every if not any(other < one for other in every)}
+def minimal(candidates: Iterator[frozenset[str]]) -> set[frozenset[str]]:
+    all_sets = set(candidates)
+    return {voters for voters in all_sets if not any(other < voters for other in all_sets)}
 
 
 def spelled(sets: Sets) -> set[frozenset[str]]:
     """Returns every set of voters that the choices describe. "Any 1 of n1, n2" gives {n1} and {n2}."""
-    spelt: set[frozenset[str]] = set()
-    for together in sets:
+    expanded: set[frozenset[str]] = set()
+    for choices in sets:
         ways: list[frozenset[str]] = [frozenset()]
-        for choice in together:
+        for choice in choices:
             picked = list(combinations(choice.names, choice.count))
-            ways = [way | frozenset(names) for way in ways for names in picked]
-        assert not spelt & set(ways), "each is named once"
-        spelt |= set(ways)
-    return spelt
+            ways = [combination | frozenset(names) for combination in ways for names in picked]
+        assert not expanded & set(ways), "each is named once"
+        expanded |= set(ways)
+    return expanded
 
 
 def sides(shape: Shape) -> tuple[frozenset[str], frozenset[str]]:
     """Returns the online voters and the offline voters. The QDevice counts as a voter."""
-    here = set(shape.present_nodes) | ({DEVICE} if shape.device_present else set())
-    every = {node.name for node in shape.nodes} | ({DEVICE} if shape.device else set())
-    return frozenset(here), frozenset(every - here)
+    online = set(shape.present_nodes) | ({DEVICE} if shape.device_present else set())
+    all_voters = {node.name for node in shape.nodes} | ({DEVICE} if shape.device else set())
+    return frozenset(online), frozenset(all_voters - online)
 
 
 @given(shapes())
 def test_the_losses_are_all_smallest_sets_that_cost_quorum(shape: Shape) -> None:
-    told = explain(shape)
-    here, _ = sides(shape)
-    assert told.quorate is majority(shape, here)
-    if not told.quorate:
-        assert told.losses == () and told.may_fail == 0 and told.fatal == ()
+    explanation = explain(shape)
+    online, _ = sides(shape)
+    assert explanation.quorate is majority(shape, online)
+    if not explanation.quorate:
+        assert explanation.losses == () and explanation.may_fail == 0 and explanation.fatal == ()
         return
-    expected = minimal(gone for gone in subsets(here) if not majority(shape, here - gone))
-    assert spelled(told.losses) == expected
-    assert told.may_fail == min(len(one) for one in expected) - 1
-    assert set(told.fatal) == {name for one in expected if len(one) == 1 for name in one}
+    expected = minimal(gone for gone in subsets(online) if not majority(shape, online - gone))
+    assert spelled(explanation.losses) == expected
+    assert explanation.may_fail == min(len(voters) for voters in expected) - 1
+    assert set(explanation.fatal) == {name for voters in expected if len(voters) == 1 for name in voters}
 
 
 @given(shapes())
 def test_the_returns_are_all_smallest_sets_that_bring_quorum_back(shape: Shape) -> None:
-    told = explain(shape)
-    here, missing = sides(shape)
-    if told.quorate:
-        assert told.returns == ()
+    explanation = explain(shape)
+    online, missing = sides(shape)
+    if explanation.quorate:
+        assert explanation.returns == ()
         return
-    expected = minimal(back for back in subsets(missing) if majority(shape, here | back))
-    assert spelled(told.returns) == expected
+    expected = minimal(returning for returning in subsets(missing) if majority(shape, online | returning))
+    assert spelled(explanation.returns) == expected
 
 
 @given(shapes(), st.booleans(), st.booleans())
 def test_every_shape_is_explained_in_whole_sentences(shape: Shape, quorate: bool, writable: bool) -> None:
-    told = explain(shape, quorate=quorate, store=StoreAccess(writable, "" if writable else "n2 knows more"))
-    assert told.sentence == told.sentences[0]
-    assert all(one and one == one.strip() and "  " not in one for one in told.sentences)
-    assert told.writable is writable and told.quorate is quorate
+    explanation = explain(
+        shape, quorate=quorate, store=StoreAccess(writable, "" if writable else "n2 knows more")
+    )
+    assert explanation.sentence == explanation.sentences[0]
+    assert all(text and text == text.strip() and "  " not in text for text in explanation.sentences)
+    assert explanation.writable is writable and explanation.quorate is quorate
 
 
 def test_a_large_cluster_is_explained_without_counting_to_millions() -> None:
-    told = explain(nodes(*[1] * 32))
-    assert told.may_fail == 15
-    (((choice,),)) = (told.losses[0],)
+    explanation = explain(nodes(*[1] * 32))
+    assert explanation.may_fail == 15
+    (((choice,),)) = (explanation.losses[0],)
     assert choice.count == 16 and len(choice.names) == 32
     odd = explain(nodes(*range(1, 33)))
-    assert odd.losses, "votes that all differ end too"
+    assert odd.losses, "the search also ends if all votes differ"
 
 
 @pytest.mark.parametrize(
-    ("shape", "sentence"),
+    ("shape", "expected"),
     [
         (
             nodes(1),
@@ -152,36 +154,38 @@ def test_a_large_cluster_is_explained_without_counting_to_millions() -> None:
         (Shape(nodes(1, 1), Device(1, True)), "Any 1 more node or device may fail."),
     ],
 )  # fmt: skip
-def test_the_summary_describes_the_clusters_state(shape: Shape, sentence: str) -> None:
-    assert sentence in explain(shape).sentence
+def test_the_summary_describes_the_clusters_state(shape: Shape, expected: str) -> None:
+    assert expected in explain(shape).sentence
 
 
 def test_losses_at_once_are_named() -> None:
-    told = explain(nodes(2, 1, 1, 1))
+    explanation = explain(nodes(2, 1, 1, 1))
     assert (
         "Quorum is lost if these fail together: n1 and any 1 of n2, n3, n4, or n2, n3 and n4."
-    ) in told.sentences
+    ) in explanation.sentences
 
 
 def test_corosyncs_verdict_overrides_the_computed_sum() -> None:
-    told = explain(nodes(1, 1, 1), quorate=False)
-    assert not told.quorate
-    assert "nodes are joining or leaving at this moment, or Corosync waits for all nodes" in told.sentence
+    explanation = explain(nodes(1, 1, 1), quorate=False)
+    assert not explanation.quorate
+    assert (
+        "nodes are joining or leaving at this moment, or Corosync waits for all nodes" in explanation.sentence
+    )
     waiting = Shape(nodes(1, 1, 1, absent=(3,)), rules=Rules(wait_for_all=True))
     assert "Start n3, or continue without them: pvecm expected 2" in explain(waiting, quorate=False).sentence
 
 
 def test_a_disagreement_between_corosync_and_the_store_reports_both() -> None:
     waits = "waiting for n1, last seen together at 2026-11-28 10:00:00 UTC"
-    told = explain(Shape(nodes(1, 1, absent=(1,)), Device(1, True)), store=StoreAccess(False, waits))
-    assert told.quorate and not told.writable
-    assert told.sentences[1] == f"Corosync has quorum, but nothing can be changed here: {waits}."
+    explanation = explain(Shape(nodes(1, 1, absent=(1,)), Device(1, True)), store=StoreAccess(False, waits))
+    assert explanation.quorate and not explanation.writable
+    assert explanation.sentences[1] == f"Corosync has quorum, but nothing can be changed here: {waits}."
     agreed = explain(nodes(1, 1, 1), store=StoreAccess(True))
-    assert agreed.writable and not any("Corosync has quorum, but" in one for one in agreed.sentences)
+    assert agreed.writable and not any("Corosync has quorum, but" in text for text in agreed.sentences)
 
 
-def kinds(told: Explanation) -> list[str]:
-    return [caution.kind for caution in told.cautions]
+def kinds(explanation: Explanation) -> list[str]:
+    return [caution.kind for caution in explanation.cautions]
 
 
 @pytest.mark.parametrize(
@@ -210,10 +214,10 @@ def kinds(told: Explanation) -> list[str]:
     ],
 )  # fmt: skip
 def test_misleading_layouts_get_a_warning(shape: Shape, expected: list[str]) -> None:
-    told = explain(shape)
-    assert kinds(told) == expected
-    assert [caution.sentence for caution in told.cautions] == list(
-        told.sentences[-len(expected) :] if expected else []
+    explanation = explain(shape)
+    assert kinds(explanation) == expected
+    assert [caution.sentence for caution in explanation.cautions] == list(
+        explanation.sentences[-len(expected) :] if expected else []
     )
 
 
@@ -224,10 +228,10 @@ def test_a_qdevice_is_called_heavy_if_all_nodes_together_have_no_quorum(
     count: int, device_votes: int, lowered: bool
 ) -> None:
     shape = Shape(nodes(*[1] * count), Device(device_votes, True, "lms"), expected=count if lowered else None)
-    said = {caution.kind: caution.sentence for caution in explain(shape).cautions}
+    by_kind = {caution.kind: caution.sentence for caution in explain(shape).cautions}
     heavy = not has_quorum(shape, shape.present_nodes, device=False)
-    assert ("device-heavy" in said) is heavy
+    assert ("device-heavy" in by_kind) is heavy
     if heavy:
-        assert "no quorum, even if all of them are online" in said["device-heavy"]
+        assert "no quorum, even if all of them are online" in by_kind["device-heavy"]
     else:
-        assert ("device-misfit" in said) is (device_votes != count - 1)
+        assert ("device-misfit" in by_kind) is (device_votes != count - 1)

@@ -28,9 +28,9 @@ NODES = {"n1": {0: "10.0.0.1", 1: "10.1.0.1"}, "n2": {0: "10.0.0.2", 1: "10.1.0.
 def test_silent_links_are_refused_unless_only_their_node_is_off(
     silent: dict[str, list[int]], refused: list[str]
 ) -> None:
-    said = reach_refusals(OWN, NODES, silent)
-    assert len(said) == len(refused)
-    assert all(is_.startswith(begins) for is_, begins in zip(said, refused, strict=True))
+    refusals = reach_refusals(OWN, NODES, silent)
+    assert len(refusals) == len(refused)
+    assert all(refusal.startswith(prefix) for refusal, prefix in zip(refusals, refused, strict=True))
 
 
 async def test_a_node_that_accepts_or_refuses_is_reachable_and_a_silent_one_is_not() -> None:
@@ -39,5 +39,5 @@ async def test_a_node_that_accepts_or_refuses_is_reachable_and_a_silent_one_is_n
         port = server.sockets[0].getsockname()[1]
         nodes = {"listens": {0: "127.0.0.1"}, "refuses": {0: "127.0.0.2"}, "no way": {0: "203.0.113.1"}}
         # A loopback source address can't reach an outside address, so no packet goes to the last node.
-        found = await silent_links({0: "127.0.0.1"}, nodes, port, probe_s=1.0)
-    assert found == {"listens": [], "refuses": [], "no way": [0]}
+        silent = await silent_links({0: "127.0.0.1"}, nodes, port, probe_s=1.0)
+    assert silent == {"listens": [], "refuses": [], "no way": [0]}

@@ -109,8 +109,8 @@ async def test_an_unreachable_peer_gives_an_error_message(unused_tcp_port: int) 
 
 
 async def test_a_peer_that_goes_silent_is_noticed_by_the_connection_itself() -> None:
-    made = _keepalive_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("10.0.0.1", 8006)))
-    with made:
-        assert made.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
-        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == PEER_TIMEOUT_S * 1000
-        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < PEER_TIMEOUT_S
+    sock = _keepalive_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("10.0.0.1", 8006)))
+    with sock:
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == PEER_TIMEOUT_S * 1000
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < PEER_TIMEOUT_S

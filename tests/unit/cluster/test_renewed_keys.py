@@ -47,9 +47,9 @@ async def test_every_key_of_the_cluster_is_replaced(ctx: Context) -> None:
     assert not await ensure_node_files(store, paths, addresses=ADDRESSES, fqdn="n1.example.com")
 
 
-@pytest.mark.parametrize("present", [b"no certificate"])
-def test_a_broken_certificate_is_replaced_too(present: bytes) -> None:
+@pytest.mark.parametrize("old_pem", [b"no certificate"])
+def test_a_broken_certificate_is_replaced_too(old_pem: bytes) -> None:
     now = datetime.datetime.now(datetime.UTC)
     authority = certificates.make_authority(now)
-    made = certificates.renewed(authority, "n1", present, now)
-    assert certificates.is_still_valid(made, authority.certificate, "n1", [], now)
+    renewed = certificates.renewed(authority, "n1", old_pem, now)
+    assert certificates.is_still_valid(renewed, authority.certificate, "n1", [], now)

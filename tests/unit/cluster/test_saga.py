@@ -27,25 +27,25 @@ from kvorum.cluster.saga import (
 from kvorum.core.errors import KvorumError
 
 
-class DaemonEnds(BaseException):
+class DaemonDied(BaseException):
     """Simulates the death of the process at the point where it is raised."""
 
 
 class World:
-    """Simulates a saga's steps. ``made`` lists the steps in effect, and ``fail`` names the one that fails."""
+    """Simulates a saga's steps. ``applied`` lists the steps in effect. ``fail`` names the one that fails."""
 
     def __init__(self, fail: str = "", die: str = "") -> None:
-        self.made: list[str] = []
+        self.applied: list[str] = []
         self.fail, self.die = fail, die
         self.hang = self.stuck = ""
         """``hang`` names the step that never ends. ``stuck`` names the step that can't be undone."""
         self.reached = asyncio.Event()
 
     async def do(self, name: str) -> None:
-        if name not in self.made:
-            self.made.append(name)
+        if name not in self.applied:
+            self.applied.append(name)
         if self.die == f"do {name}":
-            raise DaemonEnds
+            raise DaemonDied
         if self.fail == name:
             raise RuntimeError("it broke")
         if self.hang == name:
@@ -55,10 +55,10 @@ class World:
     async def undo(self, name: str) -> None:
         if self.stuck == name:
             raise RuntimeError("the peer is gone")
-        if name in self.made:
-            self.made.remove(name)
+        if name in self.applied:
+            self.applied.remove(name)
         if self.die == f"undo {name}":
-            raise DaemonEnds
+            raise DaemonDied
 
 
 PLAN: Plan[World] = Plan(
@@ -76,7 +76,7 @@ PLAN: Plan[World] = Plan(
 async def test_a_plan_is_carried_through_in_order(tmp_path: Path) -> None:
     world, journal, log = World(), Journal(tmp_path / "j"), []
     await carry_out(PLAN, world, journal, {}, log.append)
-    assert world.made == list(PLAN.steps) == log
+    assert world.applied == list(PLAN.steps) == log
     assert journal.load() is None
 
 
@@ -85,7 +85,7 @@ async def test_a_failure_undoes_all_started_steps(tmp_path: Path, fail: str) -> 
     world, journal = World(fail=fail), Journal(tmp_path / "j")
     with pytest.raises(SequenceFailed, match=f"^{fail}: it broke; all changes were reverted"):
         await carry_out(PLAN, world, journal, {}, lambda _line: None)
-    assert world.made == []
+    assert world.applied == []
     assert journal.load() is None
 
 
@@ -93,20 +93,20 @@ async def test_after_the_commit_point_nothing_is_undone(tmp_path: Path) -> None:
     world, journal = World(fail="d"), Journal(tmp_path / "j")
     with pytest.raises(Unfinished, match="d: it broke; this step can't be undone, so the node repeats it"):
         await carry_out(PLAN, world, journal, {}, lambda _line: None)
-    assert world.made == list(PLAN.steps)
+    assert world.applied == list(PLAN.steps)
     await _reenter(world, journal)
-    assert journal.load() is None and world.made == list(PLAN.steps)
+    assert journal.load() is None and world.applied == list(PLAN.steps)
 
 
 @pytest.mark.parametrize("die", [f"do {n}" for n in "abcd"])
 async def test_a_daemons_end_at_any_step_leaves_all_or_nothing(tmp_path: Path, die: str) -> None:
     world, journal = World(die=die), Journal(tmp_path / "j")
-    with pytest.raises(DaemonEnds):
+    with pytest.raises(DaemonDied):
         await carry_out(PLAN, world, journal, {"note": "kept"}, lambda _line: None)
-    found = journal.load()
-    assert found is not None and found[2] == {"note": "kept"}
+    record = journal.load()
+    assert record is not None and record[2] == {"note": "kept"}
     await _reenter(world, journal)
-    assert world.made == (list(PLAN.steps) if die == "do d" else [])
+    assert world.applied == (list(PLAN.steps) if die == "do d" else [])
     assert journal.load() is None
 
 
@@ -114,10 +114,10 @@ async def test_a_daemons_end_at_any_step_leaves_all_or_nothing(tmp_path: Path, d
 @pytest.mark.parametrize("die", ["undo a", "undo b"])
 async def test_a_daemons_end_while_undoing_is_undone_to_the_end(tmp_path: Path, fail: str, die: str) -> None:
     world, journal = World(fail=fail, die=die), Journal(tmp_path / "j")
-    with pytest.raises(DaemonEnds):
+    with pytest.raises(DaemonDied):
         await carry_out(PLAN, world, journal, {}, lambda _line: None)
     await _reenter(world, journal)
-    assert world.made == []
+    assert world.applied == []
 
 
 async def test_a_cancelled_saga_is_undone_and_stays_cancelled(tmp_path: Path) -> None:
@@ -128,7 +128,7 @@ async def test_a_cancelled_saga_is_undone_and_stays_cancelled(tmp_path: Path) ->
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert world.made == [] and journal.load() is None
+    assert world.applied == [] and journal.load() is None
 
 
 async def test_a_failed_undo_is_reported_and_does_not_block_the_others(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ async def test_a_failed_undo_is_reported_and_does_not_block_the_others(tmp_path:
     world.stuck = "b"
     with pytest.raises(SequenceFailed, match="c: it broke; not all changes were reverted: the peer is gone"):
         await carry_out(PLAN, world, journal, {}, log.append)
-    assert world.made == ["b"]
+    assert world.applied == ["b"]
     assert "undo: b: the peer is gone" in log
 
 
@@ -146,11 +146,11 @@ async def test_a_journal_of_version_0_1_0_is_finished(tmp_path: Path) -> None:
         '"notes": {"configuration": "totem {\\n}\\n", "name": "\\u00e4\\udcff"}}'
     )
     world, journal = World(), Journal(tmp_path / "j")
-    world.made = ["a", "b"]
-    found = journal.load()
-    assert found is not None and found[2] == {"configuration": "totem {\n}\n", "name": "ä\udcff"}
+    world.applied = ["a", "b"]
+    record = journal.load()
+    assert record is not None and record[2] == {"configuration": "totem {\n}\n", "name": "ä\udcff"}
     await _reenter(world, journal)
-    assert world.made == [] and not journal.has_unfinished()
+    assert world.applied == [] and not journal.has_unfinished()
 
 
 def test_a_journal_that_can_not_be_read_is_named_and_kept(tmp_path: Path) -> None:
@@ -172,9 +172,9 @@ def test_decisions_are_pure() -> None:
 
 async def _reenter(world: World, journal: Journal) -> None:
     """Resumes from the journal, as a new daemon does."""
-    found = journal.load()
-    assert found is not None
-    kind, state, notes = found
+    record = journal.load()
+    assert record is not None
+    kind, state, notes = record
     assert kind == "test"
     world.die = world.fail = ""
     state = interrupted(PLAN, state, "broken off")

@@ -61,21 +61,21 @@ VMBR0: Mapping[str, object] = {
 }
 
 
-def on_host(name: str, do: Callable[[HostFiles], None]) -> Callable[[bytes, Path], bytes]:
+def on_host(name: str, edit: Callable[[HostFiles], None]) -> Callable[[bytes, Path], bytes]:
     def save(old: bytes, etc: Path) -> bytes:
         (etc / name).write_bytes(old)
-        do(HostFiles(etc))
+        edit(HostFiles(etc))
         return (etc / name).read_bytes()
 
     return save
 
 
-def in_store(do: Callable[[str], str]) -> Callable[[bytes, Path], bytes]:
-    return lambda old, etc: plain_text.encode(do(plain_text.decode(old)))
+def in_store(edit: Callable[[str], str]) -> Callable[[bytes, Path], bytes]:
+    return lambda old, etc: plain_text.encode(edit(plain_text.decode(old)))
 
 
-def interface(name: str, given: Mapping[str, object], *delete: str) -> Callable[[bytes, Path], bytes]:
-    return in_store(lambda text: change(Interfaces.parse(text), name, given, delete).render())
+def interface(name: str, settings: Mapping[str, object], *delete: str) -> Callable[[bytes, Path], bytes]:
+    return in_store(lambda text: change(Interfaces.parse(text), name, settings, delete).render())
 
 
 def shown_hosts(files: HostFiles) -> str:
@@ -195,10 +195,8 @@ CASES: Mapping[str, tuple[bytes, Callable[[bytes, Path], bytes], list[bytes], li
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_save_changes_only_the_lines_that_it_concerns(case: str, tmp_path: Path) -> None:
-    old, save, gone, come = CASES[case]
+    old, save, removed, added = CASES[case]
     new = save(old, tmp_path)
-    found = list(difflib.diff_bytes(difflib.unified_diff, old.splitlines(True), new.splitlines(True), n=0))[
-        2:
-    ]
-    assert sorted(line[1:] for line in found if line.startswith(b"-")) == sorted(gone)
-    assert sorted(line[1:] for line in found if line.startswith(b"+")) == sorted(come)
+    diff = list(difflib.diff_bytes(difflib.unified_diff, old.splitlines(True), new.splitlines(True), n=0))[2:]
+    assert sorted(line[1:] for line in diff if line.startswith(b"-")) == sorted(removed)
+    assert sorted(line[1:] for line in diff if line.startswith(b"+")) == sorted(added)

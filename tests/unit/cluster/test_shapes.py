@@ -49,8 +49,11 @@ def test_only_the_expected_partitions_may_write(
     partitions = [frozenset(side.split()) for side in sides]
     quorate = quorum_per_partition(shape, partitions, reach)
     assert quorate == writers
-    for nodes, goes, writes in zip(partitions, quorate, writers, strict=True):
-        assert _store_says(shape, nodes, device=goes and not _alone(shape, nodes)) is writes, nodes
+    for nodes, is_quorate, writes in zip(partitions, quorate, writers, strict=True):
+        assert (
+            _store_may_write(shape, nodes, device=is_quorate and not _has_own_majority(shape, nodes))
+            is writes
+        ), nodes
 
 
 def test_a_node_that_comes_up_alone_has_quorum_by_the_device_and_may_still_not_write() -> None:
@@ -59,15 +62,15 @@ def test_a_node_that_comes_up_alone_has_quorum_by_the_device_and_may_still_not_w
     n2 starts and gets the QDevice's vote. It must not write, because it lacks n1's changes.
     """
     (quorate,) = quorum_per_partition(TWO_AND_DEVICE, [{"n2"}], [0])
-    assert quorate and not _store_says(TWO_AND_DEVICE, frozenset({"n2"}), device=True, direct=False)
+    assert quorate and not _store_may_write(TWO_AND_DEVICE, frozenset({"n2"}), device=True, direct=False)
 
 
-def _alone(shape: Shape, nodes: frozenset[str]) -> bool:
+def _has_own_majority(shape: Shape, nodes: frozenset[str]) -> bool:
     """Returns whether these nodes have a majority without the QDevice."""
     return 2 * sum(node.votes for node in shape.nodes if node.name in nodes) > shape.total
 
 
-def _store_says(shape: Shape, nodes: frozenset[str], *, device: bool, direct: bool = True) -> bool:
+def _store_may_write(shape: Shape, nodes: frozenset[str], *, device: bool, direct: bool = True) -> bool:
     """Returns whether the store's rule lets these nodes write. All of them were in the newest view."""
     ids = {node.name: number for number, node in enumerate(shape.nodes, 1)}
     newest = StoreView(7, {number: name for name, number in ids.items()}, 0.0, "h")

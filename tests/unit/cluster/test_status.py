@@ -59,10 +59,10 @@ def test_status_reads_as_users_know_it() -> None:
 
 
 def test_without_quorum_activity_is_blocked_and_the_remedy_is_shown() -> None:
-    alone = view(Flag(0), total=1)
-    assert "Quorum:           2 Activity blocked\n" in status_block(alone, 0)
-    assert "Quorate:          No\n" in status_block(alone, 0)
-    assert "Start hp2 or hp3 to restore quorum." in quorum_block(explain_view(alone))
+    single_node = view(Flag(0), total=1)
+    assert "Quorum:           2 Activity blocked\n" in status_block(single_node, 0)
+    assert "Quorate:          No\n" in status_block(single_node, 0)
+    assert "Start hp2 or hp3 to restore quorum." in quorum_block(explain_view(single_node))
 
 
 def test_a_device_has_its_row_and_column() -> None:
@@ -87,15 +87,15 @@ def test_the_status_shows_why_the_store_is_read_only(tmp_path: Path) -> None:
     assert read_store_status(tmp_path) == (StoreAccess(False, "waiting for hp1"), False, {}, [])
     (tmp_path / "ha").mkdir()
     (tmp_path / "ha" / "resources.cfg").write_text("vm: 100\n")
-    shown = {"quorate": 1, "refused": {"hp2": "too old"}, "warnings": ["Link 0 is down."]}
-    (tmp_path / ".members").write_text(json.dumps({"cluster": shown}))
+    status = {"quorate": 1, "refused": {"hp2": "too old"}, "warnings": ["Link 0 is down."]}
+    (tmp_path / ".members").write_text(json.dumps({"cluster": status}))
     assert read_store_status(tmp_path) == (StoreAccess(True), True, {"hp2": "too old"}, ["Link 0 is down."])
     edits = refused_edits({"hp2": "too old"})
     assert quorum_block(explain_view(view()), edits).endswith(
         "hp2: too old; the cluster keeps its present version.\n"
     )
-    told = quorum_block(explain_view(view(), StoreAccess(False, "waiting for hp1")))
-    assert "Corosync has quorum, but nothing can be changed here: waiting for hp1.\n" in told
+    block = quorum_block(explain_view(view(), StoreAccess(False, "waiting for hp1")))
+    assert "Corosync has quorum, but nothing can be changed here: waiting for hp1.\n" in block
 
 
 def test_a_hanging_or_absent_store_is_reported_and_not_waited_for(tmp_path: Path) -> None:

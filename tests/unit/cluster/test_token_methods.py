@@ -31,9 +31,9 @@ def stranger(ctx: Context) -> Context:
 
 
 async def secret_of(ctx: Context) -> str:
-    made = await tokens.make(ctx, Make())
-    ticket = parse_token(made["token"])
-    assert ticket.address == made["hostname"] == "10.0.0.1" and ticket.links == {0: "10.0.0.1"}
+    token = await tokens.make(ctx, Make())
+    ticket = parse_token(token["token"])
+    assert ticket.address == token["hostname"] == "10.0.0.1" and ticket.links == {0: "10.0.0.1"}
     return ticket.secret
 
 
@@ -43,8 +43,8 @@ def request(secret: str, node: str = "n2", address: str = "10.0.0.2") -> Admit:
 
 async def test_a_token_lets_one_node_join_and_withdraw(ctx: Context, stranger: Context) -> None:
     secret = await secret_of(ctx)
-    told = await tokens.join_information(stranger, Secret(secret=secret))
-    assert told["apiversion"] == 1 and told["nodelist"][0]["name"] == "n1"
+    info = await tokens.join_information(stranger, Secret(secret=secret))
+    assert info["apiversion"] == 1 and info["nodelist"][0]["name"] == "n1"
     answer = await tokens.admit_by_token(stranger, request(secret))
     assert answer["withdrawal"] == secret and configuration(ctx).node("n2") is not None
     (row,) = await tokens.listing(ctx, NoParameters())
@@ -62,9 +62,9 @@ async def test_a_node_that_joined_by_password_withdraws_with_its_own_secret(
     ctx: Context, stranger: Context
 ) -> None:
     first, second = "01" * 16, "02" * 16
-    for made in (first, second):  # the second attempt invalidates the first one's withdrawal
-        asked = AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=1, withdrawal=made)
-        assert (await add_node(ctx, asked))["withdrawal"] == made
+    for withdrawal in (first, second):  # the second attempt invalidates the first one's withdrawal
+        add_request = AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=1, withdrawal=withdrawal)
+        assert (await add_node(ctx, add_request))["withdrawal"] == withdrawal
     with pytest.raises(AuthenticationError, match="did not use this join token"):
         await tokens.withdraw_by_token(stranger, Withdraw(node="n2", secret=first))
     await tokens.withdraw_by_token(stranger, Withdraw(node="n2", secret=second))
@@ -79,7 +79,7 @@ async def test_a_join_that_broke_off_is_repeated_with_the_same_token(
     await tokens.admit_by_token(stranger, request(secret))
     first = configuration(ctx).config_version
     await tokens.admit_by_token(stranger, request(secret))
-    assert configuration(ctx).config_version == first + 2, "taken off and taken in"
+    assert configuration(ctx).config_version == first + 2, "the node was removed and added again"
     assert [node.name for node in configuration(ctx).nodes] == ["n1", "n2"]
 
 
@@ -109,20 +109,20 @@ async def test_only_the_hash_is_in_the_store(ctx: Context) -> None:
 async def test_guests_and_storages_come_with_the_node_or_not_at_all(ctx: Context, stranger: Context) -> None:
     secret = await secret_of(ctx)
     storages = "dir: fast\n\tpath /mnt/fast\n"
-    brought = GuestImport({"100": "scsi0: fast:100/a.raw\n"}, storages)
+    guest_import = GuestImport({"100": "scsi0: fast:100/a.raw\n"}, storages)
     await ctx.store.write("nodes/n1/qemu-server/100.conf", "memory: 64\n")
-    asked = request(secret).model_copy(update={"brought": brought.text()})
+    add_request = request(secret).model_copy(update={"brought": guest_import.text()})
     with pytest.raises(Conflict, match=r"VM 100 \(exists on node n1\)"):
-        await tokens.admit_by_token(stranger, asked)
+        await tokens.admit_by_token(stranger, add_request)
     assert configuration(ctx).node("n2") is None
 
     await ctx.store.transact([Delete("nodes/n1/qemu-server/100.conf")])
-    await tokens.admit_by_token(stranger, asked)
-    file, known = ctx.store.read("nodes/n2/qemu-server/100.conf"), ctx.store.read("storage.cfg")
+    await tokens.admit_by_token(stranger, add_request)
+    file, storage_cfg = ctx.store.read("nodes/n2/qemu-server/100.conf"), ctx.store.read("storage.cfg")
     assert file is not None and file.text == "scsi0: fast:100/a.raw\n"
-    assert known is not None and "dir: fast\n\tpath /mnt/fast\n\tnodes n2\n" in known.text
+    assert storage_cfg is not None and "dir: fast\n\tpath /mnt/fast\n\tnodes n2\n" in storage_cfg.text
 
     await tokens.withdraw_by_token(stranger, Withdraw(node="n2", secret=secret))
-    known = ctx.store.read("storage.cfg")
+    storage_cfg = ctx.store.read("storage.cfg")
     assert ctx.store.read("nodes/n2/qemu-server/100.conf") is None
-    assert known is not None and "fast" not in known.text
+    assert storage_cfg is not None and "fast" not in storage_cfg.text

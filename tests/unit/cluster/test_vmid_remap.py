@@ -69,15 +69,15 @@ class Node:
 
     def guests(self) -> dict[str, str]:
         folder = "nodes/n2/qemu-server"
-        found = ((name, self.store.read(f"{folder}/{name}")) for name in self.store.names(folder))
-        return {name: file.text for name, file in found if file is not None}
+        files = ((name, self.store.read(f"{folder}/{name}")) for name in self.store.names(folder))
+        return {name: file.text for name, file in files if file is not None}
 
 
 @pytest.fixture
 async def node(tmp_path: Path) -> Node:
-    it = Node(tmp_path)
-    await it.begin()
-    return it
+    node = Node(tmp_path)
+    await node.begin()
+    return node
 
 
 def is_as_before(node: Node) -> bool:
@@ -98,17 +98,17 @@ def is_moved(node: Node) -> bool:
 
 
 async def test_a_guest_moves_with_its_disks_snapshots_and_unreferenced_volumes(node: Node) -> None:
-    what = await draft(node.storages, OWN, ("100", "102"))
-    assert what.vmids == {"100": "103"} and len(what.volumes) == 4
-    await carry_out(what, node.store, node.storages)
+    plan = await draft(node.storages, OWN, ("100", "102"))
+    assert plan.vmids == {"100": "103"} and len(plan.volumes) == 4
+    await carry_out(plan, node.store, node.storages)
     assert is_moved(node)
-    await carry_out(what.back, node.store, node.storages)
+    await carry_out(plan.back, node.store, node.storages)
     assert is_as_before(node)
 
 
 async def test_a_disk_that_two_guests_name_has_its_new_name_in_both(node: Node) -> None:
-    what = await draft(node.storages, OWN, ("101",))
-    await carry_out(what, node.store, node.storages)
+    plan = await draft(node.storages, OWN, ("101",))
+    await carry_out(plan, node.store, node.storages)
     assert node.guests()["100.conf"] == GUEST.replace("local:101/vm-101", "local:102/vm-102")
     assert "local:102/vm-102-disk-0.raw" in node.guests()["102.conf"]
 
@@ -142,8 +142,8 @@ async def test_a_disk_on_zfs_gets_its_new_name(
 
 async def test_on_a_shared_storage_the_disks_of_the_clusters_guest_stay(node: Node) -> None:
     await node.store.write("storage.cfg", f"dir: local\n\tpath {node.images.parent}\n\tshared 1\n")
-    what = await draft(node.storages, OWN, ("100", "102"))
-    assert sorted(what.volumes) == [f"local:{name}" for name in DISKS[:3]]
+    plan = await draft(node.storages, OWN, ("100", "102"))
+    assert sorted(plan.volumes) == [f"local:{name}" for name in DISKS[:3]]
 
 
 async def test_where_nothing_clashes_nothing_is_done(node: Node) -> None:
@@ -163,20 +163,20 @@ async def test_all_obstacles_are_reported_and_nothing_is_done(node: Node) -> Non
     file = node.store.read("storage.cfg")
     assert file is not None
     await node.store.write("storage.cfg", file.text + "\ncephfs: far\n\tpath /mnt/far\n\tcontent images\n")
-    there = {"100": GUEST + "scsi7: far:100/vm-100-disk-0.raw\n"}
+    guests = {"100": GUEST + "scsi7: far:100/vm-100-disk-0.raw\n"}
     with pytest.raises(Conflict) as refused:
-        await draft(node.storages, there, ("100",))
+        await draft(node.storages, guests, ("100",))
     assert "type 'cephfs', which is not supported" in str(refused.value)
     assert "base-100-disk-1.raw' is the disk of a template" in str(refused.value)
 
 
 async def test_a_name_that_is_taken_keeps_both_files(node: Node) -> None:
-    what = await draft(node.storages, {"100": GUEST}, ("100", "101", "102"))
+    plan = await draft(node.storages, {"100": GUEST}, ("100", "101", "102"))
     taken = node.images / "103" / "vm-103-disk-9.raw"
     taken.parent.mkdir()
     taken.write_text("another's")
     with pytest.raises(KvorumError, match=r"vm-103-disk-9.raw' already exists"):
-        await carry_out(what, node.store, node.storages)
+        await carry_out(plan, node.store, node.storages)
     assert taken.read_text() == "another's" and (node.images / "100/vm-100-disk-9.raw").exists()
 
 
@@ -184,47 +184,47 @@ def test_ids_are_the_lowest_free_ones_in_order() -> None:
     assert free_ids(["1000", "100"], ["100", "101", "1000"]) == {"100": "102", "1000": "103"}
 
 
-@pytest.mark.parametrize("back", [False, True])
-async def test_an_interrupted_remap_can_be_finished_or_undone(tmp_path: Path, back: bool) -> None:
+@pytest.mark.parametrize("undo", [False, True])
+async def test_an_interrupted_remap_can_be_finished_or_undone(tmp_path: Path, undo: bool) -> None:
     moment = 0
     while True:
         node = Node(tmp_path / str(moment))
         await node.begin()
-        what = await draft(node.storages, OWN, ("100", "102"))
-        if not await _cut(node, what, moment):
+        plan = await draft(node.storages, OWN, ("100", "102"))
+        if not await _cut(node, plan, moment):
             break
-        await carry_out(what.back if back else what, node.store, node.storages)
-        assert is_as_before(node) if back else is_moved(node)
+        await carry_out(plan.back if undo else plan, node.store, node.storages)
+        assert is_as_before(node) if undo else is_moved(node)
         moment += 1
     assert moment == 6  # before and after the transaction, and at each of four disks
 
 
-async def _cut(node: Node, what: Renumbering, moment: int) -> bool:
-    """Renumber the guests, and cut the power at step ``moment``. Returns whether that step was reached."""
-    left = moment
+async def _cut(node: Node, plan: Renumbering, moment: int) -> bool:
+    """Renumbers the guests, and cuts the power at step ``moment``. Returns whether that step was reached."""
+    steps_left = moment
 
     class Cut(Storages):
         def of(self, volume):  # type: ignore[no-untyped-def]
-            nonlocal left
-            if left == 0:
+            nonlocal steps_left
+            if steps_left == 0:
                 raise PowerCut
-            left -= 1
+            steps_left -= 1
             return super().of(volume)
 
     original = node.store.transact
 
     async def transact(*args: object, **more: object) -> int:
-        nonlocal left
-        if left == 0:
+        nonlocal steps_left
+        if steps_left == 0:
             raise PowerCut
         done = await original(*args, **more)  # type: ignore[arg-type]
-        if left == 1:
+        if steps_left == 1:
             raise PowerCut
         return done
 
     node.store.transact = transact  # type: ignore[method-assign]
     try:
-        await carry_out(what, node.store, Cut(node.store, node.paths))
+        await carry_out(plan, node.store, Cut(node.store, node.paths))
     except PowerCut:
         return True
     finally:
@@ -237,10 +237,10 @@ async def test_a_join_that_fails_gives_the_guests_their_ids_back(
     node: Node, make_joining: Callable[[Node], Cluster], ends: bool
 ) -> None:
     cluster = make_joining(node)
-    what = await draft(node.storages, OWN, ("100", "102"))
+    plan = await draft(node.storages, OWN, ("100", "102"))
     peer, log = Peer(node, ends), list[str]()
     with pytest.raises(PowerCut if ends else SequenceFailed):
-        await join(cluster, peer, log.append, None, what)
+        await join(cluster, peer, log.append, None, plan)
     assert log[0] == RENUMBER and peer.saw_moved
     if ends:
         with pytest.raises(SequenceFailed, match="interrupted"):

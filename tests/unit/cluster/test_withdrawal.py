@@ -17,10 +17,10 @@ TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
 NOTES = {"host": "10.0.0.1", "fingerprint": "AB", "secret": "cd", "configuration": TEXT}
 
 
-def one() -> Withdrawal:
-    made = Withdrawal.of("n2", NOTES)
-    assert made is not None and made.cluster == "home"
-    return made
+def sample_withdrawal() -> Withdrawal:
+    withdrawal = Withdrawal.of("n2", NOTES)
+    assert withdrawal is not None and withdrawal.cluster == "home"
+    return withdrawal
 
 
 def test_incomplete_notes_give_no_withdrawal() -> None:
@@ -28,24 +28,24 @@ def test_incomplete_notes_give_no_withdrawal() -> None:
 
 
 async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None:
-    kept, heard, log = Withdrawals(tmp_path / "w"), list[str](), list[str]()
-    kept.add(one())
+    withdrawals, received, log = Withdrawals(tmp_path / "w"), list[str](), list[str]()
+    withdrawals.add(sample_withdrawal())
     assert (tmp_path / "w").stat().st_mode & 0o777 == 0o600
 
     async def dead(withdrawal: Withdrawal) -> None:
         raise Unreachable("no answer")
 
-    async def hears(withdrawal: Withdrawal) -> None:
-        heard.append(withdrawal.secret)
+    async def deliver(withdrawal: Withdrawal) -> None:
+        received.append(withdrawal.secret)
 
-    assert await kept.send_pending(dead, log.append) and not log
-    assert not await Withdrawals(tmp_path / "w").send_pending(hears, log.append)
-    assert heard == ["cd"] and log == ["10.0.0.1 no longer lists this node"]
-    assert not await kept.send_pending(hears, log.append) and heard == ["cd"]
+    assert await withdrawals.send_pending(dead, log.append) and not log
+    assert not await Withdrawals(tmp_path / "w").send_pending(deliver, log.append)
+    assert received == ["cd"] and log == ["10.0.0.1 no longer lists this node"]
+    assert not await withdrawals.send_pending(deliver, log.append) and received == ["cd"]
 
 
 @pytest.mark.parametrize(
-    ("age_s", "answered", "error", "left", "said"),
+    ("age_s", "answered", "error", "remains", "message"),
     [
         (0, True, AuthenticationError("no"), False, "has no record"),
         (0, False, AuthenticationError("no"), True, ""),  # the join request may still be queued
@@ -54,21 +54,23 @@ async def test_a_withdrawal_is_repeated_until_it_arrives(tmp_path: Path) -> None
     ],
 )
 async def test_a_withdrawal_is_given_up_only_when_it_is_obsolete(
-    tmp_path: Path, age_s: float, answered: bool, error: Exception, left: bool, said: str
+    tmp_path: Path, age_s: float, answered: bool, error: Exception, remains: bool, message: str
 ) -> None:
-    kept, log = Withdrawals(tmp_path / "w"), list[str]()
-    kept.add(replace(one(), since=time.time() - age_s, cluster="home" if answered else ""))
+    withdrawals, log = Withdrawals(tmp_path / "w"), list[str]()
+    withdrawals.add(
+        replace(sample_withdrawal(), since=time.time() - age_s, cluster="home" if answered else "")
+    )
 
     async def refuses(withdrawal: Withdrawal) -> None:
         raise error
 
-    assert await kept.send_pending(refuses, log.append) is left
-    assert said in "".join(log) and bool(said) == bool(log)
+    assert await withdrawals.send_pending(refuses, log.append) is remains
+    assert message in "".join(log) and bool(message) == bool(log)
 
 
 def test_a_successful_join_cancels_the_withdrawal_for_that_peer(tmp_path: Path) -> None:
-    kept = Withdrawals(tmp_path / "w")
-    kept.add(one())
-    kept.add(replace(one(), host="10.9.0.1", cluster="other"))
-    kept.forget("home")
-    assert [left.cluster for left in kept.read()] == ["other"]
+    withdrawals = Withdrawals(tmp_path / "w")
+    withdrawals.add(sample_withdrawal())
+    withdrawals.add(replace(sample_withdrawal(), host="10.9.0.1", cluster="other"))
+    withdrawals.forget("home")
+    assert [withdrawal.cluster for withdrawal in withdrawals.read()] == ["other"]

@@ -14,7 +14,7 @@ SATURDAY = datetime.datetime(2026, 11, 28, 5, 29, 30)
 
 
 @pytest.mark.parametrize(
-    ("schedule", "following"),
+    ("schedule", "next_times"),
     [
         ("*/15", ["2026-11-28 05:30:00", "2026-11-28 05:45:00"]),
         ("*/00", ["2026-11-28 06:00:00", "2026-11-28 07:00:00"]),
@@ -33,9 +33,9 @@ SATURDAY = datetime.datetime(2026, 11, 28, 5, 29, 30)
         ("saturday 05:29:30", ["2026-12-05 05:29:30"]),
     ],
 )
-def test_the_next_moments_are_later_than_now_and_in_order(schedule: str, following: list[str]) -> None:
+def test_the_next_moments_are_later_than_now_and_in_order(schedule: str, next_times: list[str]) -> None:
     moment: datetime.datetime | None = SATURDAY
-    for expected in following:
+    for expected in next_times:
         assert moment is not None
         moment = CalendarEvent.parse(schedule).next_after(moment)
         assert str(moment) == expected
@@ -59,7 +59,7 @@ def test_a_wrong_schedule_is_refused_by_naming_the_part(schedule: str, names: st
         CalendarEvent.parse(schedule)
 
 
-def test_a_moment_that_never_comes_is_none() -> None:
+def test_an_event_that_never_occurs_has_no_next_time() -> None:
     assert CalendarEvent.parse("*-02-30").next_after(SATURDAY) is None
     assert CalendarEvent.parse("2020-01-01").next_after(SATURDAY) is None
 
@@ -71,5 +71,5 @@ def test_any_text_gives_a_schedule_or_an_error_message(text: str) -> None:
     except ValueError as error:
         assert str(error)
     else:
-        found = event.next_after(SATURDAY)
-        assert found is None or found > SATURDAY
+        next_time = event.next_after(SATURDAY)
+        assert next_time is None or next_time > SATURDAY

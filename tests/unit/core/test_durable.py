@@ -18,16 +18,16 @@ from kvorum.core import durable
 @pytest.fixture
 def synced(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, list[str]]]:
     """Records each sync: the synced file, and the names in its directory at that time."""
-    found: list[tuple[str, list[str]]] = []
+    syncs: list[tuple[str, list[str]]] = []
     real: Callable[[int], None] = os.fsync
 
     def fsync(descriptor: int) -> None:
         path = Path(f"/proc/self/fd/{descriptor}").readlink()
-        found.append((path.name, names(path if path.is_dir() else path.parent)))
+        syncs.append((path.name, names(path if path.is_dir() else path.parent)))
         real(descriptor)
 
     monkeypatch.setattr(os, "fsync", fsync)
-    return found
+    return syncs
 
 
 def test_content_is_synced_before_it_has_the_name_and_the_name_after(
@@ -70,20 +70,20 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_draft(
 
 
 async def test_a_cancelled_caller_continues_only_after_its_write(tmp_path: Path) -> None:
-    begun, go_on = threading.Event(), threading.Event()
+    started, resume = threading.Event(), threading.Event()
 
     def write_late() -> None:
-        begun.set()
-        go_on.wait(20)
+        started.set()
+        resume.wait(20)
         durable.write(tmp_path / "a", b"")
 
     caller = asyncio.create_task(durable.in_thread(write_late))
-    await asyncio.to_thread(begun.wait, 20)
+    await asyncio.to_thread(started.wait, 20)
     caller.cancel()
     for _ in range(10):
         await asyncio.sleep(0)
     waited = not caller.done()
-    go_on.set()
+    resume.set()
     with pytest.raises(asyncio.CancelledError):
         await caller
     assert waited and names(tmp_path) == ["a"]
@@ -100,8 +100,8 @@ def test_no_record_is_written_by_a_thread_that_outlives_its_cancelled_caller() -
         r"await asyncio\.to_thread\(\s*[\w.()]*(durable|intent|under_way|secret)\S*\.(write|remove)\b"
     )
     sources = list(Path(kvorum.__file__).parent.rglob("*.py"))
-    found = [f"{path.parent.name}/{path.name}" for path in sources if abandoned.search(path.read_text())]
-    assert found == ["cloudinit/drive.py"]  # it writes to a storage, which may be a network share
+    offenders = [f"{path.parent.name}/{path.name}" for path in sources if abandoned.search(path.read_text())]
+    assert offenders == ["cloudinit/drive.py"]  # it writes to a storage, which may be a network share
 
 
 def names(folder: Path) -> list[str]:

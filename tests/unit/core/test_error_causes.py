@@ -10,7 +10,7 @@ SOURCE = Path(__file__).parents[3] / "src"
 
 def test_no_caught_exception_is_tested_for_truth():
     """``error or "no answer"`` never gives the text, because every exception is true."""
-    found = [
+    offenders = [
         f"{file.name}:{choice.lineno}"
         for file in SOURCE.rglob("*.py")
         if " or " in (text := file.read_text()) and "except " in text
@@ -19,4 +19,4 @@ def test_no_caught_exception_is_tested_for_truth():
         for choice in ast.walk(handler)
         if isinstance(choice, ast.BoolOp) and getattr(choice.values[0], "id", None) == handler.name
     ]
-    assert found == []
+    assert offenders == []

@@ -21,9 +21,11 @@ HA = Feature("ha", "High availability", "0.2")
 NEW, OLD = Advertised("0.2.0", ("ha",)), Advertised("0.1.0")
 
 
-def cluster(*told: Advertised, off: tuple[str, ...] = ()) -> NodeVersions:
-    names = [f"n{number}" for number in range(1, len(told) + 1)]
-    nodes = [NodeVersion(name, name not in off, one) for name, one in zip(names, told, strict=True)]
+def cluster(*advertised: Advertised, off: tuple[str, ...] = ()) -> NodeVersions:
+    names = [f"n{number}" for number in range(1, len(advertised) + 1)]
+    nodes = [
+        NodeVersion(name, name not in off, version) for name, version in zip(names, advertised, strict=True)
+    ]
     return NodeVersions(tuple(nodes))
 
 
@@ -34,7 +36,7 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "sentence"),
+    ("nodes", "message"),
     [
         (cluster(NEW, NEW, OLD), "High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0."),
         (cluster(NEW, OLD, OLD), "High availability needs Kvorum 0.2 on all nodes; n2 and n3 have 0.1.0."),
@@ -58,9 +60,9 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
         ),
     ],
 )
-def test_the_nodes_that_must_be_upgraded_first_are_named(nodes: NodeVersions, sentence: str) -> None:
+def test_the_nodes_that_must_be_upgraded_first_are_named(nodes: NodeVersions, message: str) -> None:
     assert not nodes.all_have(HA)
-    assert nodes.missing_feature_message(HA) == sentence
+    assert nodes.missing_feature_message(HA) == message
 
 
 def test_an_offline_node_counts_with_its_last_known_features() -> None:
@@ -69,7 +71,7 @@ def test_an_offline_node_counts_with_its_last_known_features() -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "sentence"),
+    ("nodes", "message"),
     [
         (cluster(NEW, NEW), ""),
         (cluster(NEW, Advertised()), ""),
@@ -85,15 +87,13 @@ def test_an_offline_node_counts_with_its_last_known_features() -> None:
         ),
     ],
 )
-def test_different_versions_are_reported_with_the_nodes_to_upgrade(
-    nodes: NodeVersions, sentence: str
-) -> None:
-    assert nodes.version_mismatch_message() == sentence
+def test_different_versions_are_reported_with_the_nodes_to_upgrade(nodes: NodeVersions, message: str) -> None:
+    assert nodes.version_mismatch_message() == message
 
 
-@pytest.mark.parametrize("told", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
-def test_a_note_survives_a_round_trip(told: Advertised) -> None:
-    assert parse_version_file(render_version_file(told)) == told
+@pytest.mark.parametrize("advertised", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
+def test_a_note_survives_a_round_trip(advertised: Advertised) -> None:
+    assert parse_version_file(render_version_file(advertised)) == advertised
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "7", '{"features": []}', '{"version": "1", "features": 3}'])

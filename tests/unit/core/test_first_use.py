@@ -26,10 +26,10 @@ def test_each_public_name_is_found(name: str) -> None:
     tree = ast.parse(Path(package.__file__).read_text())
     (block,) = (node for node in tree.body if isinstance(node, ast.If))
     imports = [node for node in block.body if isinstance(node, ast.ImportFrom)]
-    shown = {alias.asname or alias.name for node in imports for alias in node.names}
-    assert shown
-    for each in shown:
-        assert getattr(package, each) is not None
+    imported = {alias.asname or alias.name for node in imports for alias in node.names}
+    assert imported
+    for public_name in imported:
+        assert getattr(package, public_name) is not None
     for node in imports:
         module = importlib.import_module(str(node.module))
         assert all(getattr(module, a.name) is getattr(package, a.asname or a.name) for a in node.names)

@@ -32,19 +32,19 @@ def test_a_record_is_read_as_it_was_written(tmp_path: Path, text: str) -> None:
     assert intent.read() is None
     intent.write(Copy(text, {1: text}))
     assert Intent(intent.path, Copy).read() == Copy(text, {1: text})
-    assert intent.path.stat().st_mode & 0o777 == 0o600, "a secret may stand in it"
+    assert intent.path.stat().st_mode & 0o777 == 0o600, "the record may contain a secret"
     intent.remove()
     assert intent.read() is None
 
 
-def test_an_operation_under_way_is_not_unfinished_and_one_that_broke_off_is(tmp_path: Path) -> None:
+def test_only_an_interrupted_operation_counts_as_unfinished(tmp_path: Path) -> None:
     copies = log_in(tmp_path)
-    with copies.operation("a") as whole, copies.operation("b") as broken:
-        whole.write(Copy("a"))
+    with copies.operation("a") as completed, copies.operation("b") as broken:
+        completed.write(Copy("a"))
         broken.write(Copy("b"))
         assert copies.unfinished() == [] and copies.under_way == [Copy("a"), Copy("b")]
         assert [record for _, record in log_in(tmp_path).unfinished()] == [Copy("a"), Copy("b")]
-        whole.remove()
+        completed.remove()
         assert not copies.needs_recovery.is_set()
     assert copies.needs_recovery.is_set()
     ((intent, record),) = copies.unfinished()
@@ -82,12 +82,12 @@ def test_drafts_are_removed_and_unreadable_records_are_reported_and_kept(tmp_pat
     for name, text in {**bad, "good.json": '{"volume": "a"}', "draft.json.new": "{"}.items():
         (folder / name).write_bytes(text.encode("utf-8", "surrogateescape"))
     (folder / "folder.json").mkdir()
-    found = {intent.path.name: record for intent, record in log_in(tmp_path).unfinished()}
-    assert found.pop("good.json") == Copy("a")
-    for name, told in found.items():
-        assert isinstance(told, str) and told.startswith(f"can't read '{folder}/{name}': ")
-        assert told.endswith("; check the file, then remove it")
-    assert found.keys() == {*bad, "folder.json"}
+    records = {intent.path.name: record for intent, record in log_in(tmp_path).unfinished()}
+    assert records.pop("good.json") == Copy("a")
+    for name, content in records.items():
+        assert isinstance(content, str) and content.startswith(f"can't read '{folder}/{name}': ")
+        assert content.endswith("; check the file, then remove it")
+    assert records.keys() == {*bad, "folder.json"}
     assert not (folder / "draft.json.new").exists()
 
 
@@ -112,9 +112,9 @@ async def test_each_operation_is_finished_and_a_failure_is_reported_once(
             assert copies.needs_recovery.is_set() and finished == ["c"]
     messages = [record.getMessage() for record in caplog.records]
     assert len(messages) == 3 and messages[0].startswith("no answer; the node tries again")
-    told = list[str]()
-    await copies.finish(finish, told.append)
-    assert len(told) == 3, "who asks is told each time"
+    lines = list[str]()
+    await copies.finish(finish, lines.append)
+    assert len(lines) == 3, "each call reports the problem"
     stuck.clear()
     copies.needs_recovery.clear()
     await copies.finish(finish)
@@ -123,16 +123,16 @@ async def test_each_operation_is_finished_and_a_failure_is_reported_once(
 
 
 async def test_a_record_stays_if_its_recovery_is_cancelled(tmp_path: Path) -> None:
-    copies, begun = log_in(tmp_path), asyncio.Event()
+    copies, started = log_in(tmp_path), asyncio.Event()
     with copies.operation() as intent:
         intent.write(Copy("a"))
 
     async def finish(record: Copy) -> None:
-        begun.set()
+        started.set()
         await asyncio.Event().wait()
 
     task = asyncio.create_task(copies.finish(finish))
-    await asyncio.wait_for(begun.wait(), 5)
+    await asyncio.wait_for(started.wait(), 5)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task

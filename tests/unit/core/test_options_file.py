@@ -34,13 +34,13 @@ def test_a_file_keeps_its_meaning_in_a_round_trip(text: str) -> None:
 def test_sections_are_read_with_their_bare_keys_and_without_comments() -> None:
     text = "# jobs\nvzdump: backup-1\n\tall\n\tschedule sat 02:00\n\nvzdump: two\n\tvmid 100,101\n"
     text += "nonsense\n\tx 1\n"
-    one, two = parse(text)
-    assert (one.type, one.id, dict(one.options)) == (
+    first, second = parse(text)
+    assert (first.type, first.id, dict(first.options)) == (
         "vzdump",
         "backup-1",
         {"all": "1", "schedule": "sat 02:00"},
     )
-    assert dict(two.options) == {"vmid": "100,101"}
+    assert dict(second.options) == {"vmid": "100,101"}
 
 
 @given(

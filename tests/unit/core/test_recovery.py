@@ -26,7 +26,7 @@ class Kind:
     """A fake kind of unfinished operation. Each call of ``finish`` raises the next error in ``fails``."""
 
     def __init__(self, *fails: Exception | None) -> None:
-        self.left = asyncio.Event()
+        self.has_unfinished = asyncio.Event()
         self.fails = list(fails)
         self.calls = 0
         self.called = asyncio.Condition()
@@ -49,7 +49,7 @@ async def running(
 ) -> AsyncIterator[None]:
     loop = Recovery(memberships)
     for name, kind in kinds.items():
-        loop.register(name, kind.finish, kind.left)
+        loop.register(name, kind.finish, kind.has_unfinished)
     task = asyncio.create_task(loop.run())
     try:
         yield
@@ -104,7 +104,7 @@ async def test_recovery_runs_again_when_an_operation_is_left_unfinished() -> Non
     kind = Kind()
     async with running({"copies": kind}, quorate):
         await kind.until_called(1)
-        kind.left.set()
+        kind.has_unfinished.set()
         await kind.until_called(2)
 
 
@@ -128,7 +128,7 @@ async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it() -> None:
         await asyncio.Event().wait()
 
     kind, loop = Kind(KvorumError("no answer")), Recovery(memberships)
-    loop.register("joins", kind.finish, kind.left, interval_without_quorum_s=0.01)
+    loop.register("joins", kind.finish, kind.has_unfinished, interval_without_quorum_s=0.01)
     task = asyncio.create_task(loop.run())
     await kind.until_called(2)
     task.cancel()

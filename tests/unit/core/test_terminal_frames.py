@@ -7,16 +7,16 @@ from hypothesis import strategies as st
 from kvorum.core.terminal_frames import BadFrame, Frames, Resized, Typed
 
 SENT = b"0:3:a:b1:80:24:20:0:20:2:\r\n"
-MEANT = [Typed(b"a:b"), Resized(80, 24), Typed(b""), Typed(b"\r\n")]
+EXPECTED = [Typed(b"a:b"), Resized(80, 24), Typed(b""), Typed(b"\r\n")]
 
 
 @given(st.lists(st.integers(0, len(SENT)), max_size=6))
 def test_frames_are_the_same_however_they_are_cut(cuts: list[int]) -> None:
-    frames, found, before = Frames(), [], 0
+    frames, parsed, before = Frames(), [], 0
     for cut in [*sorted(cuts), len(SENT)]:
-        found += frames.feed(SENT[before:cut])
+        parsed += frames.feed(SENT[before:cut])
         before = cut
-    assert found == MEANT
+    assert parsed == EXPECTED
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,10 @@ def node(number: int, votes: int = 1) -> ConfiguredNode:
 
 
 def cluster(*nodes: ConfiguredNode) -> Configuration:
-    made = new_cluster("home", nodes[0])
+    config = new_cluster("home", nodes[0])
     for other in nodes[1:]:
-        made = made.with_node(other).bumped()
-    return made
+        config = config.with_node(other).bumped()
+    return config
 
 
 def test_a_new_cluster_has_the_familiar_configuration() -> None:
@@ -31,14 +31,14 @@ def test_a_new_cluster_has_the_familiar_configuration() -> None:
 
 
 def test_nodes_come_and_go_and_the_rest_stays() -> None:
-    one = cluster(node(1))
-    two = one.with_node(node(2)).bumped()
+    single_node = cluster(node(1))
+    two = single_node.with_node(node(2)).bumped()
     assert [n.name for n in two.nodes] == ["n1", "n2"]
     assert two.config_version == 2
-    assert two.without_node("n2").text == one.bumped().text
+    assert two.without_node("n2").text == single_node.bumped().text
     assert cluster(node(1), node(3)).free_nodeid() == 2
     with pytest.raises(DocumentError, match="no node 'n9'"):
-        one.without_node("n9")
+        single_node.without_node("n9")
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_a_good_change_is_let_through() -> None:
 
 
 @pytest.mark.parametrize(
-    ("edit", "sentence"),
+    ("edit", "message"),
     [
         (
             ("config_version: 2", "config_version: 2\n  x: 1"),
@@ -94,10 +94,10 @@ def test_a_good_change_is_let_through() -> None:
         (("name: n2", "name: n4"), "'n2' is running, but missing"),
     ],
 )
-def test_a_bad_change_is_refused_with_its_reason(edit: tuple[str, str], sentence: str) -> None:
+def test_a_bad_change_is_refused_with_its_reason(edit: tuple[str, str], message: str) -> None:
     old = cluster(node(1), node(2))
     errors = judge(old, old.text.replace(*edit), {1, 2}).errors
-    assert any(sentence in error for error in errors), errors
+    assert any(message in error for error in errors), errors
 
 
 def test_a_change_that_costs_the_online_nodes_their_quorum_is_refused() -> None:
@@ -107,7 +107,7 @@ def test_a_change_that_costs_the_online_nodes_their_quorum_is_refused() -> None:
     assert any("would have 3 of the 5 votes needed" in error for error in errors)
 
 
-def test_a_link_comes_and_goes_and_the_rest_stays() -> None:
+def test_adding_and_removing_a_link_changes_nothing_else() -> None:
     old = cluster(node(1), node(2))
     more = old.with_link(1, {"n1": "10.1.0.1", "n2": "10.1.0.2"}, {"knet_link_priority": "9"})
     assert more.links == (0, 1) and more.link_options(1) == {"knet_link_priority": "9"}

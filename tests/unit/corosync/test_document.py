@@ -67,7 +67,7 @@ def test_any_text_is_kept_or_refused_with_a_message(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("totem {\n  version: 2\n", "line 1: the section 'totem' is never closed"),
         ("totem {\n}\n}\n", "line 3: '}' closes a section, but none is open"),
@@ -76,10 +76,10 @@ def test_any_text_is_kept_or_refused_with_a_message(text: str) -> None:
         ("totem { version: 2\n}\n", "line 1: 'totem { version: 2' does not open a section"),
     ],
 )
-def test_errors_name_the_line(text: str, sentence: str) -> None:
+def test_errors_name_the_line(text: str, message: str) -> None:
     with pytest.raises(DocumentError) as caught:
         parse(text)
-    assert sentence in str(caught.value)
+    assert message in str(caught.value)
 
 
 def test_an_invalid_number_names_its_line() -> None:

@@ -93,8 +93,8 @@ def test_lines_are_as_long_as_corosync_reads_them(size: int, fits: bool, line: s
 
 def test_with_two_node_one_node_is_enough_for_an_edit() -> None:
     two = OLD.without_node("n3")
-    alone = two.bumped().text.replace("token: 1000", "token: 2000")
-    (error,) = judge(two, alone, {1}).errors
+    only_token = two.bumped().text.replace("token: 1000", "token: 2000")
+    (error,) = judge(two, only_token, {1}).errors
     assert "would have 1 of the 2 votes needed" in error
     enough = ("provider: corosync_votequorum\n", "provider: corosync_votequorum\n  two_node: 1\n")
-    assert judge(Configuration.read(two.text.replace(*enough)), alone.replace(*enough), {1}).errors == ()
+    assert judge(Configuration.read(two.text.replace(*enough)), only_token.replace(*enough), {1}).errors == ()

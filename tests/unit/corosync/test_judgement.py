@@ -13,10 +13,10 @@ from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
 
 def cluster(*votes: int) -> Configuration:
     nodes = [ConfiguredNode(f"n{i}", i, v, {0: f"10.0.0.{i}"}) for i, v in enumerate(votes, 1)]
-    made = new_cluster("home", nodes[0])
+    config = new_cluster("home", nodes[0])
     for node in nodes[1:]:
-        made = made.with_node(node)
-    return made
+        config = config.with_node(node)
+    return config
 
 
 def device(configuration: Configuration, votes: int) -> Configuration:
@@ -42,13 +42,13 @@ def forks(old: Configuration, new: Configuration) -> bool:
     voters = [*(node.name for node in old.nodes), *(["device"] if old.device else [])]
 
     def count(configuration: Configuration, side: frozenset[str]) -> int:
-        mine = sum(node.votes for node in configuration.nodes if node.name in side)
-        return mine + (configuration.device.votes if configuration.device and "device" in side else 0)
+        side_votes = sum(node.votes for node in configuration.nodes if node.name in side)
+        return side_votes + (configuration.device.votes if configuration.device and "device" in side else 0)
 
-    every = frozenset(voters)
+    all_voters = frozenset(voters)
     sides = [frozenset(s) for n in range(len(voters) + 1) for s in combinations(voters, n)]
     return any(
-        2 * count(old, side) > old.total_votes and 2 * count(new, every - side) > new.total_votes
+        2 * count(old, side) > old.total_votes and 2 * count(new, all_voters - side) > new.total_votes
         for side in sides
     )
 
@@ -72,8 +72,8 @@ def test_a_change_is_too_large_exactly_when_two_sides_could_both_go_on(
 def test_one_vote_for_one_node_is_never_too_large(votes: list[int], data: st.DataObject) -> None:
     index = data.draw(st.integers(0, len(votes) - 1))
     changed = [v + (i == index) for i, v in enumerate(votes)]
-    for one, other in ((votes, changed), (changed, votes)):
-        assert not forks(cluster(*one), revoted(cluster(*one), tuple(other)))
+    for source, target in ((votes, changed), (changed, votes)):
+        assert not forks(cluster(*source), revoted(cluster(*source), tuple(target)))
 
 
 def test_the_two_sides_are_named() -> None:

@@ -21,7 +21,7 @@ async def test_a_file_for_another_machine_is_good() -> None:
 
 @installed
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         (("token: 1000", "token: soon"), "totem.token"),
         (("token: 1000", "token: 10"), "may not be less than"),
@@ -31,12 +31,12 @@ async def test_a_file_for_another_machine_is_good() -> None:
     ],
 )
 async def test_a_file_that_corosync_rejects_is_reported_with_its_message(
-    change: tuple[str, str], said: str
+    change: tuple[str, str], message: str
 ) -> None:
-    told = await check_with_corosync(
+    problems = await check_with_corosync(
         GOOD.replace("10.0.0.1", "127.0.0.1").replace("secauth: on", "secauth: off").replace(*change)
     )
-    assert said in told and "/tmp" not in told
+    assert message in problems and "/tmp" not in problems
 
 
 async def test_the_check_passes_if_corosync_cannot_be_run(tmp_path: Path) -> None:

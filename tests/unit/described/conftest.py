@@ -56,9 +56,9 @@ def served(tmp_path: Path) -> Iterator[Served]:
     ) as process:  # fmt: skip
         assert process.stdout
         try:
-            said = process.stdout.readline() + process.stdout.readline()
-            password = re.search(r"password (\S+)", said)
-            assert password, said + log.read_text()
+            output = process.stdout.readline() + process.stdout.readline()
+            password = re.search(r"password (\S+)", output)
+            assert password, output + log.read_text()
             yield Served(f"127.0.0.1:{port}", password[1], log)
         finally:
             process.send_signal(signal.SIGTERM)

@@ -26,9 +26,9 @@ def login(served: Served) -> Iterator[dict[str, object]]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
         yield {"user": "root@pam", "password": served.password, "verify_ssl": False, "timeout": 30}
-    said = served.log.read_text().splitlines()
+    log_lines = served.log.read_text().splitlines()
     # The store's own errors come from load on the machine, not from the requests.
-    assert not [line for line in said if "ERROR: " in line and "kvorum.store" not in line]
+    assert not [line for line in log_lines if "ERROR: " in line and "kvorum.store" not in line]
 
 
 def ids(text: str, metric: str) -> set[str]:

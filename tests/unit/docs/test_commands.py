@@ -19,11 +19,13 @@ TABLE = Table.load()
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_a_pages_commands_exist_with_their_options(page: Path) -> None:
-    assert [f"{shown}: {wrong}" for shown in commands(page) if (wrong := refusal(shown))] == []
+    assert [
+        f"{command_line}: {error}" for command_line in commands(page) if (error := refusal(command_line))
+    ] == []
 
 
 @pytest.mark.parametrize(
-    ("text", "wrong"),
+    ("text", "error"),
     [
         ("qm start 100 --fast 1", "Unknown option: fast"),
         ("qm begin 100", "unknown command 'qm begin'"),
@@ -32,24 +34,24 @@ def test_a_pages_commands_exist_with_their_options(page: Path) -> None:
         ("qm migrate 100 n2 --online  # while it runs", ""),
     ],
 )
-def test_a_wrong_command_is_found(text: str, wrong: str) -> None:
-    assert wrong in refusal(Shown(ROOT, 1, text))
-    assert bool(wrong) == bool(refusal(Shown(ROOT, 1, text)))
+def test_a_wrong_command_is_found(text: str, error: str) -> None:
+    assert error in refusal(Shown(ROOT, 1, text))
+    assert bool(error) == bool(refusal(Shown(ROOT, 1, text)))
 
 
-def refusal(shown: Shown) -> str:
+def refusal(command_line: Shown) -> str:
     """Returns the error in a command line, or an empty text if it is valid or not a Kvorum command."""
     try:
-        for words in simple_commands(shown.text):
+        for words in simple_commands(command_line.text):
             if words:
                 _try(words[0].rpartition("/")[2], words[1:])
     except (UsageFailure, click.ClickException) as failure:
         text = failure.format_message() if isinstance(failure, click.ClickException) else str(failure)
         # A sentence may name a command without its arguments.
-        unsaid = ("not enough arguments", "no command specified", "Missing argument", "Missing command")
-        return "" if shown.inline and any(part in text for part in unsaid) else text
+        incomplete = ("not enough arguments", "no command specified", "Missing argument", "Missing command")
+        return "" if command_line.inline and any(part in text for part in incomplete) else text
     except ValueError as error:
-        return str(error) if shown.text.split()[0] in TABLE.programs else ""
+        return str(error) if command_line.text.split()[0] in TABLE.programs else ""
     return ""
 
 
@@ -57,10 +59,10 @@ def _try(program: str, words: list[str]) -> None:
     """Parses a command as the program does, without running it."""
     if program == "pvesh" and words:
         if words[0] in pvesh.VERBS and len(words) > 1:
-            found = pvesh.resolve(TABLE, pvesh.VERBS[words[0]], words[1])
-            if found is None:
+            resolved = pvesh.resolve(TABLE, pvesh.VERBS[words[0]], words[1])
+            if resolved is None:
                 raise UsageFailure(f"no such path for '{words[0]}': {words[1]}")
-            parse_options(found[0], words[2:])
+            parse_options(resolved[0], words[2:])
     elif program == "kvorum" and words:
         command: click.Command | None = importlib.import_module("kvorum.lab.main").main
         while command is not None:

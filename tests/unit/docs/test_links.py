@@ -20,12 +20,12 @@ _CODE = re.compile(r"^( *)```.*?^\1```$|`[^`\n]+`", re.M | re.S)
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_a_pages_links_lead_somewhere(page: Path) -> None:
-    wrong = []
+    broken = []
     for path, anchor in _LINK.findall(_CODE.sub("", page.read_text())):
         target = page.parent / path if path else page
         if not target.exists() or (anchor and anchor not in anchors(target)):
-            wrong.append(f"{path}#{anchor}" if anchor else path)
-    assert wrong == []
+            broken.append(f"{path}#{anchor}" if anchor else path)
+    assert broken == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))

@@ -25,7 +25,7 @@ def test_a_translation_has_the_originals_parts_and_commands(original: Path) -> N
     english, german = (page.read_text() for page in (original, ROOT / "docs" / "de" / original.name))
     assert _BLOCK.findall(german) == _BLOCK.findall(english)
     rest = [_BLOCK.sub("", text) for text in (english, german)]
-    headings, spans = ([found.findall(text) for text in rest] for found in (_HEADING, _SPAN))
+    headings, spans = ([pattern.findall(text) for text in rest] for pattern in (_HEADING, _SPAN))
     assert headings[1] == headings[0]
     assert {" ".join(span.split()) for span in spans[1]} == {" ".join(span.split()) for span in spans[0]}
 

@@ -40,12 +40,12 @@ def cluster(
         if decided == status:
             break
         status = decided
-        homes = {sid: each.target or each.node for sid, each in status.resources.items()}
-        results = {each.uid: Result.OK for each in status.resources.values()}
+        homes = {sid: entry.target or entry.node for sid, entry in status.resources.items()}
+        results = {entry.uid: Result.OK for entry in status.resources.values()}
         facts = replace(
             facts,
             nodes={name: replace(node, results=results) for name, node in facts.nodes.items()},
-            resources={sid: replace(each, node=homes[sid]) for sid, each in resources.items()},
+            resources={sid: replace(entry, node=homes[sid]) for sid, entry in resources.items()},
         )
     return status, facts
 
@@ -58,30 +58,30 @@ def test_a_cluster_with_capacity_for_all_guests_is_fine() -> None:
 
 def test_guests_that_no_node_can_take_are_named_with_the_reason() -> None:
     status, facts = cluster({"vm:1": ("n1", 10), "vm:2": ("n2", 8), "vm:3": ("n3", 12)})
-    found = {each.node: dict(each.shortages) for each in admission(status, facts)}
-    lack = Shortage(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
-    assert found["n1"] == {"vm:1": lack}
-    assert found.keys() == {"n1", "n2", "n3"}
+    shortages = {loss.node: dict(loss.shortages) for loss in admission(status, facts)}
+    shortage = Shortage(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
+    assert shortages["n1"] == {"vm:1": shortage}
+    assert shortages.keys() == {"n1", "n2", "n3"}
 
 
 @pytest.mark.parametrize(
-    ("rule", "sentence"),
+    ("rule", "message"),
     [
         (NodeAffinity("r", frozenset({"vm:1"}), {"n1": 0}, strict=True), "Its rules allow no other node"),
         (ResourceAffinity("r", frozenset({"vm:1", "vm:2", "vm:3"}), together=False), "keeps it apart from"),
     ],
 )
-def test_a_rule_that_leaves_no_node_is_the_reason(rule: Rule, sentence: str) -> None:
+def test_a_rule_that_leaves_no_node_is_the_reason(rule: Rule, message: str) -> None:
     status, facts = cluster({"vm:1": ("n1", 1), "vm:2": ("n2", 1), "vm:3": ("n3", 1)}, rule)
-    assert sentence in outlook(status, facts, "n1").shortages["vm:1"].sentence
+    assert message in outlook(status, facts, "n1").shortages["vm:1"].sentence
 
 
 def test_a_guest_that_is_off_needs_no_memory_and_a_disabled_one_stays() -> None:
     status, facts = cluster({"vm:1": ("n1", 99), "vm:2": ("n1", 99)})
     requests = {"vm:1": Request.STOPPED, "vm:2": Request.DISABLED}
-    resources = {sid: replace(each, request=requests[sid]) for sid, each in facts.resources.items()}
-    found = outlook(status, replace(facts, resources=resources), "n1")
-    assert (found.moves.keys(), found.shortages) == ({"vm:1"}, {})
+    resources = {sid: replace(resource, request=requests[sid]) for sid, resource in facts.resources.items()}
+    forecast = outlook(status, replace(facts, resources=resources), "n1")
+    assert (forecast.moves.keys(), forecast.shortages) == ({"vm:1"}, {})
 
 
 def test_a_guest_that_the_manager_has_not_seen_yet_counts() -> None:
@@ -91,28 +91,26 @@ def test_a_guest_that_the_manager_has_not_seen_yet_counts() -> None:
 
 @pytest.mark.parametrize("seed", range(60))
 def test_the_outlook_matches_a_real_failure_of_the_node(seed: int) -> None:
-    chance = random.Random(seed)
-    nodes = chance.randint(2, 6)
+    rng = random.Random(seed)
+    nodes = rng.randint(2, 6)
     names = [f"n{number}" for number in range(1, nodes + 1)]
-    guests = {
-        f"vm:{100 + n}": (chance.choice(names), chance.randint(1, 6)) for n in range(chance.randint(1, 14))
-    }
+    guests = {f"vm:{100 + n}": (rng.choice(names), rng.randint(1, 6)) for n in range(rng.randint(1, 14))}
     rules: list[Rule] = []
-    for n in range(chance.randint(0, 3)):
-        members = frozenset(chance.sample(sorted(guests), min(len(guests), 2)))
-        some = dict.fromkeys(chance.sample(names, chance.randint(1, nodes)), 0)
+    for n in range(rng.randint(0, 3)):
+        members = frozenset(rng.sample(sorted(guests), min(len(guests), 2)))
+        chosen = dict.fromkeys(rng.sample(names, rng.randint(1, nodes)), 0)
         rules.append(
-            NodeAffinity(f"r{n}", members, some, chance.random() < 0.5)
-            if chance.random() < 0.5
-            else ResourceAffinity(f"r{n}", members, chance.random() < 0.5)
+            NodeAffinity(f"r{n}", members, chosen, rng.random() < 0.5)
+            if rng.random() < 0.5
+            else ResourceAffinity(f"r{n}", members, rng.random() < 0.5)
         )
     status, facts = cluster(guests, *rules, nodes=nodes)
-    if any(each.state is not State.STARTED for each in status.resources.values()):
+    if any(entry.state is not State.STARTED for entry in status.resources.values()):
         return
     for name in names:
         dead = replace(facts.nodes[name], member=False, silent=True, fenced=True)
         decided = decide(status, replace(facts, nodes={**facts.nodes, name: dead}))
-        moves = {each.sid: each.target for each in decided.takeovers}
+        moves = {entry.sid: entry.target for entry in decided.takeovers}
         assert outlook(status, facts, name).moves == moves, f"seed {seed}, {name}"
 
 

@@ -49,7 +49,7 @@ def test_a_move_that_is_done_is_not_repeated() -> None:
     assert (jobs, agent.results) == ([], {"u": Result.WRONG_NODE})
 
 
-def test_a_node_needs_a_lease_while_a_guest_runs_there_or_comes() -> None:
+def test_a_node_needs_a_lease_while_a_guest_runs_on_it_or_moves_to_it() -> None:
     agent = Agent("n1")
     assert needs_lease(agent, record(State.STARTED), [])
     assert needs_lease(agent, record(State.STOPPED), [SID])
@@ -102,8 +102,8 @@ def in_maintenance(state: State, **more: object) -> ManagerStatus:
 
 
 def test_a_node_in_maintenance_is_disarmed_like_any_other() -> None:
-    counted_on = replace(in_maintenance(State.STARTED, seen=True), disarm=Disarm(freeze=False))
-    assert plan(Agent("n1"), counted_on, HERE, [SID])[0].mode is Mode.MAINTENANCE
+    disarmed_view = replace(in_maintenance(State.STARTED, seen=True), disarm=Disarm(freeze=False))
+    assert plan(Agent("n1"), disarmed_view, HERE, [SID])[0].mode is Mode.MAINTENANCE
     frozen = replace(in_maintenance(State.FREEZE), disarm=Disarm(freeze=True))
     assert not needs_lease(plan(Agent("n1"), frozen, HERE, [SID])[0], frozen, [SID])
 

@@ -48,7 +48,7 @@ def cluster(nodes: int, token: str, timeout: int) -> Configuration:
 def test_a_vote_that_counts_after_the_watchdog_has_fired_is_warned_of(
     nodes: int, token: str, timeout: int, seconds: int
 ) -> None:
-    found = late_qdevice_warnings(cluster(nodes, token, timeout), Timing())
-    assert bool(found) == bool(seconds)
+    warnings = late_qdevice_warnings(cluster(nodes, token, timeout), Timing())
+    assert bool(warnings) == bool(seconds)
     if seconds:
-        assert f"counts only after {seconds} s" in found[0]
+        assert f"counts only after {seconds} s" in warnings[0]

@@ -36,5 +36,5 @@ def test_each_option_reaches_the_simulated_cluster(monkeypatch) -> None:
 @pytest.mark.parametrize("nodes", ["1", "2"])
 def test_each_option_works_in_the_smallest_clusters(nodes: str, option: str) -> None:
     words = ["simulate", "--faults", "random", "--hours", "0.02", "--nodes", nodes, option]
-    found = CliRunner().invoke(ha, words, catch_exceptions=False)
-    assert json.loads(found.output.splitlines()[-1])["kind"] == "final"
+    result = CliRunner().invoke(ha, words, catch_exceptions=False)
+    assert json.loads(result.output.splitlines()[-1])["kind"] == "final"

@@ -30,18 +30,18 @@ vm: web
 
 
 def test_each_resource_is_read_whatever_is_wrong_with_others() -> None:
-    found = resources(HaFile.parse(RESOURCES, WRITTEN))
-    assert found.entries == {
+    parsed = resources(HaFile.parse(RESOURCES, WRITTEN))
+    assert parsed.entries == {
         "vm:100": Resource("vm:100", max_restart=3, group="prefer-n1"),
         "ct:101": Resource("ct:101"),
         "vm:102": Resource("vm:102", Request.IGNORED),
     }
-    said = "\n".join(map(str, found.problems))
-    assert "line 9: max_relocate: 'many' is not a whole number; using 1" in said
-    assert "line 10: colour: it is unknown" in said
-    assert "line 13: state: 'stopt' is not one of started, stopped, disabled, ignored" in said
-    assert "line 14: 'vm:100'" in said or "line 14: '100' is defined twice" in said
-    assert "'web' is not a VM id" in said
+    messages = "\n".join(map(str, parsed.problems))
+    assert "line 9: max_relocate: 'many' is not a whole number; using 1" in messages
+    assert "line 10: colour: it is unknown" in messages
+    assert "line 13: state: 'stopt' is not one of started, stopped, disabled, ignored" in messages
+    assert "line 14: 'vm:100'" in messages or "line 14: '100' is defined twice" in messages
+    assert "'web' is not a VM id" in messages
 
 
 def test_an_edit_leaves_all_other_lines_alone() -> None:
@@ -56,15 +56,15 @@ def test_an_edit_leaves_all_other_lines_alone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "sentence"),
+    ("settings", "message"),
     [
         ({"state": "running"}, "vm:100: state: 'running' is not one of"),
         ({"max_restart": "-1"}, "vm:100: max_restart: '-1' is not a whole number"),
         ({"colour": "blue"}, "vm:100: colour: it is unknown"),
     ],
 )
-def test_an_edit_refuses_wrong_values(settings: dict[str, str], sentence: str) -> None:
-    with pytest.raises(KvorumError, match=sentence):
+def test_an_edit_refuses_wrong_values(settings: dict[str, str], message: str) -> None:
+    with pytest.raises(KvorumError, match=message):
         HaFile.parse(RESOURCES, WRITTEN).changed("vm:100", settings)
 
 
@@ -92,12 +92,12 @@ resource-affinity: off
 resource-affinity: odd
 \tresources vm:100,vm:101
 """
-    found = rules(HaFile.parse(RULES, text))
-    assert found.entries == {
+    parsed = rules(HaFile.parse(RULES, text))
+    assert parsed.entries == {
         "home": NodeAffinity("home", frozenset({"vm:100", "vm:101"}), {"n1": 2, "n2": 0}, True),
         "spread": ResourceAffinity("spread", frozenset({"vm:100", "ct:101"}), False),
     }
-    assert ["use positive" in str(problem) for problem in found.problems] == [True]
+    assert ["use positive" in str(problem) for problem in parsed.problems] == [True]
 
 
 def test_a_rule_needs_its_resources_and_nodes() -> None:
@@ -107,5 +107,5 @@ def test_a_rule_needs_its_resources_and_nodes() -> None:
 
 def test_groups_are_read() -> None:
     text = "group: prefer-n1\n\tnodes n1:2,n2:1\n\tnofailback 1\n\trestricted 0\n"
-    found = groups(HaFile.parse(GROUPS, text))
-    assert found.entries == {"prefer-n1": Group("prefer-n1", {"n1": 2, "n2": 1}, failback=False)}
+    parsed = groups(HaFile.parse(GROUPS, text))
+    assert parsed.entries == {"prefer-n1": Group("prefer-n1", {"n1": 2, "n2": 1}, failback=False)}

@@ -51,27 +51,27 @@ class FakeGuests:
     """Guests that start and stop at once."""
 
     def __init__(self) -> None:
-        self.on: set[int] = set()
+        self.started: set[int] = set()
         self.starts = 0
         self.fails = False
-        self.held = False
+        self.is_busy = False
         self.refusals = 0
         """How often HA has found a guest busy with another operation."""
         self.replicated: list[int] = []
         self._callbacks: list[Callable[[], None]] = []
 
     def running(self) -> frozenset[int]:
-        return frozenset(self.on)
+        return frozenset(self.started)
 
     def busy(self, vmid: int) -> bool:
-        self.refusals += self.held
-        return self.held
+        self.refusals += self.is_busy
+        return self.is_busy
 
     def on_change(self, callback: Callable[[], None]) -> None:
         self._callbacks.append(callback)
 
     def change(self, vmid: int, runs: bool) -> None:
-        (self.on.add if runs else self.on.discard)(vmid)
+        (self.started.add if runs else self.started.discard)(vmid)
         for callback in self._callbacks:
             callback()
 
@@ -82,7 +82,7 @@ class FakeGuests:
         self.change(vmid, True)
 
     async def replicate(self, vmid: int, log: TaskLog) -> None:
-        assert vmid not in self.on
+        assert vmid not in self.started
         await asyncio.sleep(0.2)  # longer than the LRM needs to see that no guest runs
         self.replicated.append(vmid)
 
@@ -97,21 +97,21 @@ class Device:
     """A fake watchdog device on a unix socket, as in the test lab. It records the lines that it receives."""
 
     def __init__(self, path: Path) -> None:
-        self.path, self.said = path, list[str]()
+        self.path, self.received = path, list[str]()
         self.connections = self.open = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections, self.open = self.connections + 1, self.open + 1
         while line := await reader.readline():
-            self.said.append(line.decode().strip())
+            self.received.append(line.decode().strip())
         writer.close()
         await writer.wait_closed()
         self.open -= 1
 
 
-async def until(true: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
-        while not true():
+        while not condition():
             await asyncio.sleep(0.01)
 
 
@@ -169,25 +169,25 @@ class World:
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
-    made = World(tmp_path)
-    server = await asyncio.start_unix_server(made.device.serve, str(made.device.path))
-    await made.store.transact([Write("nodes/n1/qemu-server/100.conf", b"memory: 64\n")])
-    yield made
+    world = World(tmp_path)
+    server = await asyncio.start_unix_server(world.device.serve, str(world.device.path))
+    await world.store.transact([Write("nodes/n1/qemu-server/100.conf", b"memory: 64\n")])
+    yield world
     server.close()
-    await until(lambda: made.device.open == 0)
+    await until(lambda: world.device.open == 0)
 
 
 async def test_a_guest_is_started_restarted_and_stopped_as_requested(world: World) -> None:
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
-        assert world.device.said[0] == "feed 1"
+        await until(lambda: world.guests.started == {100})
+        assert world.device.received[0] == "feed 1"
         world.guests.change(100, False)  # it crashes
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         assert world.guests.starts == 2
         await world.configure("vm: 100\n\tstate stopped\n")
-        await until(lambda: not world.guests.on and world.state() is State.STOPPED)
-        await until(lambda: world.device.said[-1] == "close")
+        await until(lambda: not world.guests.started and world.state() is State.STOPPED)
+        await until(lambda: world.device.received[-1] == "close")
 
 
 async def test_without_a_watchdog_no_guest_is_started(world: World) -> None:
@@ -208,7 +208,7 @@ async def test_a_watchdog_that_fires_too_late_protects_no_guest(world: World, mo
     monkeypatch.setattr("kvorum.ha.daemons.guard.open_watchdog", slow)
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: "close" in world.device.said)
+        await until(lambda: "close" in world.device.received)
         assert world.guests.starts == 0
 
 
@@ -225,7 +225,7 @@ def test_other_possible_holders_of_the_watchdog_are_named(tmp_path: Path, monkey
 async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_once(world: World) -> None:
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         watchdog, liveness = lrm._guard.watchdog, lrm._liveness
         assert watchdog is not None and liveness is not None
         feed = watchdog.feed
@@ -235,24 +235,24 @@ async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_onc
             feed()
 
         watchdog.feed = feed_after_a_pause  # type: ignore[method-assign]
-        await until(lambda: "feed 0" in world.device.said)
+        await until(lambda: "feed 0" in world.device.received)
         await lrm.leave()
-    assert world.device.said[-1] == "feed 0"
+    assert world.device.received[-1] == "feed 0"
 
 
 async def test_a_node_whose_system_disk_takes_no_writes_is_reset(world: World, monkeypatch: Patch) -> None:
     monkeypatch.setattr(disk_check, "INTERVAL_S", 0.05)
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
-        assert "feed 0" not in world.device.said
+        await until(lambda: world.guests.started == {100})
+        assert "feed 0" not in world.device.received
         monkeypatch.setattr(disk_check, "WRITE_TIMEOUT_S", 0.3)
         file = world.paths.state / disk_check.FILE
         while not file.is_dir():
             file.unlink(missing_ok=True)
             with contextlib.suppress(FileExistsError):  # a running check has created the file again
                 file.mkdir()
-        await until(lambda: "feed 0" in world.device.said)
+        await until(lambda: "feed 0" in world.device.received)
 
 
 async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
@@ -265,12 +265,14 @@ async def test_a_node_that_has_waited_long_for_its_lease_is_not_reset(
         lrm._guard.disk._succeeded_at -= (
             2 * disk_check.WRITE_TIMEOUT_S
         )  # as after a long wait for the other nodes
-        beat = world.store.published(lrm_module.BEAT).get("n1")
-        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
-        beat = world.store.published(lrm_module.BEAT).get("n1")  # the first may be from an earlier second
-        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != beat)
+        heartbeat = world.store.published(lrm_module.BEAT).get("n1")
+        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != heartbeat)
+        heartbeat = world.store.published(lrm_module.BEAT).get(
+            "n1"
+        )  # the first may be from an earlier second
+        await until(lambda: world.store.published(lrm_module.BEAT).get("n1") != heartbeat)
         monkeypatch.undo()
-        await until(lambda: world.guests.on == {100} or "feed 0" in world.device.said)
+        await until(lambda: world.guests.started == {100} or "feed 0" in world.device.received)
         assert not lrm._guard.is_resetting
 
 
@@ -278,23 +280,23 @@ async def test_where_the_system_disk_takes_no_write_no_guest_is_started(world: W
     (world.paths.state / disk_check.FILE).mkdir(parents=True)
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.device.said != [])
+        await until(lambda: world.device.received != [])
         await asyncio.sleep(0.3)
         assert world.guests.starts == 0
 
 
 async def test_a_full_disk_is_no_reason_to_reset_a_node(world: World, monkeypatch: Patch) -> None:
-    def full(*given: object, **more: object) -> None:
+    def full(*args: object, **more: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         monkeypatch.setattr(run_state, "save_run", full)
         monkeypatch.setattr(run_state, "save_ballots", full)
-        said = len(world.device.said)
-        await until(lambda: len(world.device.said) > said + 5)
-        assert {"close", "feed 0"}.isdisjoint(world.device.said)
+        line_count = len(world.device.received)
+        await until(lambda: len(world.device.received) > line_count + 5)
+        assert {"close", "feed 0"}.isdisjoint(world.device.received)
 
 
 async def test_a_guest_that_never_starts_is_given_up_until_it_is_disabled(world: World) -> None:
@@ -310,13 +312,13 @@ async def test_a_guest_that_never_starts_is_given_up_until_it_is_disabled(world:
 
 async def test_a_start_waits_for_the_operation_that_holds_the_guest(world: World, monkeypatch: Patch) -> None:
     monkeypatch.setattr(agent_module, "RETRY_S", 0.01)
-    world.guests.held = True
+    world.guests.is_busy = True
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.refusals > 2 or world.guests.starts > 0)
         assert world.guests.starts == 0
-        world.guests.held = False
-        await until(lambda: world.guests.on == {100})
+        world.guests.is_busy = False
+        await until(lambda: world.guests.started == {100})
 
 
 @pytest.mark.parametrize("other", ["holds it", "has started it"])
@@ -324,7 +326,7 @@ async def test_a_start_that_another_operation_overtakes_has_not_failed(
     world: World, monkeypatch: Patch, other: str
 ) -> None:
     async def overtaken(vmid: int, log: TaskLog) -> None:
-        world.guests.held = other == "holds it"
+        world.guests.is_busy = other == "holds it"
         world.guests.change(vmid, other == "has started it")
         raise KvorumError("another operation was first")
 
@@ -334,7 +336,7 @@ async def test_a_start_that_another_operation_overtakes_has_not_failed(
     monkeypatch.setattr(world.guests, "start", overtaken)
     async with world.running():
         await world.configure("vm: 100\n\tmax_restart 0\n\tmax_relocate 0\n")
-        await until(lambda: world.guests.refusals > 2 or bool(world.guests.on) or finish.called)
+        await until(lambda: world.guests.refusals > 2 or bool(world.guests.started) or finish.called)
         world.guests.change(100, True)
         await until(
             lambda: world.state() is State.ERROR or read_status(world.store).resources["vm:100"].running
@@ -351,7 +353,7 @@ async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(
     monkeypatch.setattr(lrm_module, "detect_exit_reason", power_off)
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         await lrm.leave()
         assert world.guests.replicated == [100]
 
@@ -359,10 +361,10 @@ async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(
 async def test_a_restarted_lrm_takes_up_its_guests_and_their_lease(world: World) -> None:
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         await lrm.leave()
         assert world.state() is State.FREEZE
-        await until(lambda: world.device.said[-1] == "close")
+        await until(lambda: world.device.received[-1] == "close")
     async with world.running():
         await until(lambda: world.state() is State.STARTED and world.device.connections == 2)
         assert world.guests.starts == 1
@@ -373,12 +375,12 @@ async def test_guests_are_protected_again_when_only_the_lrm_was_restarted(world:
         lrm = await first.enter_async_context(world.lrm_running())
         async with world.others_running():
             await world.configure("vm: 100\n")
-            await until(lambda: world.guests.on == {100})
+            await until(lambda: world.guests.started == {100})
             await lrm.leave()
             await first.aclose()
             async with world.lrm_running():
                 await until(lambda: world.state() is State.STARTED)
-                await until(lambda: world.device.connections > 1 and world.device.said[-1] != "close")
+                await until(lambda: world.device.connections > 1 and world.device.received[-1] != "close")
                 assert world.guests.starts == 1
 
 
@@ -387,29 +389,29 @@ async def test_an_lrm_that_ends_in_maintenance_leaves_its_guest_running_and_its_
 ) -> None:
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         await queue_order(world.store, MaintenanceOrder("n1", True), who="root@pam")
         await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.MAINTENANCE)
         await lrm.leave()
         assert world.state() is State.FREEZE
-        await until(lambda: world.device.said[-1] == "close")
+        await until(lambda: world.device.received[-1] == "close")
     async with world.running():
         await until(lambda: world.state() is State.STARTED and world.device.connections == 2)
         assert world.guests.starts == 1
 
 
 async def test_a_guest_outside_of_ha_is_left_alone(world: World) -> None:
-    world.guests.on = {100, 200}
+    world.guests.started = {100, 200}
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.state() is State.STARTED)
         await world.store.transact([Delete("ha/resources.cfg")])
         await until(lambda: world.state() is None)
-        assert (world.guests.on, world.guests.starts) == ({100, 200}, 0)
+        assert (world.guests.started, world.guests.starts) == ({100, 200}, 0)
 
 
 async def test_a_guest_that_ha_ignores_counts_in_the_load_of_its_node(world: World) -> None:
-    world.guests.on = {100}
+    world.guests.started = {100}
     await world.configure("vm: 100\n\tstate ignored\n")
     async with world.running():
         await until(lambda: "n1" in lrm_reports(world.store))
@@ -421,50 +423,52 @@ async def test_the_watchdog_stays_armed_until_the_store_confirms_that_ha_is_disa
 ) -> None:
     def disarmed(store: Store) -> ManagerStatus:
         status = read_status(store)
-        resources = {sid: replace(each, seen=False) for sid, each in status.resources.items()}
+        resources = {sid: replace(entry, seen=False) for sid, entry in status.resources.items()}
         return replace(status, resources=resources, disarm=Disarm(freeze=False, complete=True))
 
     async def without_quorum(
         operations: Sequence[Operation], expect: Sequence[Expect] = (), **more: Any
     ) -> int:
-        if not operations and any(each.path == status_file.FILE for each in expect):
+        if not operations and any(entry.path == status_file.FILE for entry in expect):
             raise NoQuorum("the other nodes are away")
         return await transact(operations, expect, **more)
 
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         transact = world.store.transact
         monkeypatch.setattr(world.store, "transact", without_quorum)
         monkeypatch.setattr(agent_module, "read_status", disarmed)
         world.guests.change(100, True)  # the agent looks at the record again
-        before = len(world.device.said)
-        await until(lambda: len(world.device.said) > before + 20)
-        assert "close" not in world.device.said
+        before = len(world.device.received)
+        await until(lambda: len(world.device.received) > before + 20)
+        assert "close" not in world.device.received
         monkeypatch.setattr(world.store, "transact", transact)
-        await until(lambda: world.device.said[-1] == "close")
-        assert world.guests.on == {100}
+        await until(lambda: world.device.received[-1] == "close")
+        assert world.guests.started == {100}
 
 
 async def test_a_node_without_quorum_stays_armed_for_a_guest_that_has_to_start(world: World) -> None:
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         world.store.set_membership(structs.replace(world.store.membership, quorate=False))
         world.guests.fails = True
         world.guests.change(100, False)
-        before = len(world.device.said)
-        await until(lambda: len(world.device.said) > before + 5)
-        assert "close" not in world.device.said
+        before = len(world.device.received)
+        await until(lambda: len(world.device.received) > before + 5)
+        assert "close" not in world.device.received
 
 
 async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(world: World) -> None:
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100} and read_status(world.store).resources["vm:100"].seen)
+        await until(
+            lambda: world.guests.started == {100} and read_status(world.store).resources["vm:100"].seen
+        )
         await queue_order(world.store, ArmOrder(Disarm(freeze=False)), who="root@pam")
         await until(lambda: read_status(world.store).disarm == Disarm(freeze=False, complete=True))
-        await until(lambda: world.device.said[-1] == "close")
+        await until(lambda: world.device.received[-1] == "close")
         world.device.path.unlink()
         await queue_order(world.store, ArmOrder(None), who="root@pam")
         await until(lambda: lrm_reports(world.store)["n1"].mode is Mode.ACTIVE)
@@ -473,7 +477,7 @@ async def test_after_arming_a_guest_counts_as_protected_only_with_a_watchdog(wor
         assert not status.seen
 
 
-def test_each_start_is_a_new_life_and_each_boot_a_later_one(tmp_path: Path) -> None:
+def test_each_start_is_a_new_incarnation_and_each_boot_a_later_one(tmp_path: Path) -> None:
     state, run = tmp_path / "state", tmp_path / "run"
     run.mkdir()
     first, second = run_state.begin(state, run), run_state.begin(state, run)
@@ -486,25 +490,25 @@ async def test_the_lrm_sleeps_when_the_last_resource_is_gone(world: World) -> No
     async with world.running() as lrm:
         assert not lrm._needs_heartbeats()
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         assert lrm._needs_heartbeats()
         await world.configure("")
         await until(lambda: world.state() is None and not lrm._needs_heartbeats())
         assert world.store.read("ha/manager_status") is not None
-        await until(lambda: world.device.said[-1] == "close")
+        await until(lambda: world.device.received[-1] == "close")
         await world.configure("vm: 100\n")
         await until(lambda: world.state() is State.STARTED)
 
 
 async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> None:
     def latest() -> tuple[Incarnation, int]:
-        beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
-        assert beat is not None
-        return beat.incarnation, beat.number
+        heartbeat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
+        assert heartbeat is not None
+        return heartbeat.incarnation, heartbeat.number
 
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100} and latest()[1] > 5)
+        await until(lambda: world.guests.started == {100} and latest()[1] > 5)
         await world.configure("")
         await until(lambda: lrm._liveness is None)
         before = latest()
@@ -514,7 +518,7 @@ async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> N
 
 
 @pytest.mark.parametrize(
-    ("jobs", "why"),
+    ("jobs", "reason"),
     [
         ("7 poweroff.target start waiting\n8 shutdown.target start waiting", Leaving.POWER_OFF),
         ("7 reboot.target start waiting\n8 shutdown.target start waiting", Leaving.REBOOT),
@@ -522,13 +526,15 @@ async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> N
     ],
 )
 async def test_the_reason_of_the_end_is_known_although_the_signal_reached_systemctl_too(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jobs: str, why: Leaving
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jobs: str, reason: Leaving
 ) -> None:
-    program, asked = tmp_path / "systemctl", tmp_path / "asked"
-    program.write_text(f"#!/bin/sh\n[ -e {asked} ] || {{ touch {asked}; kill -TERM $$; }}\necho '{jobs}'\n")
+    program, call_log = tmp_path / "systemctl", tmp_path / "asked"
+    program.write_text(
+        f"#!/bin/sh\n[ -e {call_log} ] || {{ touch {call_log}; kill -TERM $$; }}\necho '{jobs}'\n"
+    )
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    assert await leaving.detect_exit_reason() is why
+    assert await leaving.detect_exit_reason() is reason
 
 
 @pytest.mark.parametrize(
@@ -567,12 +573,12 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
 ) -> None:
     tries, usable = Counter[str](), asyncio.Event()
 
-    async def answers(what: str) -> bool:
-        """Fail at first. Hang in the second try, as a name server can."""
-        tries[what] += 1
-        if what == late and tries[what] > 1:
+    async def answers(target: str) -> bool:
+        """Fails at first. Hangs in the second try, as a name server can."""
+        tries[target] += 1
+        if target == late and tries[target] > 1:
             await usable.wait()
-        return what != late or usable.is_set()
+        return target != late or usable.is_set()
 
     async def numeric(host: str) -> str:
         return host if await answers(host) else ""
@@ -599,8 +605,10 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     async with world.lrm_running():
         await until(lambda: tries[late] > 1)
         for _ in range(2):  # the heartbeats through the store go on meanwhile
-            beat = world.store.published(lrm_module.BEAT).get("n1")
-            await until(lambda beat=beat: world.store.published(lrm_module.BEAT).get("n1") != beat)
+            heartbeat = world.store.published(lrm_module.BEAT).get("n1")
+            await until(
+                lambda heartbeat=heartbeat: world.store.published(lrm_module.BEAT).get("n1") != heartbeat
+            )
         usable.set()
         await until(lambda: link.sendto.called)
     assert link.sendto.call_args.args[1] == ("other", datagrams.PORT)
@@ -612,29 +620,29 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
 async def test_a_stop_cuts_a_hanging_shutdown_short(
     world: World, monkeypatch: Patch, timeout: int | None
 ) -> None:
-    asked: list[int | None] = []
+    timeouts: list[int | None] = []
 
     async def deaf(vmid: int, timeout: int | None, log: TaskLog) -> None:
-        assert not world.guests.held
-        asked.append(timeout)
+        assert not world.guests.is_busy
+        timeouts.append(timeout)
         if timeout == 0:
             world.guests.change(vmid, False)
             return
-        world.guests.held = True
+        world.guests.is_busy = True
         try:
             await asyncio.Event().wait()
         finally:
-            world.guests.held = False
+            world.guests.is_busy = False
 
     monkeypatch.setattr(world.guests, "stop", deaf)
     async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.on == {100})
+        await until(lambda: world.guests.started == {100})
         if timeout is None:
             await world.configure("vm: 100\n\tstate stopped\n")
         else:
             await queue_order(world.store, ResourceOrder("vm:100", Stop(timeout)), who="root@pam")
-        await until(lambda: asked != [])
+        await until(lambda: timeouts != [])
         await queue_order(world.store, ResourceOrder("vm:100", Stop(0)), who="root@pam")
         await until(lambda: world.state() is State.STOPPED)
-    assert (asked, world.guests.on) == ([timeout, 0], set())
+    assert (timeouts, world.guests.started) == ([timeout, 0], set())

@@ -24,13 +24,13 @@ Patch = pytest.MonkeyPatch
 
 
 class Strip:
-    """A power strip with some machines; those in ``stuck`` can't be switched."""
+    """A fake power strip. The machines in ``stuck`` can't be switched."""
 
     def __init__(self) -> None:
-        self.on, self.stuck, self.asked = {"n2", "n3"}, set[str](), list[str]()
+        self.on, self.stuck, self.requests = {"n2", "n3"}, set[str](), list[str]()
 
     async def switch(self, action: str, name: str) -> str:
-        self.asked.append(f"{action} {name}")
+        self.requests.append(f"{action} {name}")
         if name in self.stuck:
             raise KvorumError("the relay is stuck, password=hush")
         if action != "status":
@@ -41,14 +41,14 @@ class Strip:
 @pytest.fixture
 async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
     """Yields the power strip, with its fence agent installed in the search path."""
-    made = Strip()
-    server = await lab_switch.serve(tmp_path, made.switch)
+    strip = Strip()
+    server = await lab_switch.serve(tmp_path, strip.switch)
     agent = tmp_path / "fence_lab"
     agent.write_text(Path(fence_lab.__file__).read_text())
     agent.chmod(agent.stat().st_mode | stat.S_IXUSR)
     monkeypatch.setattr(fence_agents, "FOLDER", tmp_path)
     monkeypatch.setattr(power_switch, "RETRY_S", 0.01)
-    yield made
+    yield strip
     server.close()
 
 
@@ -110,33 +110,33 @@ async def test_a_lost_node_is_switched_off_and_on_again_after_the_takeover(
     await store.write("ha/fence/n3", '{"boot": 1}')
     file = store.read("ha/fence/n3")
     assert file is not None
-    shown, events = {"n3": Record(file.version, 1)}, list[Event]()
+    records, events = {"n3": Record(file.version, 1)}, list[Event]()
     switch = PowerSwitch(store, events.append, lambda: None)
     strip.stuck.add("n3")
-    switch.reconcile(shown, {"n3"})
+    switch.reconcile(records, {"n3"})
     await until(lambda: [event.kind for event in events] == ["fence_agent_failed"])
     assert not switch.off
     strip.stuck.clear()
     await asyncio.sleep(0.05)
-    switch.reconcile(shown, {"n3"})
+    switch.reconcile(records, {"n3"})
     await until(lambda: switch.off == {"n3": file.version})
     assert strip.on == {"n2"}
-    switch.reconcile(shown, set())
+    switch.reconcile(records, set())
     await until(lambda: events[-1].kind == "fence_agent_on")
     assert strip.on == {"n2", "n3"}
 
 
-async def test_a_node_that_was_heard_again_is_not_switched_off(tmp_path: Path, strip: Strip) -> None:
+async def test_a_node_whose_heartbeats_have_resumed_is_not_switched_off(tmp_path: Path, strip: Strip) -> None:
     store, ended = await configured(tmp_path, ("bmc", "n3", 1)), asyncio.Event()
     switch = PowerSwitch(store, lambda event: None, ended.set)
     switch.reconcile({"n3": Record(99, 1)}, {"n3"})
     async with asyncio.timeout(20):
         await ended.wait()
-    assert (strip.asked, switch.off) == ([], {})
+    assert (strip.requests, switch.off) == ([], {})
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("ip", "'ip' is not an option"),
         ("ip=1,password=x", "use --password"),
@@ -144,17 +144,17 @@ async def test_a_node_that_was_heard_again_is_not_switched_off(tmp_path: Path, s
         ("ip=1\x1b", "is not an option"),
     ],
 )
-def test_wrong_options_are_refused(text: str, sentence: str) -> None:
-    with pytest.raises(ValueError, match=sentence):
+def test_wrong_options_are_refused(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         parse_options(text)
 
 
 def test_a_device_is_read_and_a_wrong_one_is_named() -> None:
     text = "device: a\n\tnode n3\n\tagent fence_ipmilan\n\toptions ip=192.0.2.1\n"
     text += "device: b\n\tnode n3\n\tagent /bin/sh\n"
-    found = fence_devices(HaFile.parse(FENCING, text))
+    parsed = fence_devices(HaFile.parse(FENCING, text))
     device = FenceDevice("a", "n3", "fence_ipmilan", {"ip": "192.0.2.1"})
-    assert found.entries == {"a": device}
-    assert "'/bin/sh' is not a fence agent" in str(found.problems[0])
-    assert levels(found.entries.values(), "n3") == [[device]]
+    assert parsed.entries == {"a": device}
+    assert "'/bin/sh' is not a fence agent" in str(parsed.problems[0])
+    assert levels(parsed.entries.values(), "n3") == [[device]]
     assert agent_input(device, "off", "password=x\n") == "ip=192.0.2.1\npassword=x\naction=off\n"

@@ -26,40 +26,40 @@ def start(name: str, now: float = 0.0, records: dict[str, int] | None = None) ->
 
 
 def exchange(nodes: list[Liveness], now: float) -> None:
-    """Let all nodes exchange heartbeats twice, so that the second round acknowledges the first."""
+    """Lets all nodes exchange heartbeats twice, so that the second round acknowledges the first."""
     for _ in range(2):
-        for beat in [node.beat(now, idle=False) for node in nodes]:
+        for heartbeat in [node.beat(now, idle=False) for node in nodes]:
             for node in nodes:
-                node.receive_beat(beat, now)
+                node.receive_beat(heartbeat, now)
 
 
 def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
-    one, two = start("n1"), start("n2")
-    one.beat(10.0, idle=False)
-    assert not one.lease.holds(10.0)
-    exchange([one, two], 11.0)
-    assert one.lease.until == 11.0 + TIMING.lease
-    assert not one.lease.holds(16.0)
+    n1, n2 = start("n1"), start("n2")
+    n1.beat(10.0, idle=False)
+    assert not n1.lease.holds(10.0)
+    exchange([n1, n2], 11.0)
+    assert n1.lease.until == 11.0 + TIMING.lease
+    assert not n1.lease.holds(16.0)
 
 
 def certain(node: Liveness, other: str, now: float) -> float:
     """Returns the seconds until ``node`` can be sure that the node ``other`` has been reset."""
-    found = node.beat(now, idle=True).reports[other].reset_in_s
-    assert found is not None
-    return found
+    seconds = node.beat(now, idle=True).reports[other].reset_in_s
+    assert seconds is not None
+    return seconds
 
 
 def test_a_node_with_a_short_lease_is_waited_for_less_once_its_usual_lease_has_ended() -> None:
-    one, two = start("n1"), start("n2")
-    exchange([one, two], 1.0)
-    assert (one.lease.until, one.lease.watchdog) == (1.0 + TIMING.lease, TIMING.watchdog)
+    n1, n2 = start("n1"), start("n2")
+    exchange([n1, n2], 1.0)
+    assert (n1.lease.until, n1.lease.watchdog) == (1.0 + TIMING.lease, TIMING.watchdog)
     for now in (2.0, 9.0):
         for _ in range(2):
-            two.receive_beat(one.beat(now, idle=False, timing=FAST), now)
-            one.receive_beat(two.beat(now, idle=True), now)
+            n2.receive_beat(n1.beat(now, idle=False, timing=FAST), now)
+            n1.receive_beat(n2.beat(now, idle=True), now)
         # In the first round, the normal lease from the earlier heartbeat has not expired yet.
-        assert certain(two, "n1", now) == pytest.approx(max(1.0 + TIMING.fenced - now, FAST.fenced))
-    assert (one.lease.until, one.lease.watchdog) == (9.0 + FAST.lease, FAST.watchdog)
+        assert certain(n2, "n1", now) == pytest.approx(max(1.0 + TIMING.fenced - now, FAST.fenced))
+    assert (n1.lease.until, n1.lease.watchdog) == (9.0 + FAST.lease, FAST.watchdog)
 
 
 def test_an_armed_watchdog_keeps_its_timeout_when_the_lease_gets_longer() -> None:
@@ -81,89 +81,89 @@ def test_short_times_need_heartbeats_that_are_confirmed_in_time() -> None:
     assert "up to 1.2 s late" in jitter.obstacle()
 
 
-def test_echoes_of_an_earlier_life_renew_no_lease() -> None:
-    one, two = start("n1"), start("n2")
-    exchange([one, two], 1.0)
-    again = Liveness("n1", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
-    again.beat(2.0, idle=False)
-    again.receive_beat(two.beat(2.0, idle=False), 2.0)
-    assert not again.lease.holds(2.0)
+def test_echoes_of_an_earlier_incarnation_renew_no_lease() -> None:
+    n1, n2 = start("n1"), start("n2")
+    exchange([n1, n2], 1.0)
+    restarted = Liveness("n1", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
+    restarted.beat(2.0, idle=False)
+    restarted.receive_beat(n2.beat(2.0, idle=False), 2.0)
+    assert not restarted.lease.holds(2.0)
 
 
 def test_a_node_with_a_fencing_record_gets_no_echo_until_the_deletion_is_acknowledged() -> None:
-    one, two = start("n1"), start("n2")
-    two.apply_records({"n1": 7})
-    exchange([one, two], 1.0)
-    assert not one.lease.holds(1.0)
-    two.apply_records({})
-    exchange([one, two], 2.0)
-    assert not one.lease.holds(2.0)
-    assert two.question is not None
-    two.answer(two.question, 9)
-    exchange([one, two], 3.0)
-    assert one.lease.holds(3.0)
+    n1, n2 = start("n1"), start("n2")
+    n2.apply_records({"n1": 7})
+    exchange([n1, n2], 1.0)
+    assert not n1.lease.holds(1.0)
+    n2.apply_records({})
+    exchange([n1, n2], 2.0)
+    assert not n1.lease.holds(2.0)
+    assert n2.question is not None
+    n2.answer(n2.question, 9)
+    exchange([n1, n2], 3.0)
+    assert n1.lease.holds(3.0)
 
 
 def test_a_fencing_record_is_obeyed_after_a_restart_of_the_daemon() -> None:
-    one, two = start("n1"), start("n2", records={"n1": 7})
-    exchange([one, two], 1.0)
-    assert not one.lease.holds(1.0)
+    n1, n2 = start("n1"), start("n2", records={"n1": 7})
+    exchange([n1, n2], 1.0)
+    assert not n1.lease.holds(1.0)
 
 
 def test_the_lrm_acts_only_on_acknowledged_records() -> None:
-    one, two = start("n1"), start("n2")
-    exchange([one, two], 1.0)
-    assert not one.may_act(1.0, version=5)
-    question = one.question
+    n1, n2 = start("n1"), start("n2")
+    exchange([n1, n2], 1.0)
+    assert not n1.may_act(1.0, version=5)
+    question = n1.question
     assert question is not None
-    one.answer(question, 5)
-    assert one.may_act(1.0, version=5)
-    assert not one.may_act(1.0, version=6)
-    one.beat(9.0, idle=False)
-    exchange([one, two], 9.0)
-    assert not one.may_act(9.0, version=5), "the daemon was paused: what it read may be old"
+    n1.answer(question, 5)
+    assert n1.may_act(1.0, version=5)
+    assert not n1.may_act(1.0, version=6)
+    n1.beat(9.0, idle=False)
+    exchange([n1, n2], 9.0)
+    assert not n1.may_act(9.0, version=5), "the daemon was paused: what it read may be old"
 
 
 @pytest.mark.parametrize("had_a_lease", [False, True])
 def test_a_node_that_gets_a_lease_reads_the_store_again(had_a_lease: bool) -> None:
-    one, two = start("n1"), start("n2")
+    n1, n2 = start("n1"), start("n2")
     if had_a_lease:
-        exchange([one, two], 1.0)
-    assert one.question is not None
-    one.answer(one.question, 5)
+        exchange([n1, n2], 1.0)
+    assert n1.question is not None
+    n1.answer(n1.question, 5)
     for now in range(2, 20):
-        one.beat(float(now), idle=True)
-    exchange([one, two], 20.0)
-    assert one.lease.holds(20.0)
-    assert not one.may_act(20.0, version=5), "its guests may have been taken over meanwhile"
-    assert one.question is not None
-    one.answer(one.question, 5)
-    exchange([one, two], 21.0)
-    assert one.may_act(21.0, version=5)
+        n1.beat(float(now), idle=True)
+    exchange([n1, n2], 20.0)
+    assert n1.lease.holds(20.0)
+    assert not n1.may_act(20.0, version=5), "its guests may have been taken over meanwhile"
+    assert n1.question is not None
+    n1.answer(n1.question, 5)
+    exchange([n1, n2], 21.0)
+    assert n1.may_act(21.0, version=5)
 
 
 def test_with_a_quorum_device_an_acknowledged_transaction_renews_the_lease_of_a_lone_node() -> None:
-    one = Liveness("n1", Incarnation(1, 1), [Ballot(1, {"n1": 1, "n2": 1}, 1)], TIMING, {}, 0.0)
+    n1 = Liveness("n1", Incarnation(1, 1), [Ballot(1, {"n1": 1, "n2": 1}, 1)], TIMING, {}, 0.0)
     for now in range(1, 30):
-        one.beat(float(now), idle=False)
-        if question := one.question:
-            one.answer(question, 1)
-        assert one.lease.holds(now + 0.5) or now < 3
-    one.apply_records({"n1": 7})
+        n1.beat(float(now), idle=False)
+        if question := n1.question:
+            n1.answer(question, 1)
+        assert n1.lease.holds(now + 0.5) or now < 3
+    n1.apply_records({"n1": 7})
     for now in range(30, 40):
-        one.beat(float(now), idle=False)
-        if question := one.question:
-            one.answer(question, 1)
-    assert not one.lease.holds(40.0), "a node with a fencing record must not get a lease"
+        n1.beat(float(now), idle=False)
+        if question := n1.question:
+            n1.answer(question, 1)
+    assert not n1.lease.holds(40.0), "a node with a fencing record must not get a lease"
 
 
 def test_without_a_quorum_device_transactions_renew_no_lease() -> None:
-    one = start("n1")
+    n1 = start("n1")
     for now in range(1, 9):
-        one.beat(float(now), idle=False)
-        if question := one.question:
-            one.answer(question, 1)
-    assert not one.lease.holds(8.0)
+        n1.beat(float(now), idle=False)
+        if question := n1.question:
+            n1.answer(question, 1)
+    assert not n1.lease.holds(8.0)
 
 
 MEMBERS = (Member("n1", 1, "", True), Member("n2", 2, "", False))
@@ -199,7 +199,7 @@ def lost_node(seconds: float) -> tuple[StoredState, list[Liveness]]:
     """
     nodes = [start(name) for name in ("n1", "n2", "n3")]
     exchange(nodes, 100.0 - seconds)
-    shown = StoredState(
+    stored = StoredState(
         2,
         ManagerStatus(
             {"vm:1": Status(State.STARTED, "n3", "1", seen=True)}, {"n3": NodeState.ONLINE}, number=1
@@ -208,30 +208,30 @@ def lost_node(seconds: float) -> tuple[StoredState, list[Liveness]]:
         {},
         {"vm:1": Owner("n3", 1)},
     )
-    return shown, nodes[:2]
+    return stored, nodes[:2]
 
 
 def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
-    shown, nodes = lost_node(11.0)
+    stored, nodes = lost_node(11.0)
     resources = {"vm:1": Resource("vm:1", node="n3")}
     for node in nodes:
         node.apply_records({})
     exchange(nodes, 100.0)
     facts = Facts(
-        {name: observe_node(name, shown, nodes[0].judge, ["n1", "n2"], 100.0) for name in VOTES}, resources
+        {name: observe_node(name, stored, nodes[0].judge, ["n1", "n2"], 100.0) for name in VOTES}, resources
     )
-    fence = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
+    fence = write(decide(stored.status, facts), facts.nodes, stored, nodes[0].judge)
     assert (fence.fence, fence.move) == ({"n3": 1}, {})
 
-    shown = StoredState(3, fence.status or shown.status, 3, {"n3": Record(3, 1)}, shown.owners)
+    stored = StoredState(3, fence.status or stored.status, 3, {"n3": Record(3, 1)}, stored.owners)
     for node in nodes:
         node.apply_records({"n3": 3})
     for now, moves in ((100.5, {}), (101.5, {"vm:1": "n1"})):
         exchange(nodes, now)
         facts = Facts(
-            {name: observe_node(name, shown, nodes[0].judge, ["n1", "n2"], now) for name in VOTES}, resources
+            {name: observe_node(name, stored, nodes[0].judge, ["n1", "n2"], now) for name in VOTES}, resources
         )
-        written = write(decide(shown.status, facts), facts.nodes, shown, nodes[0].judge)
+        written = write(decide(stored.status, facts), facts.nodes, stored, nodes[0].judge)
         assert written.move == moves
     assert (written.status_version, written.record_versions, written.owner_versions) == (
         3,
@@ -241,20 +241,20 @@ def test_a_takeover_waits_for_the_lease_and_expects_all_versions() -> None:
 
 
 def test_only_a_boot_that_had_no_lease_proves_that_a_lost_node_restarted() -> None:
-    one, two, three = start("n1"), start("n2"), start("n3")
-    exchange([one, two, three], 1.0)
+    n1, n2, n3 = start("n1"), start("n2"), start("n3")
+    exchange([n1, n2, n3], 1.0)
     rebooted = Liveness("n3", Incarnation(2, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
-    exchange([two, rebooted], 2.0)  # n1 does not learn of the reboot
-    for node in (one, two):
+    exchange([n2, rebooted], 2.0)  # n1 does not learn of the reboot
+    for node in (n1, n2):
         node.apply_records({"n3": 7})
-    exchange([one, two], 6.0)
-    one.receive_beat(rebooted.beat(6.0, idle=False), 6.0)
+    exchange([n1, n2], 6.0)
+    n1.receive_beat(rebooted.beat(6.0, idle=False), 6.0)
     assert rebooted.lease.holds(6.0)
-    assert not one.judge.restarted("n3", 7, ["n1", "n2"])
-    again = Liveness("n3", Incarnation(3, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
-    one.receive_beat(again.beat(7.0, idle=False), 7.0)
-    assert one.judge.restarted("n3", 7, ["n1", "n2"])
-    assert not one.judge.restarted("n3", 8, ["n1", "n2"])
+    assert not n1.judge.restarted("n3", 7, ["n1", "n2"])
+    restarted = Liveness("n3", Incarnation(3, 1), [Ballot(1, VOTES)], TIMING, {}, 0.0)
+    n1.receive_beat(restarted.beat(7.0, idle=False), 7.0)
+    assert n1.judge.restarted("n3", 7, ["n1", "n2"])
+    assert not n1.judge.restarted("n3", 8, ["n1", "n2"])
 
 
 def test_a_change_of_votes_needs_both_majorities_until_all_nodes_know_it() -> None:
@@ -274,25 +274,25 @@ def test_a_change_of_votes_needs_both_majorities_until_all_nodes_know_it() -> No
 
 
 def test_a_node_that_joins_is_confirmed_and_one_that_left_is_not() -> None:
-    one, two = start("n1"), start("n2")
+    n1, n2 = start("n1"), start("n2")
     four = Liveness("n4", Incarnation(1, 1), [Ballot(2, {"n1": 1, "n2": 1, "n4": 1})], TIMING, {}, 0.0)
-    exchange([one, two, four], 1.0)
+    exchange([n1, n2, four], 1.0)
     assert not four.lease.holds(1.0)
-    for node in (one, two):
+    for node in (n1, n2):
         node.apply_ballot(Ballot(2, {"n1": 1, "n2": 1, "n4": 1}), 1.0)
-    exchange([one, two, four], 2.0)
+    exchange([n1, n2, four], 2.0)
     assert four.lease.holds(2.0)
-    three = start("n3")
-    exchange([one, two, three], 3.0)
-    assert not three.lease.holds(3.0)
+    n3 = start("n3")
+    exchange([n1, n2, n3], 3.0)
+    assert not n3.lease.holds(3.0)
 
 
-def test_a_node_that_is_heard_keeps_its_resources_unless_it_runs_none() -> None:
-    one, two, three = (start(name) for name in ("n1", "n2", "n3"))
+def test_a_node_that_sends_heartbeats_keeps_its_resources_unless_it_runs_none() -> None:
+    n1, n2, n3 = (start(name) for name in ("n1", "n2", "n3"))
     for idle in (False, True):
         for now in range(1, 6):
-            beats = [one.beat(now, idle=False), two.beat(now, idle=False), three.beat(now, idle=idle)]
-            for node in (one, two):
-                for beat in beats:
-                    node.receive_beat(beat, now)
-        assert one.silent("n3", ["n1", "n2"], 5.0) == idle
+            beats = [n1.beat(now, idle=False), n2.beat(now, idle=False), n3.beat(now, idle=idle)]
+            for node in (n1, n2):
+                for heartbeat in beats:
+                    node.receive_beat(heartbeat, now)
+        assert n1.silent("n3", ["n1", "n2"], 5.0) == idle

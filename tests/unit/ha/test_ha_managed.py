@@ -106,11 +106,11 @@ async def test_all_other_guests_are_started_by_hand(store: MemoryStore, case: st
 @pytest.mark.parametrize("action", ["stop", "shutdown", "migrate"])
 async def test_a_frozen_guest_takes_no_order_until_ha_is_armed(store: MemoryStore, action: Action) -> None:
     await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "freeze"}}))
-    wanted = HaRequest(action, 100, "root@pam", target="n2")
+    expected = HaRequest(action, 100, "root@pam", target="n2")
     with pytest.raises(KvorumError, match=f"Can't {action.replace('shutdown', 'shut down')} VM 100 while HA"):
-        ManagedGuests(store).work(wanted)
+        ManagedGuests(store).work(expected)
     await store.write("ha/crm_commands", "arm-ha\n")
-    assert ManagedGuests(store).work(wanted) is not None
+    assert ManagedGuests(store).work(expected) is not None
 
 
 async def test_a_guest_leaves_ha_when_it_is_destroyed_and_only_then(store: MemoryStore) -> None:
@@ -149,14 +149,14 @@ def context(store: MemoryStore, node: Node) -> Context:
 
 async def test_a_managed_guest_does_not_become_a_template(store: MemoryStore, tmp_path: Path) -> None:
     ctx = context(store, Node("n1", tmp_path, store, FACTS))
-    whole = clone.TemplateParameters(node="n1", vmid=100)
+    parameters = clone.TemplateParameters(node="n1", vmid=100)
     with pytest.raises(Conflict, match="ha-manager remove vm:100"):
-        await clone.template(ctx, whole)
+        await clone.template(ctx, parameters)
     flag = ConfigParameters.model_validate({"node": "n1", "vmid": 100, "template": "1"})
     with pytest.raises(Conflict, match="ha-manager remove vm:100"):
         await configuration.update_task(ctx, flag)
     await store.write("ha/resources.cfg", "")
-    assert (await clone.template(ctx, whole)).type == "qmtemplate"
+    assert (await clone.template(ctx, parameters)).type == "qmtemplate"
 
 
 @pytest.mark.parametrize("managed", [True, False])
@@ -168,8 +168,8 @@ async def test_the_start_after_a_rollback_is_left_to_ha(
         await store.write("ha/resources.cfg", "")
     node, start = Node("n1", tmp_path, store, FACTS), AsyncMock()
     monkeypatch.setattr(node.manager, "start", start)
-    wanted = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one", start=True)
-    await (await snapshots.rollback(context(store, node), wanted)).run(Lines())
+    parameters = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one", start=True)
+    await (await snapshots.rollback(context(store, node), parameters)).run(Lines())
     assert node.manager.registry.config(100).text("name") == "old"
     assert start.called is not managed
     assert ("state started" in text(store, "ha/resources.cfg")) is managed
@@ -183,11 +183,11 @@ async def test_a_rollback_with_memory_does_not_start_a_managed_guest(
     (tmp_path / "vz/images/100").mkdir(parents=True)
     (tmp_path / "vz/images/100/vm-100-state-one.raw").write_bytes(bytes(512))
     ctx = context(store, Node("n1", tmp_path, store, FACTS))
-    wanted = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one")
+    parameters = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one")
     with pytest.raises(Conflict, match="qm start 100"):
-        await snapshots.rollback(ctx, wanted)
+        await snapshots.rollback(ctx, parameters)
     await store.write("ha/resources.cfg", "vm: 100\n\tstate ignored\n")
-    assert (await snapshots.rollback(ctx, wanted)).type == "qmrollback"
+    assert (await snapshots.rollback(ctx, parameters)).type == "qmrollback"
 
 
 async def test_a_stopped_guest_does_not_keep_another_one_off_its_node(store: MemoryStore) -> None:

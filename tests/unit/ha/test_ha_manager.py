@@ -45,11 +45,11 @@ def test_an_unprotected_guest_starts_elsewhere_when_its_node_is_confirmed_off() 
     resources = {"vm:1": Resource("vm:1", node="n1")}
     assert decide(status, Facts(nodes, resources)).takeovers == ()
     confirmed = decide(status, Facts(nodes, resources, orders=[OffOrder("n1")]))
-    assert [(each.sid, each.target) for each in confirmed.takeovers] == [("vm:1", "n2")]
+    assert [(takeover.sid, takeover.target) for takeover in confirmed.takeovers] == [("vm:1", "n2")]
     waits = ManagerStatus({"vm:1": Status(State.FREEZE, "n1", "1")}, {"n1": NodeState.UNKNOWN})
     assert decide(waits, Facts(nodes, resources)).takeovers == ()
     frozen = decide(waits, Facts(nodes, resources, orders=[OffOrder("n1")]))
-    assert [each.target for each in frozen.takeovers] == ["n2"]
+    assert [takeover.target for takeover in frozen.takeovers] == ["n2"]
     refused = decide(status, Facts(nodes, resources, orders=[OffOrder("n2")]))
     assert (refused.takeovers, refused.events[-1].facts) == ((), {"reason": "Node n2 is not lost."})
 
@@ -60,7 +60,7 @@ def test_a_move_that_fails_is_repeated_less_and_less_often() -> None:
     resources = {"vm:1": Resource("vm:1", node="n1")}
     status, now, moves = ManagerStatus(), 1000.0, []
     for _ in range(8):
-        results = {each.uid: Result.FAILED for each in status.resources.values() if each.target}
+        results = {entry.uid: Result.FAILED for entry in status.resources.values() if entry.target}
         nodes = {name: Node(name, results=results) for name in ("n1", "n2")}
         decided = decide(status, Facts(nodes, resources, constraints, now=now))
         status = decided.status
@@ -90,11 +90,11 @@ def test_a_frozen_guest_is_managed_again_on_a_node_in_maintenance() -> None:
 @pytest.mark.parametrize("before", [NodeState.MAINTENANCE, NodeState.UNKNOWN])
 @pytest.mark.parametrize("mode", [Mode.MAINTENANCE, Mode.RESTART, Mode.DISARM])
 def test_no_guest_returns_to_a_node_before_its_maintenance_ends(before: NodeState, mode: Mode) -> None:
-    away = Status(State.STARTED, "n2", "1", maintenance_node="n1")
-    status = ManagerStatus({"vm:1": away}, {"n1": before, "n2": NodeState.ONLINE}, frozenset({"n1"}))
+    displaced = Status(State.STARTED, "n2", "1", maintenance_node="n1")
+    status = ManagerStatus({"vm:1": displaced}, {"n1": before, "n2": NodeState.ONLINE}, frozenset({"n1"}))
     nodes = {"n1": Node("n1", mode=mode), "n2": Node("n2")}
     assert decide(status, Facts(nodes, {"vm:1": Resource("vm:1", node="n2")})).status.resources == {
-        "vm:1": away
+        "vm:1": displaced
     }
 
 
@@ -117,13 +117,13 @@ def test_a_resource_without_a_guest_waits_for_its_configuration() -> None:
     decided = decide(ManagerStatus(), Facts(nodes, {"vm:1": Resource("vm:1")}))
     assert (decided.status.resources, decided.takeovers) == ({}, ())
     assert "fence_begin" not in [event.kind for event in decided.events]
-    found = decide(decided.status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1")}))
-    assert found.status.resources["vm:1"].state is State.STARTED
+    decisions = decide(decided.status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1")}))
+    assert decisions.status.resources["vm:1"].state is State.STARTED
 
 
 @pytest.mark.parametrize("state", [State.STARTED, State.REQUEST_STOP])
 @pytest.mark.parametrize("runs", [True, False])
-def test_the_manager_comes_to_rest_when_a_configuration_has_gone(state: State, runs: bool) -> None:
+def test_the_manager_settles_when_a_configuration_was_removed(state: State, runs: bool) -> None:
     status, resources = ManagerStatus({"vm:1": Status(state, "n1", "u")}), {"vm:1": Resource("vm:1")}
     records = []
     for _ in range(3):

@@ -75,10 +75,10 @@ class Api:
         services.add(Storages, Storages(store, Paths.under(path)))
         self._caller, self._router = Caller(store, services, Everything()), Router(packages.methods())
 
-    async def __call__(self, verb: str, path: str, /, **given: object) -> Any:
+    async def __call__(self, verb: str, path: str, /, **parameters: object) -> Any:
         match = self._router.match(verb, path if path.startswith("/") else f"/cluster/ha/{path}")
         assert isinstance(match, Match)
-        pairs = [(name.replace("__", "-"), str(value)) for name, value in given.items()]
+        pairs = [(name.replace("__", "-"), str(value)) for name, value in parameters.items()]
         return await self._caller.call(match, Identity("root@pam"), pairs)
 
     def text(self, path: str) -> str:
@@ -87,7 +87,9 @@ class Api:
 
 
 def membership(*votes: int, quorate: bool = True) -> Membership:
-    members = [Member(f"n{id}", id, f"192.0.2.{id}", True, each) for id, each in enumerate(votes, 1)]
+    members = [
+        Member(f"n{id}", id, f"192.0.2.{id}", True, node_votes) for id, node_votes in enumerate(votes, 1)
+    ]
     return Membership("home", tuple(members), quorate, 1)
 
 
@@ -103,7 +105,7 @@ async def api(tmp_path: Path) -> Api:
 
 
 async def daemons(store: MemoryStore) -> None:
-    """Publish the reports of n1's HA manager and LRM, as if both were running."""
+    """Publishes the reports of n1's HA manager and LRM, as if both were running."""
     await store.publish(CRM, encode(CrmReport(1_700_000_000)))
     await store.publish(LRM, encode(LrmReport("active", Mode.ACTIVE, 1_700_000_000)))
 
@@ -128,7 +130,7 @@ async def test_a_resource_is_added_changed_and_removed(api: Api, sid: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("parameters", "message"),
     [
         ({"sid": "vm:999"}, "sid: VM 999 does not exist in the cluster"),
         ({"sid": "ct:100"}, "sid: 'ct:100' is a container; only VMs are supported"),
@@ -149,10 +151,10 @@ async def test_a_resource_is_added_changed_and_removed(api: Api, sid: str) -> No
     ],
 )
 async def test_a_guest_that_ha_cannot_manage_is_refused(
-    api: Api, given: dict[str, object], sentence: str
+    api: Api, parameters: dict[str, object], message: str
 ) -> None:
-    with pytest.raises(KvorumError, match=sentence):
-        await api("POST", "resources", **given)
+    with pytest.raises(KvorumError, match=message):
+        await api("POST", "resources", **parameters)
     assert api.text("ha/resources.cfg") == ""
 
 
@@ -183,7 +185,9 @@ async def test_a_strict_rule_makes_room_for_a_storage_that_few_nodes_have(api: A
 async def test_a_guest_with_local_disks_is_managed_once_it_is_replicated(api: Api) -> None:
     await api.store.write("replication.cfg", "local: 105-0\n\ttarget n2\n")
     answer = await api("POST", "resources", sid="105")
-    assert any("until a replica is complete. See 'pvesr status' on n1" in each for each in answer["warnings"])
+    assert any(
+        "until a replica is complete. See 'pvesr status' on n1" in warning for warning in answer["warnings"]
+    )
     await daemons(api.store)
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:105"]["kvorum-lacks"] == "alone"
@@ -252,7 +256,7 @@ async def test_contradicting_rules_are_refused_with_the_reason(api: Api) -> None
 
 
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("parameters", "message"),
     [
         ({"nodes": "n1,n9"}, "nodes: the cluster has no node 'n9', only n1, n2, n3"),
         ({"nodes": "n1:high"}, "nodes: 'n1:high' has no whole number as its priority"),
@@ -264,9 +268,11 @@ async def test_contradicting_rules_are_refused_with_the_reason(api: Api) -> None
         ({}, "nodes: a rule of type 'node-affinity' needs a value here, such as n1:2,n2"),
     ],
 )
-async def test_a_wrong_rule_is_refused(api: Api, given: dict[str, object], sentence: str) -> None:
-    with pytest.raises(KvorumError, match=sentence):
-        await api("POST", "rules", **{"type": "node-affinity", "rule": "home", "resources": "100", **given})
+async def test_a_wrong_rule_is_refused(api: Api, parameters: dict[str, object], message: str) -> None:
+    with pytest.raises(KvorumError, match=message):
+        await api(
+            "POST", "rules", **{"type": "node-affinity", "rule": "home", "resources": "100", **parameters}
+        )
 
 
 async def test_a_group_with_resources_is_listed_as_the_rule_that_it_stands_for(api: Api) -> None:
@@ -339,7 +345,7 @@ async def test_a_group_is_kept_while_a_resource_is_in_it(api: Api) -> None:
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
 @pytest.mark.parametrize(
-    ("path", "given"),
+    ("path", "parameters"),
     [
         ("resources/100/migrate", {"node": "n2"}),
         ("resources/100/relocate", {"node": "n2"}),
@@ -348,13 +354,13 @@ async def test_a_group_is_kept_while_a_resource_is_in_it(api: Api) -> None:
     ],
 )
 async def test_an_order_that_disarmed_ha_would_drop_is_refused(
-    api: Api, mode: str, path: str, given: dict[str, object]
+    api: Api, mode: str, path: str, parameters: dict[str, object]
 ) -> None:
     await api("POST", "resources", sid="100")
     await daemons(api.store)
     await api.store.write("ha/manager_status", json.dumps({"disarm": {"mode": mode}}))
     with pytest.raises(KvorumError, match="while HA is disarmed"):
-        await api("POST", path, **given)
+        await api("POST", path, **parameters)
     assert api.text("ha/crm_commands") == ""
 
 

@@ -23,15 +23,15 @@ NOW = Situation(
 
 def fates(now: Situation, *, quorate: bool = True) -> dict[int, Consequence]:
     loss = node_loss("n1", OUTLOOK, [100, 200], now, quorate=quorate)
-    return {each.vmid: each for each in loss.guests}
+    return {fate.vmid: fate for fate in loss.guests}
 
 
 def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
-    found = fates(NOW)
-    assert found[100] == Consequence(100, "n2")
-    assert found[101] == Consequence(101, "n3", "memory", "No memory.")
-    assert (found[200].target, found[200].cause) == ("", "unmanaged")
-    assert "until n1 is back" in found[200].sentence
+    by_vmid = fates(NOW)
+    assert by_vmid[100] == Consequence(100, "n2")
+    assert by_vmid[101] == Consequence(101, "n3", "memory", "No memory.")
+    assert (by_vmid[200].target, by_vmid[200].cause) == ("", "unmanaged")
+    assert "until n1 is back" in by_vmid[200].sentence
 
 
 @pytest.mark.parametrize(
@@ -45,9 +45,9 @@ def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
     ],
 )
 def test_obstacles_to_an_ha_start_are_named(now: Situation, quorate: bool, cause: str) -> None:
-    found = fates(now, quorate=quorate)[100]
-    assert (found.target, found.cause) == ("", cause)
-    assert found.sentence
+    fate = fates(now, quorate=quorate)[100]
+    assert (fate.target, fate.cause) == ("", cause)
+    assert fate.sentence
 
 
 def test_a_guest_that_is_to_be_off_is_not_missed() -> None:

@@ -48,8 +48,8 @@ def test_a_master_that_is_silent_shows_when_it_last_decided() -> None:
 def test_maintenance_disarm_and_the_scheduler_are_shown() -> None:
     lrms = {"n1": LrmReport("active", Mode.MAINTENANCE, AT), "n2": LrmReport("idle", Mode.DISARM, AT)}
     record = ManagerStatus(disarm=Disarm(freeze=True, complete=True))
-    shown = lines(replace(FACTS, lrms=lrms, record=record, scheduler="static"))
-    assert shown[1:5] == [
+    rows = lines(replace(FACTS, lrms=lrms, record=record, scheduler="static"))
+    assert rows[1:5] == [
         f"master n2 (active, {WHEN}) - disarmed, resource mode: freeze - static load CRS",
         "fencing disarmed, resource mode: freeze",
         f"lrm n1 (maintenance mode, watchdog active, {WHEN})",
@@ -87,12 +87,12 @@ def test_a_guest_shows_the_masters_reason_for_waiting() -> None:
     wait = Wait(Cause.RETRY, "Its move failed.", now + 60)
     facts = replace(FACTS, record=record, resources={"vm:1": Resource("vm:1", node="n3")})
 
-    def row(by: str) -> Row:
-        return overview(replace(facts, crms={by: CrmReport(now, waiting={"vm:1": wait})}))[-1]
+    def row(reporter: str) -> Row:
+        return overview(replace(facts, crms={reporter: CrmReport(now, waiting={"vm:1": wait})}))[-1]
 
     assert row("n2")["kvorum-trouble"] == "Its move failed."
-    assert row("n2")["kvorum-waits"] in ({"cause": "retry", "left": left} for left in (58, 59, 60))
-    assert "kvorum-waits" not in row("n1"), "only the master's word counts"
+    assert row("n2")["kvorum-waits"] in ({"cause": "retry", "left": seconds} for seconds in (58, 59, 60))
+    assert "kvorum-waits" not in row("n1"), "only the master's report counts"
 
 
 def test_resources_are_sorted_by_number() -> None:

@@ -21,12 +21,12 @@ def board(
     """Returns a board of three nodes with 16 GiB each. A resource has 4 GiB unless ``sizes`` lists it."""
     nodes = [Node(name, capacity=Usage(8, 16 * GIB)) for name in ("n1", "n2", "n3")]
     size = dict.fromkeys((*where, "new"), 4.0) | dict(sizes or {})
-    resources = {sid: Resource(sid, size=Usage(2, each * GIB)) for sid, each in size.items()}
+    resources = {sid: Resource(sid, size=Usage(2, gib * GIB)) for sid, gib in size.items()}
     constraints = compile_rules(rules, ["n1", "n2", "n3"]) if rules else Constraints()
-    found = Board(nodes, resources, constraints, scheduler or Scheduler())
+    placement = Board(nodes, resources, constraints, scheduler or Scheduler())
     for sid, node in where.items():
-        found.place(sid, Status(State.STARTED, node))
-    return found
+        placement.place(sid, Status(State.STARTED, node))
+    return placement
 
 
 LOST = Status(State.RECOVERY, "n9")
@@ -37,27 +37,27 @@ def test_the_node_with_the_fewest_resources_is_best() -> None:
 
 
 def test_a_node_without_enough_memory_is_the_last_resort() -> None:
-    found = board({"a": "n1", "b": "n1", "c": "n2", "d": "n3"}, sizes={"c": 10, "d": 12, "new": 8})
-    assert found.choose("new", LOST, Prefer.BEST) == "n1"
+    placement = board({"a": "n1", "b": "n1", "c": "n2", "d": "n3"}, sizes={"c": 10, "d": 12, "new": 8})
+    assert placement.choose("new", LOST, Prefer.BEST) == "n1"
     assert board({"a": "n1"}, sizes={"new": 99}).choose("new", LOST, Prefer.BEST) == "n2"
 
 
 def test_by_load_memory_counts_more_than_processors() -> None:
     sizes = {"a": 8, "b": 1, "c": 1, "d": 1}
-    found = board(
+    placement = board(
         {"a": "n1", "b": "n2", "c": "n2", "d": "n3"}, sizes=sizes, scheduler=Scheduler(by_load=True)
     )
-    assert found.choose("new", LOST, Prefer.BEST) == "n3"
+    assert placement.choose("new", LOST, Prefer.BEST) == "n3"
 
 
 def test_a_preferred_node_without_free_memory_is_used_once_it_has_some() -> None:
     rule = NodeAffinity("r", frozenset({"new"}), {"n1": 0})
     full = board({"a": "n1"}, rules=(rule,), sizes={"a": 15})
-    here = Status(State.STARTED, "n2")
+    on_n2 = Status(State.STARTED, "n2")
     assert full.choose("new", LOST, Prefer.BEST) == "n2"
-    assert full.choose("new", here, Prefer.CURRENT) == "n2"
+    assert full.choose("new", on_n2, Prefer.CURRENT) == "n2"
     full.place("a", None)
-    assert full.choose("new", here, Prefer.CURRENT) == "n1"
+    assert full.choose("new", on_n2, Prefer.CURRENT) == "n1"
 
 
 def test_a_less_preferred_node_is_taken_where_a_partner_must_be_kept_away_from() -> None:
@@ -71,22 +71,22 @@ def test_a_less_preferred_node_is_taken_where_a_partner_must_be_kept_away_from()
 def test_guests_that_stay_together_go_to_a_node_with_memory_for_all() -> None:
     rule = ResourceAffinity("r", frozenset({"new", "b", "c"}), together=True)
     where = {"b": "n9", "c": "n9", "x": "n1", "y": "n2", "z": "n2"}
-    found = board(where, rules=(rule,), sizes={"x": 8, "y": 1, "z": 1})
-    assert found.choose("new", LOST, Prefer.BEST) == "n3"
-    found.place("new", Status(State.STARTED, "n2"))
-    assert found.choose("b", LOST, Prefer.BEST) == "n2"
+    placement = board(where, rules=(rule,), sizes={"x": 8, "y": 1, "z": 1})
+    assert placement.choose("new", LOST, Prefer.BEST) == "n3"
+    placement.place("new", Status(State.STARTED, "n2"))
+    assert placement.choose("b", LOST, Prefer.BEST) == "n2"
 
 
 def test_a_resource_that_moves_takes_memory_on_both_nodes() -> None:
-    found = board({"a": "n1"})
-    found.place("a", Status(State.MIGRATE, "n1", target="n2"))
-    assert found.choose("new", LOST, Prefer.BEST) == "n3"
-    found.place("a", Status(State.STARTED, "n2"))
-    assert found.choose("new", LOST, Prefer.BEST) == "n1"
+    placement = board({"a": "n1"})
+    placement.place("a", Status(State.MIGRATE, "n1", target="n2"))
+    assert placement.choose("new", LOST, Prefer.BEST) == "n3"
+    placement.place("a", Status(State.STARTED, "n2"))
+    assert placement.choose("new", LOST, Prefer.BEST) == "n1"
 
 
 def test_the_options_of_the_scheduler_are_read_whatever_people_write() -> None:
     written = {"ha": "dynamic", "ha-auto-rebalance": "yes", "ha-auto-rebalance-threshold": "25"}
     assert Scheduler.read(written) == Scheduler(True, True, auto_rebalance=True, threshold=0.25)
-    wrong = {"ha": "clever", "ha-auto-rebalance-margin": "much", "ha-rebalance-on-start": "maybe"}
-    assert Scheduler.read(wrong) == Scheduler()
+    invalid = {"ha": "clever", "ha-auto-rebalance-margin": "much", "ha-rebalance-on-start": "maybe"}
+    assert Scheduler.read(invalid) == Scheduler()

@@ -34,25 +34,27 @@ def lost(copies: Mapping[str, float] | None, constraints: Constraints | None = N
         ({"n2": 2.0, "n3": 1.0}, "n2"),
     ],
 )
-def test_a_guest_goes_on_where_the_newest_restore_point_is(copies: dict[str, float], target: str) -> None:
-    (found,) = lost(copies).takeovers
-    assert (found.target, found.point) == (target, copies[target])
+def test_a_guest_is_recovered_on_the_node_with_the_newest_restore_point(
+    copies: dict[str, float], target: str
+) -> None:
+    (takeover,) = lost(copies).takeovers
+    assert (takeover.target, takeover.point) == (target, copies[target])
 
 
 def test_a_guest_waits_while_no_node_with_a_replica_is_online() -> None:
     for copies in ({}, {"n9": 5.0}):
-        found = lost(copies)
-        assert found.takeovers == ()
-        assert found.waiting["vm:1"].cause is Waits.REPLICA
+        decisions = lost(copies)
+        assert decisions.takeovers == ()
+        assert decisions.waiting["vm:1"].cause is Waits.REPLICA
 
 
-def test_a_node_that_is_back_goes_on_with_its_own_disks() -> None:
+def test_a_node_that_is_back_continues_with_its_own_disks() -> None:
     status = ManagerStatus({"vm:1": Status(State.RECOVERY, "n1", seen=True)}, {"n1": NodeState.ONLINE})
     nodes = {name: Node(name) for name in NODES}
-    (found,) = decide(
+    (takeover,) = decide(
         status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})})
     ).takeovers
-    assert (found.target, found.point) == ("n1", None)
+    assert (takeover.target, takeover.point) == ("n1", None)
 
 
 def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance() -> None:
@@ -62,7 +64,9 @@ def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance() -> N
     facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})})
     first = decide(status, facts)
     second = decide(first.status, facts)
-    assert [(each.target, each.point) for each in first.takeovers + second.takeovers] == [("n1", None)]
+    assert [(takeover.target, takeover.point) for takeover in first.takeovers + second.takeovers] == [
+        ("n1", None)
+    ]
     assert second.status.resources["vm:1"].target == "n2"
 
 
@@ -76,9 +80,9 @@ def test_guests_with_replicas_wait_for_a_lost_node_that_has_just_restarted() -> 
     }
     facts = Facts({**nodes, "n3": Node("n3")}, resources)
     first = decide(status, facts)
-    found = decide(first.status, facts).takeovers
+    takeovers = decide(first.status, facts).takeovers
     assert first.takeovers == ()
-    assert [(each.sid, each.target, each.point) for each in found] == [
+    assert [(takeover.sid, takeover.target, takeover.point) for takeover in takeovers] == [
         ("vm:1", "n1", None),
         ("vm:2", "n1", 2.0),
     ]
@@ -88,14 +92,14 @@ def test_other_guests_do_not_wait_for_a_node_that_has_just_restarted() -> None:
     fence = {"vm:1": Status(State.FENCE, "n1", seen=True)}
     status = ManagerStatus(fence, {"n1": NodeState.FENCE, "n3": NodeState.ONLINE})
     nodes = {"n1": Node("n1", off=True), "n3": Node("n3")}
-    (found,) = decide(status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1")})).takeovers
-    assert found.target == "n3"
+    (takeover,) = decide(status, Facts(nodes, {"vm:1": Resource("vm:1", node="n1")})).takeovers
+    assert takeover.target == "n3"
 
 
 def test_a_rule_is_stronger_than_a_newer_restore_point() -> None:
     rule = NodeAffinity("r", frozenset({"vm:1"}), {"n1": 0, "n2": 0}, strict=True)
-    (found,) = lost({"n2": 1.0, "n3": 2.0}, compile_rules((rule,), NODES)).takeovers
-    assert found.target == "n2"
+    (takeover,) = lost({"n2": 1.0, "n3": 2.0}, compile_rules((rule,), NODES)).takeovers
+    assert takeover.target == "n2"
 
 
 def running(copies: Mapping[str, float] | None, *, node: str, preferred: str) -> Status:
@@ -104,8 +108,8 @@ def running(copies: Mapping[str, float] | None, *, node: str, preferred: str) ->
     The guest runs on ``node``, and a rule prefers the node ``preferred``.
     """
     rule = NodeAffinity("r", frozenset({"vm:1"}), {preferred: 0})
-    there = Status(State.STARTED, node, "1", seen=True, running=True)
-    before = ManagerStatus({"vm:1": there}, number=1)
+    running = Status(State.STARTED, node, "1", seen=True, running=True)
+    before = ManagerStatus({"vm:1": running}, number=1)
     nodes = {name: Node(name, results={"1": Result.OK}) for name in NODES}
     facts = Facts(nodes, {"vm:1": Resource("vm:1", node=node, copies=copies)}, compile_rules((rule,), NODES))
     return decide(before, facts).status.resources["vm:1"]
@@ -127,16 +131,16 @@ def test_balancing_moves_guests_that_stay_together_only_to_a_node_with_all_their
     status = ManagerStatus(dict.fromkeys(resources, Status(State.STARTED, "n1", seen=True, running=True)))
     rules = compile_rules((ResourceAffinity("r", frozenset(resources), together=True),), NODES)
     facts = Facts(nodes, resources, rules, Scheduler(by_load=True, auto_rebalance=True, hold=1))
-    assert [each.target for each in decide(status, facts).status.resources.values()] == ["n3", "n3"]
+    assert [entry.target for entry in decide(status, facts).status.resources.values()] == ["n3", "n3"]
 
 
 def test_the_outlook_names_a_missing_replica() -> None:
-    def found(copies: Mapping[str, float]) -> Cause | None:
+    def cause_for(copies: Mapping[str, float]) -> Cause | None:
         nodes = {name: Node(name) for name in NODES}
         status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)})
         facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies=copies)})
-        lack = outlook(status, facts, "n1").shortages.get("vm:1")
-        return lack.cause if lack is not None else None
+        shortage = outlook(status, facts, "n1").shortages.get("vm:1")
+        return shortage.cause if shortage is not None else None
 
-    assert found({}) is Cause.REPLICA
-    assert found({"n3": 1.0}) is None
+    assert cause_for({}) is Cause.REPLICA
+    assert cause_for({"n3": 1.0}) is None

@@ -23,17 +23,17 @@ def apart(id: str, members: str) -> ResourceAffinity:
 
 
 def test_overlapping_rules_that_keep_together_are_one() -> None:
-    found = compile_rules([together("x", "a b"), together("y", "b c"), together("z", "d e")], NODES)
-    assert found.together["a"] == found.together["c"] == {"a", "b", "c"}
-    assert found.together["d"] == {"d", "e"}
+    constraints = compile_rules([together("x", "a b"), together("y", "b c"), together("z", "d e")], NODES)
+    assert constraints.together["a"] == constraints.together["c"] == {"a", "b", "c"}
+    assert constraints.together["d"] == {"d", "e"}
 
 
 def test_a_members_rule_applies_to_all_that_run_with_it() -> None:
-    found = compile_rules(
+    constraints = compile_rules(
         [together("x", "a b"), together("y", "c d"), apart("z", "a c"), on("n", "a", "n1")], NODES
     )
-    assert found.apart == {"a": {"c", "d"}, "b": {"c", "d"}, "c": {"a", "b"}, "d": {"a", "b"}}
-    assert found.nodes.keys() == {"a", "b"}
+    assert constraints.apart == {"a": {"c", "d"}, "b": {"c", "d"}, "c": {"a", "b"}, "d": {"a", "b"}}
+    assert constraints.nodes.keys() == {"a", "b"}
 
 
 def test_a_group_is_a_node_rule() -> None:
@@ -43,7 +43,7 @@ def test_a_group_is_a_node_rule() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rules", "sentence"),
+    ("rules", "message"),
     [
         ([on("x", "a", "n1"), on("y", "a b", "n2")], "a has more than one node rule"),
         ([together("x", "a")], "needs at least two resources"),
@@ -53,18 +53,18 @@ def test_a_group_is_a_node_rule() -> None:
         ([apart("x", "a b"), on("y", "a b", "n1", strict=True)], "may only run on n1"),
     ],
 )
-def test_rules_that_contradict_each_other_are_left_out(rules: list[Rule], sentence: str) -> None:
-    found = compile_rules([*rules, together("good", "v w")], NODES)
-    assert [id for id, _ in found.conflicts] == sorted(rule.id for rule in rules)
-    assert all(sentence in reason for _, reason in found.conflicts)
-    assert found.together.keys() == {"v", "w"}
-    assert not found.apart
-    assert not found.nodes
+def test_rules_that_contradict_each_other_are_left_out(rules: list[Rule], message: str) -> None:
+    constraints = compile_rules([*rules, together("good", "v w")], NODES)
+    assert [id for id, _ in constraints.conflicts] == sorted(rule.id for rule in rules)
+    assert all(message in reason for _, reason in constraints.conflicts)
+    assert constraints.together.keys() == {"v", "w"}
+    assert not constraints.apart
+    assert not constraints.nodes
 
 
 def test_many_rules_that_keep_together_are_one_in_any_order() -> None:
     links = [together(f"t{number}", f"r{number} r{number + 1}") for number in range(400)]
     for rules in (links, links[::-1], links[::2] + links[1::2]):
-        found = compile_rules([*rules, apart("x", "r0 r400"), together("other", "a b")], NODES)
-        assert len(found.conflicts) == len(links) + 1
-        assert found.together.keys() == {"a", "b"}
+        constraints = compile_rules([*rules, apart("x", "r0 r400"), together("other", "a b")], NODES)
+        assert len(constraints.conflicts) == len(links) + 1
+        assert constraints.together.keys() == {"a", "b"}

@@ -26,22 +26,22 @@ def simulate(path: Path, content: bytes) -> Result:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_scenario_may_have_any_unicode_encoding(tmp_path: Path, encoding: str) -> None:
-    found = simulate(tmp_path / "file", json.dumps(GOOD).encode(encoding))
-    assert (found.exit_code, found.stderr) == (0, "")
-    assert json.loads(found.stdout.splitlines()[-1])["services"]["vm:100"]["state"] == "started"
+    result = simulate(tmp_path / "file", json.dumps(GOOD).encode(encoding))
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads(result.stdout.splitlines()[-1])["services"]["vm:100"]["state"] == "started"
 
 
 def test_an_unknown_field_is_named_and_ignored(tmp_path: Path) -> None:
-    found = simulate(tmp_path / "file", json.dumps(GOOD | {"rulse": []}).encode())
-    assert found.exit_code == 0
-    assert "unknown field 'rulse'" in found.stderr and len(found.stderr.splitlines()) == 1
+    result = simulate(tmp_path / "file", json.dumps(GOOD | {"rulse": []}).encode())
+    assert result.exit_code == 0
+    assert "unknown field 'rulse'" in result.stderr and len(result.stderr.splitlines()) == 1
 
 
 @pytest.mark.parametrize("content", [b"", b" \n", b"nodes: n1", b"[" * 100_000, b'{"a": "\xfc"}', b"[]"])
 def test_other_content_gives_one_error_message(tmp_path: Path, content: bytes) -> None:
-    found = simulate(tmp_path / "file", content)
-    assert isinstance(found.exception, SystemExit)
-    assert (found.exit_code, found.stdout, len(found.stderr.splitlines())) == (1, "", 1)
+    result = simulate(tmp_path / "file", content)
+    assert isinstance(result.exception, SystemExit)
+    assert (result.exit_code, result.stdout, len(result.stderr.splitlines())) == (1, "", 1)
 
 
 @pytest.mark.parametrize(
@@ -69,9 +69,9 @@ def test_other_content_gives_one_error_message(tmp_path: Path, content: bytes) -
     ],
 )
 def test_a_wrong_part_is_named(tmp_path: Path, change: dict[str, object], words: str) -> None:
-    found = simulate(tmp_path / "file", json.dumps(GOOD | change).encode())
-    assert found.exit_code == 1 and words in found.stderr
-    assert (found.stdout, len(found.stderr.splitlines())) == ("", 1)
+    result = simulate(tmp_path / "file", json.dumps(GOOD | change).encode())
+    assert result.exit_code == 1 and words in result.stderr
+    assert (result.stdout, len(result.stderr.splitlines())) == ("", 1)
 
 
 @pytest.mark.parametrize("op", [op for op, words in COMMAND_ARGUMENTS.items() if "service" in words])
@@ -82,5 +82,5 @@ def test_a_command_for_a_resource_runs_or_is_refused(
 ) -> None:
     command = {"op": op, "service": service, "state": state, "node": "n1", "target": "n1", "timeout": 0}
     scenario = GOOD | {"cmdlist": [[command | {"stats": []}]]}
-    found = simulate(tmp_path / "file", json.dumps(scenario).encode())
-    assert found.exception is None or f"there is no resource '{service}'" in found.stderr
+    result = simulate(tmp_path / "file", json.dumps(scenario).encode())
+    assert result.exception is None or f"there is no resource '{service}'" in result.stderr

@@ -13,9 +13,9 @@ from kvorum.ha.sentences import sentence
 def test_every_event_has_a_message_that_needs_only_its_fields() -> None:
     names = ("balance.py", "manager.py", "round.py", "transitions.py")
     modules = [(Path(ha.__path__[0]) / name).read_text() for name in names]
-    told = re.findall(r'\.log_event\(\s*"([a-z_]+)"((?:[^()]|\([^()]*\))*)\)', "\n".join(modules))
-    assert len({kind for kind, _ in told}) > 20
-    for kind, arguments in told:
+    calls = re.findall(r'\.log_event\(\s*"([a-z_]+)"((?:[^()]|\([^()]*\))*)\)', "\n".join(modules))
+    assert len({kind for kind, _ in calls}) > 20
+    for kind, arguments in calls:
         names = re.findall(r'(\w+)=|"(\w+)": ', arguments)
         facts = {name or key: "x" for name, key in names}
         if "**told" in arguments:

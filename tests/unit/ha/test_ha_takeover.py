@@ -31,10 +31,10 @@ async def taken_over(lock: str) -> list[Operation]:
     await store.write(FROM, f"memory: 64\n{f'lock: {lock}' if lock else ''}\n")
     record = ManagerStatus({"vm:100": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2")}
-    found = decide(record, Facts(nodes, {"vm:100": Resource("vm:100", node="n1", lock=lock)}))
+    decisions = decide(record, Facts(nodes, {"vm:100": Resource("vm:100", node="n1", lock=lock)}))
     file = store.read(FROM)
     assert file is not None
-    return [operation for each in found.takeovers for operation in operations(file, each)]
+    return [operation for takeover in decisions.takeovers for operation in operations(file, takeover)]
 
 
 @pytest.mark.parametrize("lock", ["", "snapshot", "rollback", "suspending", "suspended"])
@@ -60,8 +60,8 @@ async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
     await store.write(TO, text)
     needs = failover.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    told = Copy(job="100-0", vmid=100, guest=needs.guest, at=1.0, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([told]))
+    copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=1.0, disks=needs.disks)
+    await store.publish(failover.KEY, failover.encode([copy]))
     file = store.read(TO)
     assert file is not None
     assert ReplicaFacts(store).copies(100, file) == {}
@@ -74,17 +74,17 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     await store.transact([MakeDirectory("nodes/n2/qemu-server")])
     needs = failover.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    told = Copy(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([told]))
+    copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
+    await store.publish(failover.KEY, failover.encode([copy]))
     crm = Crm(store, tmp_path / "socket")
     resources = crm._facts.replicas.copies(100, file) if (file := store.read(FROM)) else None
-    assert resources == {"n2": told.at}
+    assert resources == {"n2": copy.at}
     record = ManagerStatus({"vm:100": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
     nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2")}
     guest = Resource("vm:100", node="n1", copies=resources)
     decisions = decide(record, Facts(nodes, {"vm:100": guest}))
-    what = Transaction(decisions.status, owner_versions={"vm:100": 1})
-    operations, expect, events = crm._operations(what, decisions, None)
+    transaction = Transaction(decisions.status, owner_versions={"vm:100": 1})
+    operations, expect, events = crm._operations(transaction, decisions, None)
     await store.transact(operations, expect)
     assert "lock: rollback" in str(store.read(TO))
     assert failover.pending(store, 100)
@@ -99,8 +99,8 @@ async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to
     await store.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in ("n2", "n3")])
     needs = failover.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    told = Copy(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([told]))
+    copy = Copy(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
+    await store.publish(failover.KEY, failover.encode([copy]))
     first = failover.Failover(vmid=100, job="100-0", source="n1", target="n2", at=105.0, lost_s=5.0)
     await store.transact(
         [

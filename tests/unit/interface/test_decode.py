@@ -25,9 +25,9 @@ decoder = Decoder(Sample)
 
 
 def decode(*pairs: tuple[str, str]) -> Sample:
-    found = decoder.decode(PATH, pairs)
-    assert isinstance(found, Sample)
-    return found
+    decoded = decoder.decode(PATH, pairs)
+    assert isinstance(decoded, Sample)
+    return decoded
 
 
 def errors(*pairs: tuple[str, str]) -> dict[str, str]:
@@ -36,9 +36,15 @@ def errors(*pairs: tuple[str, str]) -> dict[str, str]:
     return caught.value.errors
 
 
-def test_values_from_the_path_and_beside_it_fill_one_model() -> None:
-    found = decode(("target-node", "n2"), ("online", "yes"), ("cores", "2"))
-    assert (found.node, found.vmid, found.target, found.online, found.cores) == ("n1", 100, "n2", True, 2)
+def test_path_values_and_other_parameters_fill_one_model() -> None:
+    decoded = decode(("target-node", "n2"), ("online", "yes"), ("cores", "2"))
+    assert (decoded.node, decoded.vmid, decoded.target, decoded.online, decoded.cores) == (
+        "n1",
+        100,
+        "n2",
+        True,
+        2,
+    )
 
 
 def test_a_path_parameter_may_come_again_when_it_is_equal() -> None:
@@ -52,7 +58,7 @@ def test_a_list_format_splits_and_an_array_repeats_its_key() -> None:
 
 
 @pytest.mark.parametrize(
-    ("pair", "sentence"),
+    ("pair", "message"),
     [
         (("bogus", "1"), "not defined in schema"),
         (("cores", "x"), "type check ('integer') failed - got 'x'"),
@@ -63,14 +69,14 @@ def test_a_list_format_splits_and_an_array_repeats_its_key() -> None:
         (("target-node", "much-too-long"), "8 characters"),
     ],
 )
-def test_each_wrong_parameter_is_named_with_a_message(pair: tuple[str, str], sentence: str) -> None:
-    found = errors(pair)
-    assert list(found) == [pair[0]]
-    assert sentence in found[pair[0]]
+def test_each_wrong_parameter_is_named_with_a_message(pair: tuple[str, str], message: str) -> None:
+    messages = errors(pair)
+    assert list(messages) == [pair[0]]
+    assert message in messages[pair[0]]
 
 
 @pytest.mark.parametrize("name", ["mode", "target-node", "cores"])
-def test_two_values_where_one_is_taken_are_refused_with_the_way_to_write_a_list(name: str) -> None:
+def test_two_values_for_a_single_parameter_are_refused_with_a_hint_on_lists(name: str) -> None:
     assert f"write one list: {name}=a,b" in errors((name, "a"), (name, "b"))[name]
 
 

@@ -36,9 +36,9 @@ TYPICAL = ("a1", "Some text", "100", "x-y_z.w")
 def text_schema(schema: dict[str, Any]) -> dict[str, Any] | None:
     """Returns the schema of a text parameter, or of the texts in a list parameter."""
     for part in schema.get("anyOf", [schema]):
-        found = part.get("items", part)
-        if found.get("type") == "string" and "enum" not in found and "const" not in found:
-            return dict(found)
+        item_schema = part.get("items", part)
+        if item_schema.get("type") == "string" and "enum" not in item_schema and "const" not in item_schema:
+            return dict(item_schema)
     return None
 
 
@@ -63,7 +63,7 @@ def generated(schema: dict[str, Any]) -> list[str]:
     shortest, longest = schema.get("minLength", 1), schema.get("maxLength", 4096)
     if "pattern" not in schema:
         return [text for text in TYPICAL if shortest <= len(text) <= longest]
-    found = set()
+    samples = set()
 
     @seed(1)
     @settings(
@@ -73,10 +73,10 @@ def generated(schema: dict[str, Any]) -> list[str]:
     @given(st.from_regex(re.compile(schema["pattern"]), fullmatch=True, alphabet=ASCII))
     def collect(text: str) -> None:
         if shortest <= len(text) <= longest:
-            found.add(text)
+            samples.add(text)
 
     collect()
-    return sorted(found)
+    return sorted(samples)
 
 
 @pytest.mark.parametrize(("model", "parameter", "schema"), tuple(texts()))

@@ -48,7 +48,7 @@ def test_no_result_is_null() -> None:
     assert to_json(success(None)) == b'{"data":null}'
 
 
-def test_a_page_shows_the_whole_length_beside_data() -> None:
+def test_a_page_has_the_total_length_next_to_its_data() -> None:
     assert success(Page([1, 2], 7)) == {"data": [1, 2], "total": 7}
 
 

@@ -26,7 +26,7 @@ DEPTH = 3
 Interfaces = dict[str, Any]
 
 
-def present() -> Interfaces:
+def current_interfaces() -> Interfaces:
     """Returns the interfaces of this checkout, from its generated descriptions."""
     described = json.loads((SOURCE / "interface" / "openapi.json").read_text())
     commands = json.loads((SOURCE / "cli" / "commands.json").read_text())
@@ -39,7 +39,7 @@ def present() -> Interfaces:
         },
         "aliases": commands["aliases"],
         "commands": {
-            tool: {name: one.get("arguments", []) for name, one in subcommands.items()}
+            tool: {name: command.get("arguments", []) for name, command in subcommands.items()}
             for tool, subcommands in commands["commands"].items()
         },
     }
@@ -50,14 +50,17 @@ def parameters(method: dict[str, Any]) -> dict[str, dict[str, object]]:
 
     Each entry says whether the parameter is required, and which values it allows.
     """
-    found = {
-        one["name"]: {"required": one.get("required", False), "values": one.get("schema", {}).get("enum")}
-        for one in method.get("parameters", [])
+    by_name = {
+        parameter["name"]: {
+            "required": parameter.get("required", False),
+            "values": parameter.get("schema", {}).get("enum"),
+        }
+        for parameter in method.get("parameters", [])
     }
     body = schema_of(method.get("requestBody", {}))
     for name, schema in (body.get("properties") or {}).items():
-        found[name] = {"required": name in body.get("required", []), "values": schema.get("enum")}
-    return found
+        by_name[name] = {"required": name in body.get("required", []), "values": schema.get("enum")}
+    return by_name
 
 
 def result(method: dict[str, Any]) -> dict[str, str]:
@@ -76,21 +79,21 @@ def fields(schema: dict[str, Any], prefix: str = "", depth: int = 0) -> dict[str
 
     A nested field is named like ``a.b``, and a field of a list's items like ``[].a``.
     """
-    found: dict[str, str] = {}
+    types: dict[str, str] = {}
     for name, part in (schema.get("properties") or {}).items():
-        found[prefix + name] = part.get("type") or "any"
+        types[prefix + name] = part.get("type") or "any"
         if depth < DEPTH:
-            found |= fields(part, f"{prefix}{name}.", depth + 1)
+            types |= fields(part, f"{prefix}{name}.", depth + 1)
     if schema.get("items"):
-        found |= fields(schema["items"], f"{prefix}[].", depth + 1)
-    return found
+        types |= fields(schema["items"], f"{prefix}[].", depth + 1)
+    return types
 
 
-def lacking(old: Interfaces, new: Interfaces) -> Iterator[str]:
+def missing(old: Interfaces, new: Interfaces) -> Iterator[str]:
     """Yields one line for each part of ``old`` that is missing in ``new``."""
     for name, method in old["methods"].items():
         if name in new["methods"]:
-            yield from (f"{name}: {what}" for what in lacking_in_method(method, new["methods"][name]))
+            yield from (f"{name}: {problem}" for problem in missing_in_method(method, new["methods"][name]))
         else:
             yield f"{name}: gone"
     for tool, subcommands in old["commands"].items():
@@ -101,19 +104,23 @@ def lacking(old: Interfaces, new: Interfaces) -> Iterator[str]:
             elif now[: len(arguments)] != arguments:
                 yield f"{tool} {name}: its arguments were {arguments} and are {now}"
     for tool, aliases in old["aliases"].items():
-        here = new["aliases"].get(tool, {}).keys() | new["commands"].get(tool, {}).keys()
-        yield from (f"{tool} {alias}: alias gone" for alias in aliases if alias not in here)
+        available = new["aliases"].get(tool, {}).keys() | new["commands"].get(tool, {}).keys()
+        yield from (f"{tool} {alias}: alias gone" for alias in aliases if alias not in available)
 
 
-def lacking_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
-    """Like ``lacking``, for one method."""
-    for name, was in old["parameters"].items():
+def missing_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
+    """Like ``missing``, for one method."""
+    for name, old_parameter in old["parameters"].items():
         now = new["parameters"].get(name)
         if now is None:
             yield f"parameter '{name}' is gone"
-        elif was["values"] and now["values"] and (gone := set(was["values"]) - set(now["values"])):
+        elif (
+            old_parameter["values"]
+            and now["values"]
+            and (gone := set(old_parameter["values"]) - set(now["values"]))
+        ):
             yield f"parameter '{name}' no longer takes {sorted(gone)}"
-        elif now["required"] and not was["required"]:
+        elif now["required"] and not old_parameter["required"]:
             yield f"parameter '{name}' is required now"
     for name, now in new["parameters"].items():
         if now["required"] and name not in old["parameters"]:
@@ -129,7 +136,7 @@ def read(path: Path) -> Interfaces:
 
 @pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.removesuffix(".json.xz"))
 def test_all_methods_and_commands_of_a_release_are_still_there(released: Path) -> None:
-    assert list(lacking(read(released), present())) == []
+    assert list(missing(read(released), current_interfaces())) == []
 
 
 def test_there_is_a_list_and_it_is_not_empty() -> None:
@@ -137,41 +144,41 @@ def test_there_is_a_list_and_it_is_not_empty() -> None:
     assert all(len(read(path)["methods"]) > 300 and read(path)["commands"]["qm"] for path in RELEASED)
 
 
-def drop_method(it: Interfaces) -> None:
-    del it["methods"]["GET /nodes"]
+def drop_method(interfaces: Interfaces) -> None:
+    del interfaces["methods"]["GET /nodes"]
 
 
-def drop_parameter(it: Interfaces) -> None:
-    del it["methods"]["GET /cluster/resources"]["parameters"]["type"]
+def drop_parameter(interfaces: Interfaces) -> None:
+    del interfaces["methods"]["GET /cluster/resources"]["parameters"]["type"]
 
 
-def drop_value(it: Interfaces) -> None:
-    it["methods"]["GET /cluster/resources"]["parameters"]["type"]["values"].remove("vm")
+def drop_value(interfaces: Interfaces) -> None:
+    interfaces["methods"]["GET /cluster/resources"]["parameters"]["type"]["values"].remove("vm")
 
 
-def require_parameter(it: Interfaces) -> None:
-    it["methods"]["GET /cluster/resources"]["parameters"]["type"]["required"] = True
+def require_parameter(interfaces: Interfaces) -> None:
+    interfaces["methods"]["GET /cluster/resources"]["parameters"]["type"]["required"] = True
 
 
-def add_required_parameter(it: Interfaces) -> None:
-    it["methods"]["GET /cluster/resources"]["parameters"]["new"] = {"required": True, "values": None}
+def add_required_parameter(interfaces: Interfaces) -> None:
+    interfaces["methods"]["GET /cluster/resources"]["parameters"]["new"] = {"required": True, "values": None}
 
 
-def drop_field(it: Interfaces) -> None:
-    del it["methods"]["GET /cluster/status"]["result"]["data.[].online"]
+def drop_field(interfaces: Interfaces) -> None:
+    del interfaces["methods"]["GET /cluster/status"]["result"]["data.[].online"]
 
 
-def drop_command(it: Interfaces) -> None:
-    del it["commands"]["qm"]["start"]
+def drop_command(interfaces: Interfaces) -> None:
+    del interfaces["commands"]["qm"]["start"]
 
 
-def change_arguments(it: Interfaces) -> None:
-    it["commands"]["qm"]["migrate"].reverse()
+def change_arguments(interfaces: Interfaces) -> None:
+    interfaces["commands"]["qm"]["migrate"].reverse()
 
 
-def drop_alias(it: Interfaces) -> None:
-    tool = next(tool for tool, aliases in it["aliases"].items() if aliases)
-    it["aliases"][tool].popitem()
+def drop_alias(interfaces: Interfaces) -> None:
+    tool = next(tool for tool, aliases in interfaces["aliases"].items() if aliases)
+    interfaces["aliases"][tool].popitem()
 
 
 @pytest.mark.parametrize(
@@ -186,19 +193,19 @@ def test_each_kind_of_loss_is_named_once(change: Callable[[Interfaces], None]) -
     released = read(RELEASED[0])
     changed = copy.deepcopy(released)
     change(changed)
-    assert len(list(lacking(released, changed))) == 1
+    assert len(list(missing(released, changed))) == 1
 
 
 def test_additions_are_not_reported_as_losses() -> None:
-    now = present()
+    now = current_interfaces()
     grown = copy.deepcopy(now)
     grown["methods"]["GET /new"] = {"parameters": {}, "result": {}}
     grown["methods"]["GET /cluster/status"]["result"]["data.[].new"] = "string"
     grown["methods"]["GET /cluster/status"]["parameters"]["new"] = {"required": False, "values": None}
     grown["commands"]["qm"]["new"] = ["vmid"]
-    assert list(lacking(now, grown)) == []
+    assert list(missing(now, grown)) == []
 
 
 if __name__ == "__main__":
-    listed = json.dumps(present(), separators=(",", ":"), sort_keys=True).encode()
+    listed = json.dumps(current_interfaces(), separators=(",", ":"), sort_keys=True).encode()
     (HERE / f"released-{sys.argv[1]}.json.xz").write_bytes(lzma.compress(listed, preset=9))

@@ -29,7 +29,7 @@ VALUES = {
     "groupid": "g", "roleid": "PVEAdmin", "poolid": "p", "tokenid": "t", "id": "job", "service": "cron",
     "iface": "lo", "sid": "vm:100", "rule": "r", "group": "g", "volume": "local:iso/x.iso",
 }  # fmt: skip
-GIVEN = {
+SAMPLE_VALUES = {
     "timeframe": "hour", "schedule": "*/15", "ds": "cpu", "feature": "snapshot", "type": "user", "port": "1",
     "snapname": "s1", "vncticket": "x", "volume": "local:iso/x.iso", "pid": "1", "path": "/",
     "server": "127.0.0.1",
@@ -111,10 +111,10 @@ def faults(value: Any, facts: Facts, where: str) -> Iterator[str]:
         for number, item in enumerate(value):
             yield from faults(item, facts.get("items") or {}, f"{where}[{number}]")
     elif kind == "object":
-        for key, about in (facts.get("properties") or {}).items():
+        for key, field_schema in (facts.get("properties") or {}).items():
             for name in value if key.endswith("[n]") else [key]:
                 if name == key or re.fullmatch(rf"{re.escape(key[:-3])}\d+", name):
-                    yield from faults(value.get(name), about, f"{where}.{name}")
+                    yield from faults(value.get(name), field_schema, f"{where}.{name}")
     elif facts.get("enum") and str(value) not in map(str, facts["enum"]):
         yield f"{where} is {value!r}, none of {facts['enum']}"
 
@@ -130,10 +130,10 @@ async def test_an_answer_has_the_types_of_the_schema(method: Method, calls: tupl
     assert isinstance(match.target, Route)
     fields = {field.alias or name: field for name, field in method.parameters.model_fields.items()}
     needed = {name for name, field in fields.items() if field.is_required()} - match.values.keys()
-    given = [(name, GIVEN.get(name, "x")) for name in needed]
+    pairs = [(name, SAMPLE_VALUES.get(name, "x")) for name in needed]
     try:
-        body = to_json(success(await caller.call(match, Identity("root@pam"), given)))
+        body = to_json(success(await caller.call(match, Identity("root@pam"), pairs)))
     except KvorumError as error:
         pytest.skip(f"refused: {error}")
-    known = known_methods()["GET", method.path]["returns"] or {}
-    assert not list(faults(msgspec.json.decode(body).get("data"), known, "data"))
+    schema = known_methods()["GET", method.path]["returns"] or {}
+    assert not list(faults(msgspec.json.decode(body).get("data"), schema, "data"))

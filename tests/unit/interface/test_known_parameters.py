@@ -36,25 +36,25 @@ def refusals(method: Method) -> Iterator[tuple[str, str, str]]:
     decoder = Decoder(method.parameters)
     path = {part: PATH.get(part, "x") for part in re.findall(r"\{(\w+)\}", method.path)}
     for parameter, facts in known_methods()[method.verb, method.path]["parameters"].items():
-        given = parameter.replace("[n]", "0")
+        name = parameter.replace("[n]", "0")
         for value in allowed_values(facts) or [""] if parameter not in path else []:
             try:
-                decoder.decode(path, [(given, value)])
+                decoder.decode(path, [(name, value)])
             except ParameterError as error:
-                if given in error.errors:
-                    yield given, value, error.errors[given]
+                if name in error.errors:
+                    yield name, value, error.errors[name]
 
 
 @needs_schema
 @pytest.mark.parametrize("method", HERE, ids=name)
 def test_every_documented_parameter_is_known(method: Method) -> None:
-    assert not [given for given, _, why in refusals(method) if "not defined in schema" in why]
+    assert not [name for name, _, message in refusals(method) if "not defined in schema" in message]
 
 
 @needs_schema
 @pytest.mark.parametrize("method", HERE, ids=name)
 def test_every_documented_value_is_taken(method: Method) -> None:
-    refused = {given for given, value, _ in refusals(method) if value not in ("", "0")}
+    refused = {parameter for parameter, value, _ in refusals(method) if value not in ("", "0")}
     assert refused == REFUSED.get(name(method), set())
 
 
@@ -77,11 +77,11 @@ def settings() -> Iterator[tuple[str, str]]:
         key, parts = parameter.replace("[n]", "0"), facts.get("format")
         with contextlib.suppress(ValueError):
             options.option(key)
-            whole = PLAIN.get(key, "local:100/vm-100-disk-0.raw" if is_disk_key(key) else "")
+            base = PLAIN.get(key, "local:100/vm-100-disk-0.raw" if is_disk_key(key) else "")
             yield from ((key, value) for value in allowed_values(facts))
-            for part, about in parts.items() if isinstance(parts, dict) else ():
-                before = "" if about.get("default_key") or f"{part}=" in whole else f"{whole},"
-                yield from ((key, f"{before}{part}={value}") for value in allowed_values(about))
+            for part, part_schema in parts.items() if isinstance(parts, dict) else ():
+                before = "" if part_schema.get("default_key") or f"{part}=" in base else f"{base},"
+                yield from ((key, f"{before}{part}={value}") for value in allowed_values(part_schema))
 
 
 @needs_schema
@@ -98,7 +98,9 @@ def test_every_documented_value_of_a_setting_is_taken() -> None:
 def test_a_pattern_is_about_the_whole_value() -> None:
     for method in packages.methods():
         for key, field in method.parameters.model_fields.items():
-            for pattern in filter(None, (getattr(each, "pattern", None) for each in field.metadata)):
+            for pattern in filter(
+                None, (getattr(constraint, "pattern", None) for constraint in field.metadata)
+            ):
                 alternatives = "|" in re.sub(r"\(.*\)|\[.*\]", "", pattern)
                 ends = pattern.endswith(("$", ".*")) or pattern == "^/"
                 assert pattern.startswith("^") and ends and not alternatives, f"{name(method)}: {key}"
@@ -109,6 +111,6 @@ def test_a_pattern_is_about_the_whole_value() -> None:
     [("+1GB", "+1G"), ("512 MiB", "512M"), ("2g", "2G"), ("+1.5T", "+1.5T"), ("1024", "1024")],
 )
 def test_a_size_is_read_in_any_spelling(typed: str, size: str) -> None:
-    place = {"node": "n1", "vmid": "100"}
-    given = Decoder(ResizeParameters).decode(place, [("disk", "scsi0"), ("size", typed)])
-    assert isinstance(given, ResizeParameters) and given.size == size
+    path_values = {"node": "n1", "vmid": "100"}
+    decoded = Decoder(ResizeParameters).decode(path_values, [("disk", "scsi0"), ("size", typed)])
+    assert isinstance(decoded, ResizeParameters) and decoded.size == size

@@ -83,16 +83,16 @@ def test_answers_are_described_as_they_are_written() -> None:
 
 
 def test_a_method_is_described_from_its_declaration_alone() -> None:
-    found = document(METHODS, "1")
-    get = found["paths"]["/nodes/{node}/x/list"]["get"]
+    description = document(METHODS, "1")
+    get = description["paths"]["/nodes/{node}/x/list"]["get"]
     assert [(p["name"], p["in"], p["required"]) for p in get["parameters"]] == [
         ("node", "path", True), ("vmid", "query", False), ("full", "query", False),
     ]  # fmt: skip
     assert get["parameters"][1]["schema"] == {"type": "integer", "minimum": 100, "maximum": 999_999_999}
     assert "total" in get["responses"]["200"]["content"]["application/json"]["schema"]["properties"]
     assert {"400", "401", "403", "500", "501", "595", "596"} < set(get["responses"])
-    assert found["paths"]["/open"]["get"]["security"] == []
-    post = found["paths"]["/nodes/{node}/x/list"]["post"]
+    assert description["paths"]["/open"]["get"]["security"] == []
+    post = description["paths"]["/nodes/{node}/x/list"]["post"]
     assert post["security"][0] == {"ticket": [], "csrf": []}
     body = post["requestBody"]["content"]["application/x-www-form-urlencoded"]["schema"]
     assert set(body["properties"]) == {"vmid", "full", "memory"}
@@ -101,20 +101,20 @@ def test_a_method_is_described_from_its_declaration_alone() -> None:
 
 
 def test_every_directory_is_described_and_answers_alike_and_nodes_own_paths_are_not_shown() -> None:
-    found = directories([method for method in METHODS if not isinstance(method.permission, NodeOnly)])
-    assert found == {
+    index = directories([method for method in METHODS if not isinstance(method.permission, NodeOnly)])
+    assert index == {
         "/": ("nodes", "open"), "/nodes": (), "/nodes/{node}": ("x",), "/nodes/{node}/x": ("list",),
     }  # fmt: skip
     router = Router(METHODS)
-    for path, names in found.items():
+    for path, names in index.items():
         assert router.match("GET", path).target.names == names  # type: ignore[union-attr]
     described = document(METHODS, "1")["paths"]
-    assert set(found) < set(described)
+    assert set(index) < set(described)
     assert not [path for path in described if path.startswith("/inner")]
 
 
 def test_the_reference_has_a_page_for_each_area() -> None:
-    made = pages(document(METHODS, "1"))
-    assert set(made) == {"README.md", "nodes.md", "open.md", "root.md"}
-    assert "| `full` | boolean | All of it; default False |" in made["nodes.md"]
-    assert "| `net[n]` | string |  |" in made["nodes.md"]
+    rendered = pages(document(METHODS, "1"))
+    assert set(rendered) == {"README.md", "nodes.md", "open.md", "root.md"}
+    assert "| `full` | boolean | All of it; default False |" in rendered["nodes.md"]
+    assert "| `net[n]` | string |  |" in rendered["nodes.md"]

@@ -131,10 +131,10 @@ def test_a_realms_privilege_is_asked_for_where_the_named_user_is() -> None:
 
 def test_a_user_is_managed_through_its_group_or_globally() -> None:
     group = Table(("joe@pve", "/access/groups/sales", "User.Modify"))
-    whole = Table(("joe@pve", "/access/groups", "User.Modify"))
+    all_groups = Table(("joe@pve", "/access/groups", "User.Modify"))
     requirement = UserPrivilege("Sys.Audit", "User.Modify")
     authorise(requirement, USER, group, {"userid": "ann@pve"})
-    authorise(requirement, USER, whole, {"userid": "nobody@pve"})
+    authorise(requirement, USER, all_groups, {"userid": "nobody@pve"})
     for user in ("joe@pve", "nobody@pve", ""):
         lacks(requirement, USER, {"userid": user}, group)
 

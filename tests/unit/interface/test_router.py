@@ -46,11 +46,11 @@ def template(verb: str, path: str) -> str:
 
 
 def test_parameters_are_taken_from_the_path_and_decoded() -> None:
-    found = router.match("GET", "/nodes/n1/qemu/10%30/status/current")
-    assert found.values == {"node": "n1", "vmid": "100"}
+    match = router.match("GET", "/nodes/n1/qemu/10%30/status/current")
+    assert match.values == {"node": "n1", "vmid": "100"}
 
 
-def test_a_segment_that_is_spelled_out_goes_first_unless_it_lacks_the_verb() -> None:
+def test_a_literal_segment_wins_unless_it_lacks_the_verb() -> None:
     assert template("GET", "/pools/special") == "/pools/special"
     assert template("PUT", "/pools/special") == "/pools/{poolid}"
 

@@ -22,7 +22,7 @@ def test_three_sides_are_cut_from_each_other():
     assert len(faults.parse_partition("n1|n2|n3", NAMES)) == 6
 
 
-def test_one_way_cuts_one_way():
+def test_a_one_way_partition_cuts_only_one_direction():
     (cut,) = faults.parse_partition("n1>n2", NAMES, link=1)
     assert (cut.sources, cut.targets, cut.networks) == (frozenset({"n1"}), frozenset({"n2"}), (1,))
 

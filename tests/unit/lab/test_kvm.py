@@ -11,7 +11,7 @@ from kvorum.lab import kvm
 
 
 @pytest.fixture(autouse=True)
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def lab_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("KVORUM_LAB_CACHE", str(tmp_path / "cache"))
     return tmp_path / "cache"
 
@@ -30,14 +30,14 @@ async def node(root: Path, answer: accelerator.Accelerator, monkeypatch: pytest.
 HANGS = accelerator.Accelerator("tcg", "KVM could not start a guest in 64-bit mode within 3 s")
 
 
-def test_machines_get_the_kvm_device_until_a_probe_has_run(place: Path, tmp_path: Path) -> None:
+def test_machines_get_the_kvm_device_until_a_probe_has_run(lab_dir: Path, tmp_path: Path) -> None:
     assert kvm.runs_guests()
     kvm.cache_result(tmp_path)
-    assert kvm.runs_guests() and not place.exists()
+    assert kvm.runs_guests() and not lab_dir.exists()
 
 
 async def test_a_nodes_probe_result_holds_until_the_host_reboots(
-    place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lab_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kvm.cache_result(await node(tmp_path / "n1", HANGS, monkeypatch))
     assert not kvm.runs_guests()
@@ -45,7 +45,7 @@ async def test_a_nodes_probe_result_holds_until_the_host_reboots(
     assert kvm.runs_guests()
     kvm.cache_result(tmp_path / "n1")
     assert not kvm.runs_guests()
-    assert [path.name for path in place.iterdir()] == ["accelerator.json"], "no draft stays"
+    assert [path.name for path in lab_dir.iterdir()] == ["accelerator.json"], "no temporary file remains"
 
 
 async def test_where_kvm_runs_guests_machines_keep_the_device(
@@ -55,7 +55,7 @@ async def test_where_kvm_runs_guests_machines_keep_the_device(
     assert kvm.runs_guests()
 
 
-def test_an_answer_that_can_not_be_read_is_none(place: Path) -> None:
-    place.mkdir()
-    (place / "accelerator.json").write_text("{")
+def test_an_answer_that_can_not_be_read_is_none(lab_dir: Path) -> None:
+    lab_dir.mkdir()
+    (lab_dir / "accelerator.json").write_text("{")
     assert kvm.runs_guests()

@@ -20,9 +20,9 @@ def test_a_supervisor_that_is_killed_before_it_reads_has_ended() -> None:
         supervisor.listen()
 
         def die() -> None:
-            asked, _ = supervisor.accept()
-            asked.recv(1, socket.MSG_PEEK)  # the request is there, unread
-            asked.close()
+            connection, _ = supervisor.accept()
+            connection.recv(1, socket.MSG_PEEK)  # the request is there, unread
+            connection.close()
 
         dying = threading.Thread(target=die)
         dying.start()

@@ -29,14 +29,14 @@ def test_a_command_on_no_lab_says_how_to_start_one(tmp_path):
 @pytest.mark.parametrize("words", [["df", "-h"], ["qm", "--help"], ["qm", "set", "--args", "-machine", "--"]])
 @pytest.mark.parametrize("separator", [[], ["--"]])
 def test_all_words_after_the_machine_reach_the_program(tmp_path, monkeypatch, words, separator):
-    given = []
+    calls = []
     ended = SimpleNamespace(wait=lambda: 0)
-    monkeypatch.setattr(Lab, "popen", lambda lab, machine, argv: given.append(list(argv)) or ended)
+    monkeypatch.setattr(Lab, "popen", lambda lab, machine, argv: calls.append(list(argv)) or ended)
     monkeypatch.setattr(Lab, "journal_argv", lambda lab, machine: [])
-    monkeypatch.setattr("os.execvp", lambda program, argv: given.append(argv))
+    monkeypatch.setattr("os.execvp", lambda program, argv: calls.append(argv))
     for command in ("exec", "log"):
         assert run(tmp_path, command, "n1", *separator, *words).exit_code == 0
-    assert given == [words, words]
+    assert calls == [words, words]
 
 
 def test_an_impossible_lab_gives_one_error_message(tmp_path):
@@ -55,9 +55,9 @@ def test_no_deb_is_wanted_or_a_missing_one_is_named(tmp_path, monkeypatch):
 
 
 def test_the_clocks_help_says_how_it_is_shifted():
-    told = CliRunner().invoke(main, ["lab", "clock", "--help"]).output
-    assert "libfaketime" in told
-    assert "restarts pve-cluster" in told
+    help_text = CliRunner().invoke(main, ["lab", "clock", "--help"]).output
+    assert "libfaketime" in help_text
+    assert "restarts pve-cluster" in help_text
 
 
 def test_the_environment_names_another_lab(tmp_path, monkeypatch):

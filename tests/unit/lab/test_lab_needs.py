@@ -43,13 +43,13 @@ def test_a_good_host_lacks_nothing():
     ],
 )
 def test_each_missing_requirement_gives_one_message_with_the_remedy(host, word):
-    told = needs.missing(host)
-    assert told is not None
-    assert word in told
-    assert "\n" not in told
+    missing = needs.missing(host)
+    assert missing is not None
+    assert word in missing
+    assert "\n" not in missing
 
 
-def test_packages_that_can_be_installed_keep_nobody_from_beginning():
+def test_missing_packages_that_can_be_installed_do_not_prevent_a_start():
     assert needs.fatal_obstacle(replace(GOOD, tools=frozenset())) is None
 
 

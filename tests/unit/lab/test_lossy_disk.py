@@ -193,11 +193,11 @@ def test_after_a_cut_a_file_has_exactly_its_last_synced_content(tmp_path_factory
     a = box.disk.add(ROOT, "a", FILE)
     box.sync(a)
     now = durable = b""
-    for what, number, data in steps:
-        if what == "write":
+    for action, number, data in steps:
+        if action == "write":
             box.disk.write(a, number, data)
             now = now[:number].ljust(number, b"\0") + data + now[number + len(data) :]
-        elif what == "truncate":
+        elif action == "truncate":
             box.disk.truncate(a, number)
             now = now[:number].ljust(number, b"\0")
         else:

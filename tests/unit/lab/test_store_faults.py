@@ -111,7 +111,7 @@ def test_sometimes_all_lose_power_at_once_also_in_the_short_walk():
         assert 3 in cuts.values()
 
 
-def test_there_is_rest_between_the_faults_so_that_writes_go_on():
+def test_pauses_between_the_faults_let_writes_continue():
     steps = plan(3, 600, NODES)
     world, rests, since = World(), 0, 0.0
     for step in steps:
@@ -123,8 +123,8 @@ def test_there_is_rest_between_the_faults_so_that_writes_go_on():
 
 
 def test_a_step_reads_as_a_sentence_of_the_schedule():
-    shown = [str(step) for step in plan(1, 600, NODES) if step.fault in ("loss", "kill")]
-    assert any("%" in line for line in shown) and any("pve-cluster" in line for line in shown)
+    descriptions = [str(step) for step in plan(1, 600, NODES) if step.fault in ("loss", "kill")]
+    assert any("%" in line for line in descriptions) and any("pve-cluster" in line for line in descriptions)
 
 
 class Boots:
@@ -148,7 +148,7 @@ def test_a_slow_boot_blocks_no_other_step_and_failures_are_reported():
     done = carry_out(
         Boots(), [Step(0, "power", "n1"), Step(0, "freeze", "n2"), Step(0, "cut", "n3")], after.append
     )
-    assert {one.step.fault: one.failure for one in done} == {
+    assert {result.step.fault: result.failure for result in done} == {
         "power": "",
         "freeze": "",
         "cut": "n3 can't be cut",

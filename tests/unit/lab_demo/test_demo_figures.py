@@ -34,11 +34,11 @@ def test_half_a_line_is_no_count() -> None:
 
 
 def test_lost_duplicated_and_reordered_data_is_reported() -> None:
-    whole = audit([3, 4, 5])
-    assert whole.is_intact and (whole.first, whole.last) == (3, 5)
-    found = audit([1, 2, 4, 4, 7, 6])
-    assert (found.lost, found.repeated, found.disordered) == ((3, 5), (4,), True)
-    assert not found.is_intact
+    gapless = audit([3, 4, 5])
+    assert gapless.is_intact and (gapless.first, gapless.last) == (3, 5)
+    report = audit([1, 2, 4, 4, 7, 6])
+    assert (report.lost, report.repeated, report.disordered) == ((3, 5), (4,), True)
+    assert not report.is_intact
     with pytest.raises(ValueError, match="no count"):
         audit([])
 

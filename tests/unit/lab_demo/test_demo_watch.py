@@ -14,7 +14,7 @@ from kvorum.lab.demo_watch import EchoWatch, PageWatch, SerialWatch
 DEADLINE_S = 30.0
 
 
-class Here:
+class LoopbackLab:
     """A lab whose only machine is the test host. Sockets connect to ``port`` on loopback."""
 
     def __init__(self, port: int = 0) -> None:
@@ -53,7 +53,7 @@ def eventually(condition) -> None:
 
 def test_the_serial_console_is_read_again_after_each_qemu(tmp_path: Path) -> None:
     path = tmp_path / "100.serial0"
-    with SerialWatch(Here(), "n1", str(path)) as watch:
+    with SerialWatch(LoopbackLab(), "n1", str(path)) as watch:
         for number in (1, 2):
             with socket.socket(socket.AF_UNIX) as listening:
                 listening.bind(str(path))
@@ -69,7 +69,7 @@ def test_the_serial_console_is_read_again_after_each_qemu(tmp_path: Path) -> Non
 
 
 def test_a_reader_that_dies_is_a_failure_of_the_watch(tmp_path: Path) -> None:
-    with SerialWatch(Here(), "n1", str(tmp_path / "none")) as watch:
+    with SerialWatch(LoopbackLab(), "n1", str(tmp_path / "none")) as watch:
         watch._process.kill()
         eventually(lambda: watch.failure)
     assert "ended by itself" in watch.failure
@@ -79,7 +79,7 @@ def test_echoes_are_sent_whether_or_not_they_come_back() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
         server.settimeout(DEADLINE_S)
-        with EchoWatch(Here(server.getsockname()[1]), "198.19.1.1") as watch:
+        with EchoWatch(LoopbackLab(server.getsockname()[1]), "198.19.1.1") as watch:
             for _ in range(20):
                 data, peer = server.recvfrom(64)
                 server.sendto(data, peer)
@@ -107,7 +107,7 @@ def test_the_page_watch_notes_counts_and_outlives_silence(monkeypatch: pytest.Mo
 
         thread = threading.Thread(target=serve)
         thread.start()
-        with PageWatch(Here(server.getsockname()[1]), "198.19.1.1") as watch:
+        with PageWatch(LoopbackLab(server.getsockname()[1]), "198.19.1.1") as watch:
             eventually(lambda: len(watch.answers) == 2)
             server.close()
         thread.join(DEADLINE_S)

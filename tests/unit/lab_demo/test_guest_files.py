@@ -27,11 +27,11 @@ def written(numbers: list[int], boot: int = 1) -> bytes:
 
 @given(st.integers(1, 200), st.integers(1, 60))
 def test_an_unbroken_sequence_has_no_gaps_however_often_it_went_round(first: int, count: int) -> None:
-    found = ring.read_sequence(written(list(range(first, first + count))))
-    assert found is not None
-    assert found.last == first + count - 1
-    assert found.first == max(first, found.last - SECTORS + 1)
-    assert found.missing == found.misplaced == ()
+    sequence = ring.read_sequence(written(list(range(first, first + count))))
+    assert sequence is not None
+    assert sequence.last == first + count - 1
+    assert sequence.first == max(first, sequence.last - SECTORS + 1)
+    assert sequence.missing == sequence.misplaced == ()
 
 
 def test_a_lost_write_is_a_gap_even_if_older_data_is_in_its_place() -> None:
@@ -44,9 +44,9 @@ def test_a_lost_write_is_a_gap_even_if_older_data_is_in_its_place() -> None:
 def test_a_write_in_the_wrong_sector_is_named() -> None:
     content = written([1, 2])
     moved = content[: 2 * ring.SECTOR_BYTES] + bytes(ring.SECTOR_BYTES) + content[2 * ring.SECTOR_BYTES :]
-    found = ring.read_sequence(moved[: len(content)])
-    assert found is not None
-    assert (found.last, found.misplaced) == (1, (2,))
+    sequence = ring.read_sequence(moved[: len(content)])
+    assert sequence is not None
+    assert (sequence.last, sequence.misplaced) == (1, (2,))
 
 
 def test_an_empty_disk_has_no_findings() -> None:
@@ -82,9 +82,9 @@ def test_modules_come_after_what_they_depend_on(tmp_path: Path) -> None:
     module("net_failover", "failover")
     module("failover", "")
     module("virtio-rng", "rng-core")
-    found = initramfs.modules(tmp_path, ["virtio_net", "virtio_rng", "built_in"])
-    assert list(found) == ["failover.ko", "net_failover.ko", "virtio_net.ko", "virtio_rng.ko"]
-    assert io.BytesIO(found["failover.ko"]).read(3) == b"ELF"
+    modules = initramfs.modules(tmp_path, ["virtio_net", "virtio_rng", "built_in"])
+    assert list(modules) == ["failover.ko", "net_failover.ko", "virtio_net.ko", "virtio_rng.ko"]
+    assert io.BytesIO(modules["failover.ko"]).read(3) == b"ELF"
 
 
 def test_the_boot_record_names_its_partitions() -> None:

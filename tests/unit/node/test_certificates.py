@@ -42,11 +42,11 @@ async def test_the_clusters_and_the_nodes_certificates_are_listed(ctx: Context) 
 
 
 async def test_a_page_gets_its_own_certificate_and_loses_it_again(ctx: Context) -> None:
-    own = pair()
-    upload = Upload(node="n1", certificates=own.certificate.decode(), key=own.key.decode())
-    told = await certificates.upload(ctx, upload)
-    assert told["filename"] == "pveproxy-ssl.pem" and "www.example" in told["san"]
-    assert [each["filename"] for each in await certificates.info(ctx, NodePath(node="n1"))][-1] == (
+    custom = pair()
+    upload = Upload(node="n1", certificates=custom.certificate.decode(), key=custom.key.decode())
+    uploaded = await certificates.upload(ctx, upload)
+    assert uploaded["filename"] == "pveproxy-ssl.pem" and "www.example" in uploaded["san"]
+    assert [entry["filename"] for entry in await certificates.info(ctx, NodePath(node="n1"))][-1] == (
         "pveproxy-ssl.pem"
     )
     with pytest.raises(Conflict, match="force=1"):
@@ -64,15 +64,15 @@ async def test_a_page_gets_its_own_certificate_and_loses_it_again(ctx: Context) 
 async def test_an_unsuitable_certificate_or_key_is_refused_by_name(
     ctx: Context, certificate: str | None, key: str | None, parameter: str
 ) -> None:
-    own = pair()
+    custom = pair()
     wrong_key = pair().key.decode() if key == "other" else key
-    wanted = Upload(
+    upload = Upload(
         node="n1",
-        certificates=certificate or own.certificate.decode(),
-        key=wrong_key or own.key.decode(),
+        certificates=certificate or custom.certificate.decode(),
+        key=wrong_key or custom.key.decode(),
     )
     with pytest.raises(ParameterError) as caught:
-        await certificates.upload(ctx, wanted)
+        await certificates.upload(ctx, upload)
     assert caught.value.errors.keys() == {parameter}
     assert ctx.store.read("nodes/n1/pveproxy-ssl.pem") is None
 

@@ -56,7 +56,7 @@ async def test_options_are_set_shown_as_objects_and_taken_out() -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "invalid",
     [
         {"migration": "insecure,network=here"},
         {"migration": "sometimes"},
@@ -69,9 +69,9 @@ async def test_options_are_set_shown_as_objects_and_taken_out() -> None:
         {"http_proxy": "ftp://x"},
     ],
 )
-def test_a_wrong_option_is_refused(wrong: dict[str, str]) -> None:
+def test_a_wrong_option_is_refused(invalid: dict[str, str]) -> None:
     with pytest.raises(ValidationError):
-        Options(**wrong)  # type: ignore[arg-type]
+        Options(**invalid)  # type: ignore[arg-type]
 
 
 async def test_without_the_right_to_audit_only_the_options_for_the_page_are_shown() -> None:
@@ -113,10 +113,10 @@ async def test_a_schedule_is_analysed_from_the_time_that_is_given() -> None:
 async def test_a_nodes_own_options_are_kept_with_its_digest() -> None:
     ctx = context()
     await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01", description="Rack 7"))
-    shown = await status.read_config(ctx, ConfigQuery(node="n1", property=None))
-    assert (shown["wakeonlan"], shown["description"]) == ("02:00:5E:00:53:01", "Rack 7\n")
-    one = await status.read_config(ctx, ConfigQuery(node="n1", property="wakeonlan"))
-    assert one == {"wakeonlan": "02:00:5E:00:53:01"}
+    config = await status.read_config(ctx, ConfigQuery(node="n1", property=None))
+    assert (config["wakeonlan"], config["description"]) == ("02:00:5E:00:53:01", "Rack 7\n")
+    one_property = await status.read_config(ctx, ConfigQuery(node="n1", property="wakeonlan"))
+    assert one_property == {"wakeonlan": "02:00:5E:00:53:01"}
     with pytest.raises(Conflict):
         await status.set_config(ctx, Config(node="n1", delete="wakeonlan", digest="0" * 40))  # type: ignore[arg-type]
     with pytest.raises(ParameterError, match="is not a MAC address"):
@@ -182,7 +182,7 @@ async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:
         await ctx.store.write(
             "datacenter.cfg", "http_proxy: http://bob:se@cret@proxy:3128\nemail_from: a@b\n"
         )
-    told = await status.node_report(auditor, NodePath(node="n1"))
-    assert "cret" not in told and "http_proxy: http://proxy:3128\nemail_from: a@b\n" in told
+    report = await status.node_report(auditor, NodePath(node="n1"))
+    assert "cret" not in report and "http_proxy: http://proxy:3128\nemail_from: a@b\n" in report
     assert (await datacenter.read_options(auditor, NoParameters()))["http_proxy"] == "http://proxy:3128"
     assert "se@cret" in str(await datacenter.read_options(admin, NoParameters()))

@@ -10,8 +10,8 @@ from kvorum.node.disks import disks
 
 
 class Host:
-    def __init__(self, place: Path) -> None:
-        self.sysfs, self.udev, self.mounts = place / "sys", place / "udev", place / "mountinfo"
+    def __init__(self, root: Path) -> None:
+        self.sysfs, self.udev, self.mounts = root / "sys", root / "udev", root / "mountinfo"
         self.udev.mkdir()
         self.mounts.write_text("")
 
@@ -29,15 +29,15 @@ class Host:
 
 @pytest.fixture
 def host(tmp_path: Path) -> Host:
-    it = Host(tmp_path)
+    host = Host(tmp_path)
     gpt = "ID_PART_TABLE_TYPE=gpt ID_SERIAL_SHORT=S1 ID_WWN=0x5001"
-    it.add("sda", "8:0", 2048, gpt, queue__rotational="1", device__model="WD Red", device__vendor="ATA")
-    it.add("sda/sda1", "8:1", 1024, "ID_FS_TYPE=ext4", partition="1")
-    it.add("nvme0n1", "259:0", 4096, queue__rotational="0", device__serial="N2")
-    it.add("sdb", "8:16", 4096, "ID_FS_TYPE=LVM2_member", queue__rotational="0")
-    it.add("loop0", "7:0", 10)
-    it.mounts.write_text("27 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
-    return it
+    host.add("sda", "8:0", 2048, gpt, queue__rotational="1", device__model="WD Red", device__vendor="ATA")
+    host.add("sda/sda1", "8:1", 1024, "ID_FS_TYPE=ext4", partition="1")
+    host.add("nvme0n1", "259:0", 4096, queue__rotational="0", device__serial="N2")
+    host.add("sdb", "8:16", 4096, "ID_FS_TYPE=LVM2_member", queue__rotational="0")
+    host.add("loop0", "7:0", 10)
+    host.mounts.write_text("27 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
+    return host
 
 
 def test_disks_are_listed_with_their_kind_and_what_is_on_them(host: Host) -> None:

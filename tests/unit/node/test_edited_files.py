@@ -16,7 +16,7 @@ from kvorum.store.memory import MemoryStore
 
 
 @pytest.mark.parametrize(
-    ("path", "text", "sentences"),
+    ("path", "text", "messages"),
     [
         (
             "storage.cfg",
@@ -73,26 +73,26 @@ from kvorum.store.memory import MemoryStore
         ("nodes/n1/qemu-server/100.conf", "rubbish\n", []),
     ],
 )
-def test_an_error_is_named_with_its_line(path: str, text: str, sentences: list[str]) -> None:
-    found = edited_files.problems(path, text)
-    assert len(found) == len(sentences)
-    for one, expected in zip(found, sentences, strict=True):
-        assert one.startswith(expected)
+def test_an_error_is_named_with_its_line(path: str, text: str, messages: list[str]) -> None:
+    problems = edited_files.problems(path, text)
+    assert len(problems) == len(messages)
+    for problem, expected in zip(problems, messages, strict=True):
+        assert problem.startswith(expected)
 
 
 async def test_an_error_is_reported_once_when_it_is_written(caplog: pytest.LogCaptureFixture) -> None:
     store = MemoryStore("n1")
     await store.write("datacenter.cfg", "old rubbish\n")
-    told: asyncio.Queue[str] = asyncio.Queue()
-    watching = asyncio.create_task(edited_files.watch(store, told.put_nowait))
+    reports: asyncio.Queue[str] = asyncio.Queue()
+    watching = asyncio.create_task(edited_files.watch(store, reports.put_nowait))
     async with asyncio.timeout(10):
         while "old rubbish" not in caplog.text:
             await asyncio.sleep(0)
         await store.write("datacenter.cfg", "old rubbish\nkeybord: de\n")
         await store.write("datacenter.cfg", "old rubbish\nkeybord: de\nlanguage: de\n")
         await store.write("storage.cfg", "dir: a1\n\tpath x\n")
-        assert "'keybord'" in await told.get()
-        assert "not an absolute path" in await told.get()
+        assert "'keybord'" in await reports.get()
+        assert "not an absolute path" in await reports.get()
     watching.cancel()
 
 

@@ -31,7 +31,7 @@ def databases(tmp_path: Path) -> Databases:
 def minutes(count: int) -> list[int]:
     """Returns the Unix times of the current minute and the ``count`` minutes before it, oldest first."""
     now = int(time.time()) // 60 * 60
-    return [now - 60 * back for back in range(count, -1, -1)]
+    return [now - 60 * age for age in range(count, -1, -1)]
 
 
 def fill(databases: Databases, name: str = "100", count: int = 10) -> None:
@@ -152,8 +152,8 @@ async def test_the_recorder_stores_and_returns_node_guests_and_storages(tmp_path
     await store.publish(STORAGES, msgspec.msgpack.encode([local]))
     recorder = Recorder(store, Sampler(), Databases(tmp_path / "run", tmp_path / "kept"))
     await recorder.record()
-    told = store.published("rrd")["n1"].decode().splitlines()
-    assert [text.split(":")[0] for text in told] == [
+    lines = store.published("rrd")["n1"].decode().splitlines()
+    assert [text.split(":")[0] for text in lines] == [
         "pve-node-9.0/n1",
         "pve-vm-9.0/100",
         "pve-storage-9.0/n1/local",

@@ -42,9 +42,9 @@ async def test_name_servers_are_read_as_the_resolver_does(
 ) -> None:
     text = f"search{blank}a.example{blank}b.example\nnameserver{blank}192.0.2.1{after}\n"
     (tmp_path / "resolv.conf").write_text(text)
-    shown = await files.read_dns(ctx, NODE)
-    assert shown == {"search": "a.example b.example", "dns1": "192.0.2.1"}
-    await files.set_dns(ctx, Dns(node="n1", **shown))
+    dns = await files.read_dns(ctx, NODE)
+    assert dns == {"search": "a.example b.example", "dns1": "192.0.2.1"}
+    await files.set_dns(ctx, Dns(node="n1", **dns))
     assert (tmp_path / "resolv.conf").read_bytes() == text.encode()
 
 
@@ -71,22 +71,22 @@ async def test_only_one_of_two_simultaneous_changes_with_the_same_digest_is_made
 async def test_hosts_are_replaced_only_if_nobody_else_did(ctx: Context, tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text("127.0.0.1 localhost\n")
     (tmp_path / "hosts").chmod(0o640)
-    shown = await files.read_hosts(ctx, NODE)
-    assert shown["data"] == "127.0.0.1 localhost\n"
-    await files.set_hosts(ctx, Hosts(node="n1", data="127.0.0.1 a", digest=str(shown["digest"])))
+    hosts = await files.read_hosts(ctx, NODE)
+    assert hosts["data"] == "127.0.0.1 localhost\n"
+    await files.set_hosts(ctx, Hosts(node="n1", data="127.0.0.1 a", digest=str(hosts["digest"])))
     assert (tmp_path / "hosts").read_text() == "127.0.0.1 a\n"
     assert (tmp_path / "hosts").stat().st_mode & 0o777 == 0o640
     with pytest.raises(Conflict, match="changed by other user"):
-        await files.set_hosts(ctx, Hosts(node="n1", data="b", digest=str(shown["digest"])))
+        await files.set_hosts(ctx, Hosts(node="n1", data="b", digest=str(hosts["digest"])))
 
 
 async def test_the_time_zone_is_shown_and_set(ctx: Context, tmp_path: Path) -> None:
     assert (await files.read_time(ctx, NODE))["timezone"] == "UTC"
     (tmp_path / "timezone").write_text("UTC\n")
     await files.set_time(ctx, TimeZone(node="n1", timezone="Asia/Kolkata"))
-    told = await files.read_time(ctx, NODE)
-    assert told["timezone"] == "Asia/Kolkata"
-    assert int(str(told["localtime"])) - int(str(told["time"])) == 19800
+    time_info = await files.read_time(ctx, NODE)
+    assert time_info["timezone"] == "Asia/Kolkata"
+    assert int(str(time_info["localtime"])) - int(str(time_info["time"])) == 19800
     assert (tmp_path / "timezone").read_text() == "Asia/Kolkata\n"
 
 
@@ -101,11 +101,11 @@ def test_a_failed_write_is_reported_and_leaves_nothing(tmp_path: Path) -> None:
     (tmp_path / "hosts").mkdir()
     with pytest.raises(KvorumError, match="can't write /etc/hosts"):
         HostFiles(tmp_path).set_hosts("x")
-    assert [each.name for each in tmp_path.iterdir()] == ["hosts"]
+    assert [path.name for path in tmp_path.iterdir()] == ["hosts"]
 
 
 def test_an_error_says_whether_the_file_was_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(*given: object) -> None:
+    def fail(*args: object) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
     host = HostFiles(tmp_path)

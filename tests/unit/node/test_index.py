@@ -25,10 +25,10 @@ async def rows(path: str, *granted: str) -> dict[str, dict[str, object]]:
     store, services = MemoryStore("n1", Membership("lab", MEMBERS, quorate=True, version=1)), Services()
     await store.publish(record.KEY, msgspec.msgpack.encode(RECORD))
     services.add(ResourceRows, ResourceRows(store))
-    caller, who = Caller(store, services, Rights(*granted)), Identity("user@pve")
-    found = plain(await caller.call(ROUTER.match("GET", path), who, ()))
-    assert isinstance(found, list)
-    return {row["node"]: row for row in found if row["type"] == "node"}
+    caller, identity = Caller(store, services, Rights(*granted)), Identity("user@pve")
+    rows = plain(await caller.call(ROUTER.match("GET", path), identity, ()))
+    assert isinstance(rows, list)
+    return {row["node"]: row for row in rows if row["type"] == "node"}
 
 
 @pytest.mark.parametrize("path", ["/nodes", "/cluster/resources"])

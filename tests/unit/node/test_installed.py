@@ -15,8 +15,8 @@ def test_packages_have_the_fields_that_clients_read(tmp_path: Path) -> None:
         "Package: kvorum\nStatus: install ok installed\nVersion: 1.0\n\n"
         "Package: systemd\nStatus: purge ok not-installed\n\nPackage: bash\nStatus: install ok installed\n"
     )
-    own, corosync = installed.rows(file)
-    assert own["Package"] == "kvorum" and own["ManagerVersion"] and own["RunningKernel"]
+    kvorum_row, corosync = installed.rows(file)
+    assert kvorum_row["Package"] == "kvorum" and kvorum_row["ManagerVersion"] and kvorum_row["RunningKernel"]
     assert corosync == {
         "Package": "corosync", "Title": "cluster engine", "Description": "cluster engine", "Origin": "Debian",
         "Version": "3.1.9", "OldVersion": "3.1.9", "Arch": "amd64", "Section": "admin",

@@ -95,28 +95,28 @@ def test_comments_are_replaced_where_they_are_given() -> None:
 
 
 def test_a_file_that_was_empty_gets_its_first_interface() -> None:
-    made = Interfaces.parse("").with_stanza("vmbr0", "inet", "dhcp", {}).with_automatic("vmbr0", True)
-    assert made.render() == "auto vmbr0\niface vmbr0 inet dhcp\n"
+    edited = Interfaces.parse("").with_stanza("vmbr0", "inet", "dhcp", {}).with_automatic("vmbr0", True)
+    assert edited.render() == "auto vmbr0\niface vmbr0 inet dhcp\n"
 
 
 @pytest.mark.parametrize("text", ["auto lo\niface lo inet loopback\n", "iface lo inet loopback\n# the end\n"])
 def test_an_interface_that_is_made_and_deleted_leaves_the_file_as_it_was(text: str) -> None:
-    made = Interfaces.parse(text).with_stanza("vmbr9", "inet", "manual", {"bridge-ports": "none"})
-    made = made.with_automatic("vmbr9", True)
-    assert made.render() != text
-    assert made.without("vmbr9").render() == text
+    edited = Interfaces.parse(text).with_stanza("vmbr9", "inet", "manual", {"bridge-ports": "none"})
+    edited = edited.with_automatic("vmbr9", True)
+    assert edited.render() != text
+    assert edited.without("vmbr9").render() == text
 
 
 @pytest.mark.parametrize(
-    "following", ["iface eth1 inet manual\n", "# next\nauto eth1\niface eth1 inet manual\n"]
+    "next_lines", ["iface eth1 inet manual\n", "# next\nauto eth1\niface eth1 inet manual\n"]
 )
-def test_a_comment_stays_with_its_interface_if_the_next_stanza_follows_directly(following: str) -> None:
-    plain = Interfaces.parse(f"iface eth0 inet manual\n{following}")
-    noted = Interfaces.parse(f"iface eth0 inet manual\n#uplink\n\tmtu 9000\n{following}")
+def test_a_comment_stays_with_its_interface_if_the_next_stanza_follows_directly(next_lines: str) -> None:
+    plain = Interfaces.parse(f"iface eth0 inet manual\n{next_lines}")
+    commented = Interfaces.parse(f"iface eth0 inet manual\n#uplink\n\tmtu 9000\n{next_lines}")
     for changed in (
         plain.with_stanza("eth0", "inet", "manual", {}, comments="uplink\n"),
-        noted.with_stanza("eth0", "inet", "manual", {}, ["mtu"]),
+        commented.with_stanza("eth0", "inet", "manual", {}, ["mtu"]),
     ):
-        again = Interfaces.parse(changed.render())
-        assert again.stanzas("eth0")[0].comments == "uplink\n"
-        assert again.without("eth0").render() == following
+        reparsed = Interfaces.parse(changed.render())
+        assert reparsed.stanzas("eth0")[0].comments == "uplink\n"
+        assert reparsed.without("eth0").render() == next_lines

@@ -45,8 +45,8 @@ from kvorum.store.memory import MemoryStore
 pytestmark = pytest.mark.slow
 
 KNOWN = {
-    (each["method"], each["path"]): each
-    for each in json.loads((Path(__file__).parent / "known_methods.json").read_text())
+    (entry["method"], entry["path"]): entry
+    for entry in json.loads((Path(__file__).parent / "known_methods.json").read_text())
 }
 ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.tasks")
 OURS = [m for m in packages.methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
@@ -99,31 +99,31 @@ def required(check: Any) -> Requirement:
 
 @pytest.mark.parametrize("method", OURS, ids=name)
 def test_parameters_are_the_known_ones(method: Method) -> None:
-    known = KNOWN[method.verb, method.path]["parameters"]
+    schema = KNOWN[method.verb, method.path]["parameters"]
     fields = {f.alias or n: f for n, f in method.parameters.model_fields.items()}
     open_ended = method.parameters.model_config.get("extra") == "allow"
-    families = {n for n in known if n.endswith("[n]")}
-    expected = set(known) - families
+    families = {n for n in schema if n.endswith("[n]")}
+    expected = set(schema) - families
     ours = BEYOND.get((method.verb, method.path), set())
     assert fields.keys() - ours <= expected | {f"{n[:-3]}{i}" for n in families for i in range(8)}
     if not open_ended:
         assert expected <= fields.keys()
     for parameter, field in fields.items():
-        facts = known.get(parameter)
+        facts = schema.get(parameter)
         if facts is not None:
-            freer = (method.verb, method.path, parameter) in NEED_NOT
-            assert field.is_required() == (not facts.get("optional") and not freer), parameter
+            may_be_optional = (method.verb, method.path, parameter) in NEED_NOT
+            assert field.is_required() == (not facts.get("optional") and not may_be_optional), parameter
 
 
 @pytest.mark.parametrize("method", OURS, ids=name)
 def test_the_permission_is_the_known_one(method: Method) -> None:
-    known = KNOWN[method.verb, method.path]["permissions"]
+    schema = KNOWN[method.verb, method.path]["permissions"]
     if ROOT_ALONE.fullmatch(method.path) and method.verb != "GET":
         return
-    if known is None or "check" not in known or known.get("user") == "all":
+    if schema is None or "check" not in schema or schema.get("user") == "all":
         assert isinstance(method.permission, LoggedIn)
         return
-    expected = required(known["check"])
+    expected = required(schema["check"])
     if isinstance(expected, AnyOf):
         assert isinstance(method.permission, AnyOf)
         assert set(expected.parts) == set(method.permission.parts)
@@ -190,9 +190,9 @@ async def test_the_answer_has_the_known_shape(method: Method, calls: tuple[Calle
     match = router.match("GET", path)
     assert isinstance(match.target, Route) and match.target.method is method
     fields = {f.alias or n: f for n, f in method.parameters.model_fields.items()}
-    given = [(n, QUERY[n]) for n, f in fields.items() if f.is_required() and n not in match.values]
+    pairs = [(n, QUERY[n]) for n, f in fields.items() if f.is_required() and n not in match.values]
     try:
-        body = to_json(success(await caller.call(match, Identity("root@pam"), given)))
+        body = to_json(success(await caller.call(match, Identity("root@pam"), pairs)))
     except KvorumError as error:
         assert error.code != 501 and str(error)
         assert ABSENT.fullmatch(method.path) or NEEDS.fullmatch(method.path), error
@@ -200,18 +200,18 @@ async def test_the_answer_has_the_known_shape(method: Method, calls: tuple[Calle
     compare(msgspec.json.decode(body).get("data"), KNOWN[method.verb, method.path]["returns"], "data")
 
 
-def compare(value: Any, known: dict[str, Any], where: str) -> None:
+def compare(value: Any, schema: dict[str, Any], where: str) -> None:
     """Fails if a value has the wrong type, lacks a field, or is not one of the known values."""
-    kind = known.get("type")
+    kind = schema.get("type")
     if value is None or kind is None:
         return
     if kind == "array":
         assert isinstance(value, list), where
         for number, item in enumerate(value):
-            compare(item, known.get("items", {}), f"{where}[{number}]")
+            compare(item, schema.get("items", {}), f"{where}[{number}]")
     elif kind == "object":
         assert isinstance(value, dict), where
-        for key, facts in known.get("properties", {}).items():
+        for key, facts in schema.get("properties", {}).items():
             if key in value:
                 compare(value[key], facts, f"{where}.{key}")
             else:
@@ -224,5 +224,5 @@ def compare(value: Any, known: dict[str, Any], where: str) -> None:
         assert value in (0, 1), f"{where} is {value!r}"
     elif kind == "string":
         assert isinstance(value, str), f"{where} is {value!r}"
-    if known.get("enum") and kind != "array":
-        assert value in known["enum"], f"{where} is {value!r}"
+    if schema.get("enum") and kind != "array":
+        assert value in schema["enum"], f"{where} is {value!r}"

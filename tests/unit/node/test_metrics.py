@@ -22,10 +22,10 @@ RECORD = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=2, disk=3, maxdisk=4, upti
 MEMBERS = (Member("n1", 1, "192.0.2.1", True), Member("n2", 2, "192.0.2.2", False))
 
 
-def samples(shown: str) -> dict[tuple[str, tuple[str, ...]], float]:
+def samples(exposition: str) -> dict[tuple[str, tuple[str, ...]], float]:
     return {
         (sample.name, tuple(value for _, value in sorted(sample.labels.items()))): sample.value
-        for family in text_string_to_metric_families(shown)
+        for family in text_string_to_metric_families(exposition)
         for sample in family.samples
     }
 
@@ -40,21 +40,21 @@ def test_a_node_exports_its_own_metrics_and_the_quorum_in_a_valid_format() -> No
         {100: "n1", 101: "n2"},
         {"n1": [StorageRecord(storage="local", plugintype="dir", available=True, disk=3, maxdisk=4)]},
     )
-    found = samples(text(snapshot, "n1"))
-    assert found["kvorum_quorate", ()] == 1
-    assert found["kvorum_member_online", ("n2",)] == 0
-    assert found["kvorum_node_cpu_usage_ratio", ("n1",)] == 0.25
-    assert found["kvorum_guest_up", ('we"b\n', "n1", "100")] == 1
-    assert found["kvorum_guest_disk_read_bytes_total", ('we"b\n', "n1", "100")] == 7
-    assert found["kvorum_storage_used_bytes", ("n1", "local")] == 3
-    assert not any("n2" in labels for name, labels in found if name.startswith("kvorum_node_"))
-    assert not any("101" in labels for _, labels in found), "the node it moved to speaks for it"
+    values = samples(text(snapshot, "n1"))
+    assert values["kvorum_quorate", ()] == 1
+    assert values["kvorum_member_online", ("n2",)] == 0
+    assert values["kvorum_node_cpu_usage_ratio", ("n1",)] == 0.25
+    assert values["kvorum_guest_up", ('we"b\n', "n1", "100")] == 1
+    assert values["kvorum_guest_disk_read_bytes_total", ('we"b\n', "n1", "100")] == 7
+    assert values["kvorum_storage_used_bytes", ("n1", "local")] == 3
+    assert not any("n2" in labels for name, labels in values if name.startswith("kvorum_node_"))
+    assert not any("101" in labels for _, labels in values), "the guest's new node reports it"
 
 
 def test_a_node_that_has_published_nothing_still_exports_the_quorum() -> None:
-    found = samples(text(Snapshot(Membership(None, MEMBERS[:1], False, 1), {}, {}, {}), "n1"))
-    assert found["kvorum_quorate", ()] == 0
-    assert not any(name.startswith("kvorum_node_") for name, _ in found)
+    values = samples(text(Snapshot(Membership(None, MEMBERS[:1], False, 1), {}, {}, {}), "n1"))
+    assert values["kvorum_quorate", ()] == 0
+    assert not any(name.startswith("kvorum_node_") for name, _ in values)
 
 
 class BesideOthers(MemoryStore):
@@ -70,8 +70,8 @@ async def test_a_node_exports_its_own_guests_whatever_the_others_publish() -> No
     await store.publish(record.KEY, msgspec.msgpack.encode(RECORD))
     guest = GuestRecord(vmid=100, name="web", status="running", netin=7, netout=9)
     await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
-    found = samples(text(own_snapshot(store), "n1"))
-    assert found["kvorum_guest_up", ("web", "n1", "100")] == 1
-    assert found["kvorum_guest_network_receive_bytes_total", ("web", "n1", "100")] == 7
-    assert found["kvorum_guest_network_transmit_bytes_total", ("web", "n1", "100")] == 9
-    assert found["kvorum_node_cpus", ("n1",)] == 4
+    values = samples(text(own_snapshot(store), "n1"))
+    assert values["kvorum_guest_up", ("web", "n1", "100")] == 1
+    assert values["kvorum_guest_network_receive_bytes_total", ("web", "n1", "100")] == 7
+    assert values["kvorum_guest_network_transmit_bytes_total", ("web", "n1", "100")] == 9
+    assert values["kvorum_node_cpus", ("n1",)] == 4

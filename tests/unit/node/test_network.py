@@ -40,11 +40,11 @@ def test_a_bridge_has_its_ports_without_the_guests_and_its_addresses() -> None:
 
 
 def test_the_nodes_own_interfaces_are_listed_by_name() -> None:
-    found = {row["iface"]: row for row in rows(LINKS)}
-    assert list(found) == ["bond0", "eth0", "eth1", "eth2", "vmbr0", "vmbr0.7"]
-    assert (found["eth1"]["method"], found["eth0"]["method"]) == ("dhcp", "manual")
-    assert (found["bond0"]["slaves"], found["bond0"]["bond_mode"]) == ("eth2", "802.3ad")
-    vlan = found["vmbr0.7"]
+    by_name = {row["iface"]: row for row in rows(LINKS)}
+    assert list(by_name) == ["bond0", "eth0", "eth1", "eth2", "vmbr0", "vmbr0.7"]
+    assert (by_name["eth1"]["method"], by_name["eth0"]["method"]) == ("dhcp", "manual")
+    assert (by_name["bond0"]["slaves"], by_name["bond0"]["bond_mode"]) == ("eth2", "802.3ad")
+    vlan = by_name["vmbr0.7"]
     assert (vlan["vlan-id"], vlan["vlan-raw-device"], vlan["active"]) == (7, "vmbr0", False)
 
 

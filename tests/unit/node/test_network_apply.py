@@ -35,9 +35,9 @@ class World:
         self.loaded: list[str] = []
         self.fails_on: set[str] = set()
         self.reachability: Callable[[str], Reachability] = lambda loaded: Reachability()
-        self.change = NetworkChange(self.files, self.look)
+        self.change = NetworkChange(self.files, self.probe)
 
-    async def look(self) -> Reachability:
+    async def probe(self) -> Reachability:
         return self.reachability(self.loaded[-1] if self.loaded else OLD)
 
     async def run(self, command: str, log: object, names: object = ()) -> None:
@@ -46,30 +46,30 @@ class World:
         if text in self.fails_on:
             raise KvorumError("ifreload ended with status 1")
 
-    def found(self) -> dict[str, str]:
+    def network_files(self) -> dict[str, str]:
         folder = self.files.etc / "network"
         return {path.name: path.read_text() for path in folder.iterdir() if not path.name.startswith(".")}
 
 
-TAKEN_BACK = {"interfaces": OLD, "interfaces.new": NEW}
+ROLLED_BACK = {"interfaces": OLD, "interfaces.new": NEW}
 KEPT = {"interfaces": NEW}
 
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    made = World(tmp_path)
+    world = World(tmp_path)
     monkeypatch.setattr(network_apply, "_find_program", lambda command: f"/usr/sbin/{command}")
-    monkeypatch.setattr(network_apply, "_run", made.run)
+    monkeypatch.setattr(network_apply, "_run", world.run)
     monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(network_rollback, "SETTLE_S", 0.05)
-    return made
+    return world
 
 
 async def test_a_node_that_stays_reachable_keeps_the_new_file(world: World) -> None:
     log = Lines()
     world.reachability = lambda loaded: Reachability(frozenset({"n2"}), quorate=True)
     await world.change.apply(NEW, log, remote=False, confirm_s=0.2)
-    assert (world.found(), world.loaded) == (KEPT, [NEW])
+    assert (world.network_files(), world.loaded) == (KEPT, [NEW])
     assert log.lines == ["the node is reachable: n2 answer"]
 
 
@@ -80,13 +80,13 @@ async def test_a_node_that_is_cut_off_has_the_old_configuration_again_by_itself(
         KvorumError, match="no answer from n2; the old configuration was restored, and the change"
     ):
         await world.change.apply(NEW, log, remote=False, confirm_s=0.2)
-    assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [NEW, OLD])
 
 
 async def test_a_remote_caller_that_does_not_confirm_gets_the_old_configuration(world: World) -> None:
     with pytest.raises(KvorumError, match="no request from the client"):
         await world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2)
-    assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [NEW, OLD])
     assert not world.change.record_confirmation(), "nobody waits any more"
 
 
@@ -110,14 +110,14 @@ async def test_a_call_from_the_requester_keeps_the_new_file(world: World) -> Non
     with pytest.raises(Conflict, match="is being applied"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
     await task
-    assert world.found() == KEPT
+    assert world.network_files() == KEPT
 
 
 async def test_a_reload_that_fails_loads_the_old_file_again_and_keeps_the_change(world: World) -> None:
     world.fails_on = {NEW}
     with pytest.raises(KvorumError, match="ifreload ended with status 1; the old configuration was restored"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
-    assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [NEW, OLD])
 
 
 @pytest.mark.parametrize("at_start", [False, True])
@@ -131,7 +131,7 @@ async def test_a_repair_by_hand_after_a_failed_rollback_survives_the_next_start(
     work = world.change.recover() if at_start else world.change.apply(NEW, Lines(), remote=False)
     with pytest.raises(KvorumError, match=r"could not be loaded: .*run 'ifreload -a' on the node"):
         await work
-    assert world.found() == TAKEN_BACK
+    assert world.network_files() == ROLLED_BACK
     world.files.write("network/interfaces", "# repaired\n")
     await world.change.recover()
     assert world.files.read("network/interfaces") == "# repaired\n"
@@ -142,7 +142,7 @@ async def test_a_new_file_that_can_not_be_written_leaves_no_backup(world: World)
     file.symlink_to(file.rename(world.files.etc / "elsewhere"))
     with pytest.raises(KvorumError, match="is a link"):
         await world.change.apply(NEW, Lines(), remote=False)
-    assert world.found() == TAKEN_BACK
+    assert world.network_files() == ROLLED_BACK
 
 
 async def test_an_old_file_that_can_not_be_written_stays_in_the_backup(world: World) -> None:
@@ -155,7 +155,7 @@ async def test_an_old_file_that_can_not_be_written_stays_in_the_backup(world: Wo
     world.reachability = cut_off
     with pytest.raises(KvorumError, match=r"could not be restored: .*/etc/network/interfaces\.before"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0)
-    assert world.found()["interfaces.before"] == OLD
+    assert world.network_files()["interfaces.before"] == OLD
 
 
 async def test_a_stopped_task_brings_the_old_configuration_back(world: World) -> None:
@@ -166,7 +166,7 @@ async def test_a_stopped_task_brings_the_old_configuration_back(world: World) ->
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert (world.found(), world.loaded) == (TAKEN_BACK, [NEW, OLD])
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [NEW, OLD])
 
 
 async def test_edits_during_an_apply_stay_pending(world: World) -> None:
@@ -176,7 +176,7 @@ async def test_edits_during_an_apply_stay_pending(world: World) -> None:
 
     world.change = NetworkChange(world.files, edit)
     await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
-    assert world.found() == {"interfaces": NEW, "interfaces.new": "# newer\n"}
+    assert world.network_files() == {"interfaces": NEW, "interfaces.new": "# newer\n"}
 
 
 @pytest.mark.parametrize("reachable", [True, False])
@@ -194,18 +194,18 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
         world.files.write("network/interfaces.new", NEW)
         world.loaded.clear()
         world.reachability = lambda loaded: Reachability(gateway=loaded == OLD or reachable)
-        left = step
+        steps_left = step
 
         def effect() -> None:
-            nonlocal left
-            left -= 1
-            if left < 0:
+            nonlocal steps_left
+            steps_left -= 1
+            if steps_left < 0:
                 raise Dead
 
-        mortal = HostFiles(world.files.etc)
-        write, remove = mortal.write, mortal.remove
-        monkeypatch.setattr(mortal, "write", lambda *a, w=write: (effect(), w(*a)))
-        monkeypatch.setattr(mortal, "remove", lambda *a, r=remove: (effect(), r(*a)))
+        dying_files = HostFiles(world.files.etc)
+        write, remove = dying_files.write, dying_files.remove
+        monkeypatch.setattr(dying_files, "write", lambda *a, w=write: (effect(), w(*a)))
+        monkeypatch.setattr(dying_files, "remove", lambda *a, r=remove: (effect(), r(*a)))
 
         async def run(command: str, log: object, names: object = ()) -> None:
             effect()
@@ -213,18 +213,18 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
 
         monkeypatch.setattr(network_apply, "_run", run)
         try:
-            await NetworkChange(mortal, world.look).apply(NEW, Lines(), remote=False, confirm_s=0.2)
+            await NetworkChange(dying_files, world.probe).apply(NEW, Lines(), remote=False, confirm_s=0.2)
         except (Dead, KvorumError):
             pass
-        died = left < 0
+        died = steps_left < 0
         monkeypatch.setattr(network_apply, "_run", world.run)
-        await NetworkChange(world.files, world.look).recover()
-        assert world.found() in (TAKEN_BACK, KEPT), f"died at step {step}"
+        await NetworkChange(world.files, world.probe).recover()
+        assert world.network_files() in (ROLLED_BACK, KEPT), f"died at step {step}"
         inside = world.loaded[-1] if world.loaded else OLD
         assert world.files.read("network/interfaces") == inside, "what is loaded is what the file says"
-        outcomes.append(world.found())
+        outcomes.append(world.network_files())
         if not died:
-            assert outcomes[-1] == (KEPT if reachable else TAKEN_BACK)
+            assert outcomes[-1] == (KEPT if reachable else ROLLED_BACK)
             assert len(outcomes) > 4, "it died at each of several steps"
             return
     raise AssertionError("it never came to its end")
@@ -236,7 +236,7 @@ async def test_without_ifupdown2_it_counts_from_the_next_boot(
     monkeypatch.setattr(network_apply, "_find_program", {"ifup": "/usr/sbin/ifup"}.get)
     log = Lines()
     await world.change.apply(NEW, log, remote=True, confirm_s=0.2)
-    assert (world.found(), world.loaded) == (KEPT, [])
+    assert (world.network_files(), world.loaded) == (KEPT, [])
     assert "next boot" in log.warnings[0]
 
 
@@ -246,7 +246,7 @@ async def test_a_network_that_something_else_manages_is_left_alone(
     monkeypatch.setattr(network_apply, "_find_program", {}.get)
     with pytest.raises(KvorumError, match="another program manages its network"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
-    assert world.found() == TAKEN_BACK
+    assert world.network_files() == ROLLED_BACK
 
 
 @pytest.fixture
@@ -283,14 +283,14 @@ async def test_ifreloads_messages_about_the_whole_node_are_warnings(ifreload: Ca
 async def test_another_run_of_ifupdown2_is_waited_for(
     ifreload: Callable[[str], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    held = tmp_path / "held"
-    command = ifreload(f"rmdir {held} 2>/dev/null && echo error: Another instance && exit 89\nexit 0")
-    held.mkdir()
+    marker = tmp_path / "held"
+    command = ifreload(f"rmdir {marker} 2>/dev/null && echo error: Another instance && exit 89\nexit 0")
+    marker.mkdir()
     log = Lines()
     await network_apply._run(command, log)
     assert log.lines == ["error: Another instance"]
     monkeypatch.setattr(network_apply, "LOCKED_TRIES", 1)
-    held.mkdir()
+    marker.mkdir()
     with pytest.raises(KvorumError, match="another run of ifupdown2 has not ended"):
         await network_apply._run(command, log)
 
@@ -299,4 +299,4 @@ async def test_a_change_that_version_0_1_0_broke_off_is_taken_back(world: World)
     (world.files.etc / "network/interfaces.before").write_text(OLD)
     (world.files.etc / "network/interfaces").write_text(NEW)
     await world.change.recover()
-    assert (world.found(), world.loaded) == (TAKEN_BACK, [OLD])
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [OLD])

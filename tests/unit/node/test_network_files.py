@@ -21,8 +21,8 @@ BOTH = pytest.mark.parametrize(
 )
 
 
-def after(text: str, name: str, given: Mapping[str, object], *delete: str) -> str:
-    return change(Interfaces.parse(text), name, given, delete).render()
+def after(text: str, name: str, settings: Mapping[str, object], *delete: str) -> str:
+    return change(Interfaces.parse(text), name, settings, delete).render()
 
 
 @BOTH

@@ -56,13 +56,13 @@ def pending(file: Path) -> str:
     return file.with_name("interfaces.new").read_text()
 
 
-async def shown(ctx: Context) -> tuple[dict[str, Any], Page[dict[str, object]]]:
+async def listing(ctx: Context) -> tuple[dict[str, Any], Page[dict[str, object]]]:
     page = await network.index(ctx, NetworkFilter(node="n1"))
     return {str(row["iface"]): row for row in page.rows}, page
 
 
 async def test_interfaces_are_shown_with_their_unknown_options(ctx: Context) -> None:
-    rows, page = await shown(ctx)
+    rows, page = await listing(ctx)
     bridge = rows["vmbr0"]
     assert (bridge["type"], bridge["bridge_ports"], bridge["autostart"]) == ("bridge", "eno1", True)
     assert (bridge["cidr"], bridge["netmask"], bridge["gateway"]) == (
@@ -87,7 +87,7 @@ async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file
         "\nauto vmbr1\niface vmbr1 inet static\n\tbridge-ports none\n\tbridge-stp off\n\tbridge-fd 0\n"
         "\taddress 192.0.2.1/24\n#lab\n"
     )
-    rows, page = await shown(ctx)
+    rows, page = await listing(ctx)
     assert rows["vmbr1"]["cidr"] == "192.0.2.1/24" and rows["vmbr1"]["comments"] == "lab\n"
     assert "+iface vmbr1 inet static\n" in str(page.extra["changes"])
     with pytest.raises(ParameterError, match="'vmbr1' is already configured"):
@@ -107,10 +107,10 @@ async def test_simultaneous_changes_are_all_kept(ctx: Context, file: Path) -> No
 async def test_a_change_keeps_unrelated_settings(ctx: Context, file: Path) -> None:
     change = ChangedInterface(node="n1", iface="vmbr0", type="bridge", mtu=9000, bridge_vlan_aware=True)
     await network.update(ctx, change)
-    wanted = [*TEXT.splitlines(), "\tbridge-vlan-aware yes", "\tmtu 9000"]
-    assert sorted(pending(file).splitlines()) == sorted(wanted)
+    expected = [*TEXT.splitlines(), "\tbridge-vlan-aware yes", "\tmtu 9000"]
+    assert sorted(pending(file).splitlines()) == sorted(expected)
     await network.update(ctx, ChangedInterface(node="n1", iface="vmbr0", type="bridge", delete="mtu cidr"))
-    rows, _ = await shown(ctx)
+    rows, _ = await listing(ctx)
     assert rows["vmbr0"]["method"] == "manual" and "gateway" not in rows["vmbr0"]
     assert rows["vmbr0"]["bridge_vlan_aware"] is True
     assert "\tpost-up echo kept\n" in pending(file)
@@ -124,7 +124,7 @@ async def test_ipv6_has_a_stanza_of_its_own_and_goes_with_its_address(ctx: Conte
         ),
     )
     assert "iface vmbr0 inet6 static\n\tgateway 2001:db8::1\n\taddress 2001:db8::5/64\n" in pending(file)
-    rows, _ = await shown(ctx)
+    rows, _ = await listing(ctx)
     assert rows["vmbr0"]["families"] == ["inet", "inet6"] and rows["vmbr0"]["netmask6"] == 64
     await network.update(
         ctx, ChangedInterface(node="n1", iface="vmbr0", type="bridge", delete="cidr6,gateway6")
@@ -133,7 +133,7 @@ async def test_ipv6_has_a_stanza_of_its_own_and_goes_with_its_address(ctx: Conte
 
 
 @pytest.mark.parametrize(
-    ("settings", "sentence"),
+    ("settings", "message"),
     [
         ({"cidr": "198.51.100.5/24"}, "interface 'vmbr0' already has address '198.51.100.5/25'"),
         ({"cidr": "192.0.2.1/24", "gateway": "192.0.2.9"}, "'vmbr0' already has the default gateway"),
@@ -146,19 +146,19 @@ async def test_ipv6_has_a_stanza_of_its_own_and_goes_with_its_address(ctx: Conte
     ],
 )
 async def test_an_invalid_change_is_refused_and_nothing_is_written(
-    ctx: Context, file: Path, settings: dict[str, str], sentence: str
+    ctx: Context, file: Path, settings: dict[str, str], message: str
 ) -> None:
-    wanted = Interface(node="n1", iface="vmbr1", type="bridge", **settings)  # type: ignore[arg-type]
-    with pytest.raises(ParameterError, match=sentence.replace("(", r"\(")):
-        await network.create(ctx, wanted)
+    interface = Interface(node="n1", iface="vmbr1", type="bridge", **settings)  # type: ignore[arg-type]
+    with pytest.raises(ParameterError, match=message.replace("(", r"\(")):
+        await network.create(ctx, interface)
     assert not file.with_name("interfaces.new").exists()
 
 
 async def test_pending_changes_are_reverted(ctx: Context, file: Path) -> None:
     await network.delete(ctx, InterfacePath(node="n1", iface="vmbr0"))
-    assert "vmbr0" not in (await shown(ctx))[0]
+    assert "vmbr0" not in (await listing(ctx))[0]
     await network.revert(ctx, NodePath(node="n1"))
-    rows, page = await shown(ctx)
+    rows, page = await listing(ctx)
     assert "vmbr0" in rows and page.extra == {}
     await network.revert(ctx, NodePath(node="n1"))
     with pytest.raises(ParameterError, match="is not configured"):
@@ -175,16 +175,16 @@ async def test_a_change_between_the_click_and_the_task_is_noticed(ctx: Context, 
 async def test_a_remote_caller_confirms_by_polling_the_task_or_explicitly(
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    heard: list[str] = []
+    received: list[str] = []
     change = ctx.service(NetworkChange)
-    monkeypatch.setattr(change, "record_confirmation", lambda: heard.append("heard") or True)
+    monkeypatch.setattr(change, "record_confirmation", lambda: received.append("heard") or True)
     work = await network.reload(ctx, Apply(node="n1"))
     assert work.on_polled is not None
     work.on_polled(Identity("root@pam", address="local"))
-    assert heard == [], "a command on the node itself proves nothing"
+    assert received == [], "a command on the node itself proves nothing"
     work.on_polled(Identity("root@pam", address="192.0.2.9"))
     await network.confirm(ctx, NodePath(node="n1"))
-    assert len(heard) == 2
+    assert len(received) == 2
     monkeypatch.setattr(change, "record_confirmation", lambda: False)
     with pytest.raises(Conflict, match="no network configuration is waiting for confirmation"):
         await network.confirm(ctx, NodePath(node="n1"))

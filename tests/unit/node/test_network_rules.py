@@ -34,14 +34,14 @@ BALANCED = {"bond_mode": "802.3ad", "bond_xmit_hash_policy": "layer3+4"}
 PRESENT = frozenset({"lo", "eno1", "eno2", "eno3", "eno4", "vmbr0"})
 
 
-def made(name: str, **given: object) -> None:
-    """Create or change an interface and check the result, as the API method does."""
-    file = change(Interfaces.parse(TEXT), name, given)
-    check(file, name, str(given["type"]), PRESENT)
+def apply_and_check(name: str, **settings: object) -> None:
+    """Creates or changes an interface and checks the result, as the API method does."""
+    file = change(Interfaces.parse(TEXT), name, settings)
+    check(file, name, str(settings["type"]), PRESENT)
 
 
 @pytest.mark.parametrize(
-    ("name", "given", "key", "sentence"),
+    ("name", "settings", "key", "message"),
     [
         ("vmbr123456789012", {"type": "bridge"}, "iface", "longer than 15 characters"),
         (
@@ -125,16 +125,16 @@ def made(name: str, **given: object) -> None:
     ],
 )
 def test_an_invalid_interface_is_refused(
-    name: str, given: dict[str, object], key: str, sentence: str
+    name: str, settings: dict[str, object], key: str, message: str
 ) -> None:
     with pytest.raises(ParameterError) as refused:
-        made(name, **given)
+        apply_and_check(name, **settings)
     assert list(refused.value.errors) == [key]
-    assert sentence in refused.value.errors[key]
+    assert message in refused.value.errors[key]
 
 
 @pytest.mark.parametrize(
-    ("name", "given"),
+    ("name", "settings"),
     [
         ("vmbr1", {"type": "bridge", "bridge_vlan_aware": True, "bridge_vids": "2-4094"}),
         ("vmbr1", {"type": "bridge", "bridge_ports": ("none",)}),
@@ -149,8 +149,8 @@ def test_an_invalid_interface_is_refused(
         ("vmbr0", {"type": "bridge", "cidr6": "2001:db8::5/64", "gateway6": "fe80::1"}),
     ],
 )  # fmt: skip
-def test_a_valid_interface_is_accepted(name: str, given: dict[str, object]) -> None:
-    made(name, **given)
+def test_a_valid_interface_is_accepted(name: str, settings: dict[str, object]) -> None:
+    apply_and_check(name, **settings)
 
 
 def test_an_interface_that_others_depend_on_is_not_removed() -> None:
@@ -171,7 +171,7 @@ def test_a_vlan_is_known_by_its_options_or_by_its_name() -> None:
 
 @pytest.mark.parametrize("between", ["", "iface eno2 inet static\n"])
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("settings", "message"),
     [
         ({"gateway": "192.0.2.1"}, ""),
         ({"gateway": "198.51.100.1"}, ""),
@@ -182,13 +182,13 @@ def test_a_vlan_is_known_by_its_options_or_by_its_name() -> None:
     ],
 )
 def test_all_addresses_of_an_interface_are_checked(
-    between: str, given: dict[str, str], sentence: str
+    between: str, settings: dict[str, str], message: str
 ) -> None:
     text = f"iface eno2 inet static\n\taddress 192.0.2.5/24\n{between}\taddress 198.51.100.5/24\n"
-    file = change(Interfaces.parse(text), "eno2", {"type": "eth", **given})
-    if not sentence:
+    file = change(Interfaces.parse(text), "eno2", {"type": "eth", **settings})
+    if not message:
         check(file, "eno2", "eth", PRESENT)
         return
     with pytest.raises(ParameterError) as refused:
         check(file, "eno2", "eth", PRESENT)
-    assert sentence in refused.value.errors[next(iter(given))]
+    assert message in refused.value.errors[next(iter(settings))]

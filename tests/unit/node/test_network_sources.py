@@ -27,7 +27,7 @@ def etc(tmp_path: Path) -> Path:
 
 
 def paths(etc: Path, text: str) -> list[str]:
-    return [each.path for each in sourced(HostFiles(etc), Interfaces.parse(text))]
+    return [source.path for source in sourced(HostFiles(etc), Interfaces.parse(text))]
 
 
 def test_a_pattern_a_name_and_a_folder_are_followed(etc: Path) -> None:
@@ -47,12 +47,12 @@ async def test_an_included_interface_is_shown_and_changing_it_names_the_file(etc
     ctx = context(etc)
     rows = {row["iface"]: row for row in (await network.index(ctx, NetworkFilter(node="n1"))).rows}
     assert rows["eno7"]["cidr"] == "192.0.2.7/24"
-    sentence = "'eno7' is configured in /etc/network/interfaces.d/storage, which can't be changed here"
-    with pytest.raises(ParameterError, match=sentence):
+    message = "'eno7' is configured in /etc/network/interfaces.d/storage, which can't be changed here"
+    with pytest.raises(ParameterError, match=message):
         await network.update(ctx, ChangedInterface(node="n1", iface="eno7", type="eth", mtu=9000))
-    with pytest.raises(ParameterError, match=sentence):
+    with pytest.raises(ParameterError, match=message):
         await network.create(ctx, Interface(node="n1", iface="eno7", type="eth"))
-    with pytest.raises(ParameterError, match=sentence):
+    with pytest.raises(ParameterError, match=message):
         await network.delete(ctx, InterfacePath(node="n1", iface="eno7"))
     assert not (etc / "network" / "interfaces.new").exists()
     bridge = Interface(node="n1", iface="vmbr1", type="bridge", bridge_ports="eno7.4")  # type: ignore[arg-type]

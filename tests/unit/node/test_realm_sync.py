@@ -26,13 +26,13 @@ async def world() -> World:
 
 
 async def test_a_job_is_made_shown_changed_and_deleted(world: World) -> None:
-    given = {"realm": "corp", "schedule": "daily", "scope": "both", "remove__vanished": "acl;entry"}
-    await world.call("POST", f"{JOBS}/nightly", **given, enable__new=0, comment="all")
+    parameters = {"realm": "corp", "schedule": "daily", "scope": "both", "remove__vanished": "acl;entry"}
+    await world.call("POST", f"{JOBS}/nightly", **parameters, enable__new=0, comment="all")
     rows: Any = await world.call("GET", JOBS)
-    following = rows[0].pop("next-run")
-    wanted = {"id": "nightly", "enabled": 1, "realm": "corp", "schedule": "daily", "scope": "both"}
-    wanted |= {"remove-vanished": "acl;entry", "enable-new": 0, "comment": "all"}
-    assert rows == [wanted] and following > 0
+    next_run = rows[0].pop("next-run")
+    expected = {"id": "nightly", "enabled": 1, "realm": "corp", "schedule": "daily", "scope": "both"}
+    expected |= {"remove-vanished": "acl;entry", "enable-new": 0, "comment": "all"}
+    assert rows == [expected] and next_run > 0
     await world.call("PUT", f"{JOBS}/nightly", schedule="hourly", enabled=0, delete="comment")
     changed: Any = await world.call("GET", f"{JOBS}/nightly")
     assert (changed["schedule"], changed["enabled"], "comment" in changed) == ("hourly", 0, False)
@@ -44,7 +44,7 @@ async def test_a_job_is_made_shown_changed_and_deleted(world: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("parameters", "message"),
     [
         ({"realm": "corp", "schedule": "now and then", "scope": "both"}, "schedule"),
         ({"realm": "corp", "schedule": "daily"}, "choose what to sync: users, groups or both"),
@@ -59,9 +59,11 @@ async def test_a_job_is_made_shown_changed_and_deleted(world: World) -> None:
         ),
     ],
 )
-async def test_a_job_that_could_not_run_is_refused(world: World, given: dict[str, str], said: str) -> None:
-    with pytest.raises(ParameterError, match=said):
-        await world.call("POST", f"{JOBS}/nightly", **given)
+async def test_a_job_that_could_not_run_is_refused(
+    world: World, parameters: dict[str, str], message: str
+) -> None:
+    with pytest.raises(ParameterError, match=message):
+        await world.call("POST", f"{JOBS}/nightly", **parameters)
     assert world.store.read("jobs.cfg") is None
 
 

@@ -30,14 +30,14 @@ def store() -> MemoryStore:
 
 
 async def publish(store: MemoryStore, node: str, key: str, value: object) -> None:
-    own, store._node = store._node, node
+    own_node, store._node = store._node, node
     await store.publish(key, msgspec.msgpack.encode(value), 600)
-    store._node = own
+    store._node = own_node
 
 
 def guest(rows: ResourceRows, vmid: int = 100) -> dict[str, object]:
-    found: dict[str, object] = json.loads(rows.guests()[vmid])
-    return found
+    row: dict[str, object] = json.loads(rows.guests()[vmid])
+    return row
 
 
 async def test_a_guest_of_a_silent_node_stays_in_the_list(store: MemoryStore) -> None:
@@ -51,13 +51,13 @@ async def test_a_moved_guest_is_shown_on_the_node_of_its_file_and_keeps_its_name
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
     await publish(store, "n1", GUESTS, [WEB])
-    shown = guest(rows)
-    assert (shown["node"], shown["status"], shown["maxcpu"], shown["template"]) == ("n1", "running", 2, 0)
-    assert shown["tags"] == "a;b" and "lock" not in shown and "pool" not in shown
+    row = guest(rows)
+    assert (row["node"], row["status"], row["maxcpu"], row["template"]) == ("n1", "running", 2, 0)
+    assert row["tags"] == "a;b" and "lock" not in row and "pool" not in row
     await store.transact([MakeDirectory("nodes/n2/qemu-server")])
     await store.transact([Rename("nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf")])
-    shown = guest(rows)
-    assert (shown["node"], shown["status"], shown["name"]) == ("n2", "unknown", "web")
+    row = guest(rows)
+    assert (row["node"], row["status"], row["name"]) == ("n2", "unknown", "web")
     await publish(store, "n2", GUESTS, [replace(WEB, name="web2")])
     assert guest(rows)["name"] == "web2"
     await store.transact([Delete("nodes/n2/qemu-server/100.conf")])
@@ -75,7 +75,7 @@ async def test_a_guests_ha_state_is_shown(store: MemoryStore) -> None:
     assert guest(rows)["hastate"] == "started"
 
 
-async def test_a_changed_record_a_pool_and_nonsense_are_seen_at_the_next_look(store: MemoryStore) -> None:
+async def test_a_changed_record_a_pool_and_garbage_show_at_the_next_read(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
     await publish(store, "n1", GUESTS, [WEB])
@@ -103,35 +103,37 @@ async def test_a_nodes_published_record_expires(store: MemoryStore) -> None:
 async def test_after_any_changes_the_cached_rows_equal_freshly_built_ones(store: MemoryStore) -> None:
     seed = random.randrange(1 << 30)
     print(f"seed {seed}")
-    dice = random.Random(seed)
-    kept = ResourceRows(store)
+    rng = random.Random(seed)
+    cached = ResourceRows(store)
 
     def path(node: str, vmid: int) -> str:
         return f"nodes/{node}/qemu-server/{vmid}.conf"
 
     await store.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in NODES])
     for _ in range(400):
-        node, vmid = dice.choice(NODES), dice.randrange(100, 112)
-        here = store.guests().get(str(vmid))
-        match dice.randrange(8):
+        node, vmid = rng.choice(NODES), rng.randrange(100, 112)
+        location = store.guests().get(str(vmid))
+        match rng.randrange(8):
             case 0:
-                await store.transact([Delete(here) if here else Write(path(node, vmid), b"")])
-            case 1 if here:
-                await store.transact([Rename(here, path(node, vmid))])
+                await store.transact([Delete(location) if location else Write(path(node, vmid), b"")])
+            case 1 if location:
+                await store.transact([Rename(location, path(node, vmid))])
             case 2 | 3:
-                known = dice.sample(range(100, 112), 6)
-                told = [replace(WEB, vmid=one, cpu=dice.random()) for one in known]
-                await publish(store, node, GUESTS, told)
+                vmids = rng.sample(range(100, 112), 6)
+                records = [replace(WEB, vmid=item, cpu=rng.random()) for item in vmids]
+                await publish(store, node, GUESTS, records)
             case 4:
-                await publish(store, node, record.KEY, NodeRecord(dice.random(), 1, 2, 3, 4, 5, 6, "1"))
+                await publish(store, node, record.KEY, NodeRecord(rng.random(), 1, 2, 3, 4, 5, 6, "1"))
             case 5:
-                told_s = StorageRecord(storage="local", plugintype="dir", available=dice.random() < 0.5)
-                await publish(store, node, STORAGES, [told_s])
+                storage_record = StorageRecord(
+                    storage="local", plugintype="dir", available=rng.random() < 0.5
+                )
+                await publish(store, node, STORAGES, [storage_record])
             case 6:
-                await store.write("user.cfg", f"pool:p{dice.randrange(3)}::{vmid}::\n")
-                await store.write("storage.cfg", f"dir: s{dice.randrange(3)}\n\tpath /srv\n")
+                await store.write("user.cfg", f"pool:p{rng.randrange(3)}::{vmid}::\n")
+                await store.write("storage.cfg", f"dir: s{rng.randrange(3)}\n\tpath /srv\n")
             case _:
-                members = tuple(replace(one, online=dice.random() < 0.8) for one in MEMBERS)
+                members = tuple(replace(item, online=rng.random() < 0.8) for item in MEMBERS)
                 store.set_membership(replace(store.membership, members=members))
-        assert list(kept.all()) == list(ResourceRows(store).all())
-        assert list(kept.guests()) == sorted(map(int, store.guests()))
+        assert list(cached.all()) == list(ResourceRows(store).all())
+        assert list(cached.guests()) == sorted(map(int, store.guests()))

@@ -18,41 +18,41 @@ from kvorum.systemd import SystemdError, Unit
 
 
 class FakeSystemd:
-    """Knows cron, ssh and pvedaemon, and records its requests."""
+    """A fake systemd with the units cron, ssh and pvedaemon. It records its requests."""
 
     def __init__(self) -> None:
-        self.asked: list[str] = []
+        self.requests: list[str] = []
 
     async def units(self, names: list[str]) -> list[Unit]:
-        known = {"cron.service", "ssh.service", "pvedaemon.service"}
+        units = {"cron.service", "ssh.service", "pvedaemon.service"}
         return [
             Unit(name, f"The {name}", "loaded", "active", "running", "enabled")
-            if name in known
+            if name in units
             else Unit(name, "", "not-found", "inactive", "dead", "not-found")
             for name in names
         ]
 
     async def start(self, unit: str) -> None:
-        self.asked.append(f"start {unit}")
+        self.requests.append(f"start {unit}")
 
     async def stop(self, unit: str) -> None:
-        self.asked.append(f"stop {unit}")
+        self.requests.append(f"stop {unit}")
 
     async def restart(self, unit: str) -> None:
-        self.asked.append(f"restart {unit}")
+        self.requests.append(f"restart {unit}")
 
     async def reload(self, unit: str) -> None:
-        self.asked.append(f"reload {unit}")
+        self.requests.append(f"reload {unit}")
         raise SystemdError(f"{unit} can't reload")
 
     async def enqueue_restart(self, unit: str) -> None:
-        self.asked.append(f"enqueue {unit}")
+        self.requests.append(f"enqueue {unit}")
 
     async def power(self, target: str) -> None:
-        self.asked.append(target)
+        self.requests.append(target)
 
     async def close(self) -> None:
-        self.asked.append("close")
+        self.requests.append("close")
 
 
 @pytest.fixture
@@ -82,8 +82,8 @@ async def test_installed_services_are_listed_under_the_names_users_know(ctx: Con
 
 
 async def test_a_service_that_is_not_installed_is_reported(ctx: Context) -> None:
-    told = await methods.state(ctx, ServicePath(node="n1", service="postfix"))
-    assert (told["state"], told["unit-state"]) == ("dead", "not-found")
+    state = await methods.state(ctx, ServicePath(node="n1", service="postfix"))
+    assert (state["state"], state["unit-state"]) == ("dead", "not-found")
     with pytest.raises(KvorumError, match="'postfix' is not installed on node 'n1'"):
         await methods.start(ctx, ServicePath(node="n1", service="postfix"))
 
@@ -92,14 +92,14 @@ async def test_a_task_starts_and_stops_a_service(ctx: Context, systemd: FakeSyst
     for method in (methods.start, methods.stop, methods.restart):
         work = await method(ctx, ServicePath(node="n1", service="sshd"))
         await work.run(Lines())
-    assert systemd.asked == ["start ssh.service", "stop ssh.service", "restart ssh.service"]
+    assert systemd.requests == ["start ssh.service", "stop ssh.service", "restart ssh.service"]
     assert (work.type, work.id) == ("srvrestart", "sshd")
 
 
 async def test_a_service_that_cannot_reload_is_restarted(ctx: Context, systemd: FakeSystemd) -> None:
     log = Lines()
     await (await methods.reload(ctx, ServicePath(node="n1", service="cron"))).run(log)
-    assert systemd.asked == ["reload cron.service", "restart cron.service"]
+    assert systemd.requests == ["reload cron.service", "restart cron.service"]
     assert "restarting it instead" in log.lines[-1]
 
 
@@ -114,7 +114,7 @@ async def test_the_daemon_restarts_itself_after_its_task_has_ended(
 ) -> None:
     log = Lines()
     await (await methods.restart(ctx, ServicePath(node="n1", service="pvedaemon"))).run(log)
-    assert systemd.asked == [] and "after the task has ended" in log.lines[-1]
+    assert systemd.requests == [] and "after the task has ended" in log.lines[-1]
 
 
 @pytest.mark.parametrize(
@@ -124,4 +124,4 @@ async def test_a_node_is_rebooted_and_shut_down_in_order(
     ctx: Context, systemd: FakeSystemd, command: str, target: str
 ) -> None:
     await status.node_power(ctx, Power(node="n1", command=command))  # type: ignore[arg-type]
-    assert systemd.asked == [target]
+    assert systemd.requests == [target]

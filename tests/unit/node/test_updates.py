@@ -16,7 +16,7 @@ Inst new-package (1.0 Debian:13.2/stable [all])
 Inst base-files [13.8] (13.8+deb13u2 Debian:13.2/stable [amd64]) []
 Conf libssl3 (3.5.1-1+deb13u1 Debian-Security:13/stable-security [amd64])
 """
-SHOWN = """Package: libssl3
+APT_SHOW = """Package: libssl3
 Version: 3.5.1-1+deb13u1
 Priority: important
 Section: libs
@@ -34,7 +34,7 @@ async def test_each_installed_package_with_a_newer_version_is_a_row(monkeypatch:
         if argv[0] == "apt-get":
             return SIMULATED
         assert argv[2:] == ["libssl3=3.5.1-1+deb13u1", "base-files=13.8+deb13u2"]
-        return SHOWN
+        return APT_SHOW
 
     monkeypatch.setattr(updates, "_run", run)
     base, ssl = await updates.updates()
@@ -49,26 +49,26 @@ async def test_each_installed_package_with_a_newer_version_is_a_row(monkeypatch:
 async def test_apt_is_asked_again_only_when_its_files_have_changed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[str] = []
+    commands: list[str] = []
 
     async def run(argv: Sequence[str]) -> str:
-        asked.append(argv[0])
-        return SIMULATED if argv[0] == "apt-get" else SHOWN
+        commands.append(argv[0])
+        return SIMULATED if argv[0] == "apt-get" else APT_SHOW
 
     monkeypatch.setattr(updates, "_run", run)
     lists, status = tmp_path / "lists", tmp_path / "status"
     lists.mkdir()
-    known = updates.Updates((lists, status, tmp_path / "never"))
-    answers = await asyncio.gather(*(known.rows() for _ in range(5)))
+    available = updates.Updates((lists, status, tmp_path / "never"))
+    answers = await asyncio.gather(*(available.rows() for _ in range(5)))
     assert len(answers[0]) == 2 and all(answer == answers[0] for answer in answers)
-    assert asked == ["apt-get", "apt-cache"]
+    assert commands == ["apt-get", "apt-cache"]
     for change in (
         lambda: (lists / "Packages").write_text("x"),
         lambda: status.write_text("installed"),
         (lists / "Packages").unlink,
     ):
-        asked.clear()
+        commands.clear()
         change()
-        await known.rows()
-        await known.rows()
-        assert asked == ["apt-get", "apt-cache"]
+        await available.rows()
+        await available.rows()
+        assert commands == ["apt-get", "apt-cache"]

@@ -40,34 +40,36 @@ class Nodes:
     def __init__(self) -> None:
         self.store = MemoryStore("n1", cluster("n1", "n2", "n3"))
         self.holds: set[str] = set()
-        self.told: list[tuple[str, list[str]]] = []
+        self.notified: list[tuple[str, list[str]]] = []
         self.all = {name: self._node(name) for name in ("n1", "n2", "n3")}
 
     def _node(self, name: str) -> Conditions:
-        async def tell(event: Event) -> None:
-            self.told.append((name, list(event.fields)))
+        async def notify(event: Event) -> None:
+            self.notified.append((name, list(event.fields)))
 
-        async def look(told: Collection[str], now: float) -> Collection[str]:
+        async def probe(reported: Collection[str], now: float) -> Collection[str]:
             return self.holds
 
-        conditions = Conditions(NodeView(name, self.store), tell)
-        conditions.add("x", look, lambda new: Event("test", "info", dict.fromkeys(new, "")))
+        conditions = Conditions(NodeView(name, self.store), notify)
+        conditions.add("x", probe, lambda new: Event("test", "info", dict.fromkeys(new, "")))
         return conditions
 
 
 async def test_the_cluster_notifies_only_once() -> None:
     nodes = Nodes()
     nodes.holds = {"a"}
-    await asyncio.gather(*(each.check("x") for each in nodes.all.values()), return_exceptions=True)
+    await asyncio.gather(
+        *(conditions.check("x") for conditions in nodes.all.values()), return_exceptions=True
+    )
     nodes.holds = {"a", "b"}
     await nodes.all["n2"].check("x")
     await nodes.all["n3"].check("x")
-    assert [new for _, new in nodes.told] == [["a"], ["b"]]
+    assert [new for _, new in nodes.notified] == [["a"], ["b"]]
     nodes.holds = set()
     await nodes.all["n1"].check("x")
     nodes.holds = {"a"}
     await nodes.all["n1"].check("x")
-    assert [new for _, new in nodes.told] == [["a"], ["b"], ["a"]]
+    assert [new for _, new in nodes.notified] == [["a"], ["b"], ["a"]]
 
 
 def test_the_lowest_online_node_notifies() -> None:
@@ -79,22 +81,22 @@ def test_a_node_is_lost_after_some_minutes_until_it_answers() -> None:
     lost = LostNodes()
     assert lost.look(cluster("n1", "n2"), (), 0) == set()
     assert lost.look(cluster("n1", "n2"), (), LOST_AFTER_S) == {"n3"}
-    assert LostNodes().look(cluster("n1", "n2"), {"n3"}, 0) == {"n3"}, "another node has told it"
+    assert LostNodes().look(cluster("n1", "n2"), {"n3"}, 0) == {"n3"}, "another node has reported it"
     assert lost.look(cluster("n1", "n2", "n3"), {"n3"}, LOST_AFTER_S + 1) == set()
     assert node_lost(["n3"], cluster("n1", "n2")).data["online"] == 2
 
 
 def test_lost_quorum_is_reported_once_by_the_lowest_node_of_the_partition() -> None:
-    alone, both = cluster("n2", quorate=False), cluster("n1", "n2", quorate=False)
+    single, both = cluster("n2", quorate=False), cluster("n1", "n2", quorate=False)
     lost = LostQuorum()
-    assert [lost.look(alone, "n2", now) for now in (0, LOST_AFTER_S - 1, LOST_AFTER_S, 9e9)] == [
+    assert [lost.look(single, "n2", now) for now in (0, LOST_AFTER_S - 1, LOST_AFTER_S, 9e9)] == [
         False, False, True, False,
     ]  # fmt: skip
     assert not lost.look(cluster("n1", "n2"), "n2", 9e9)
-    assert [lost.look(alone, "n2", 9e9 + after) for after in (1, LOST_AFTER_S + 1)] == [False, True], "again"
+    assert [lost.look(single, "n2", 9e9 + after) for after in (1, LOST_AFTER_S + 1)] == [False, True], "again"
     other = LostQuorum()
-    assert [other.look(both, "n2", now) for now in (0, 9e9)] == [False, False], "n1 tells it"
-    event = quorum_lost("n2", alone)
+    assert [other.look(both, "n2", now) for now in (0, 9e9)] == [False, False], "n1 reports it"
+    event = quorum_lost("n2", single)
     assert event.data["missing"] == "n1, n3"
     assert "Not answering: n1, n3\n" in notification(event, 0, lambda name: None, {})[0].message
 
@@ -123,13 +125,13 @@ class Daemon:
 
     store: MemoryStore = field(default_factory=lambda: MemoryStore("n2", cluster("n1", "n2", "n3")))
     services: Services = field(default_factory=Services)
-    told: list[Event] = field(default_factory=list)
+    notified: list[Event] = field(default_factory=list)
     now: float = 0.0
 
-    async def tell(self, event: Event) -> None:
-        self.told.append(event)
+    async def notify(self, event: Event) -> None:
+        self.notified.append(event)
 
-    async def sees(self, *online: str, at: float) -> None:
+    async def set_online(self, *online: str, at: float) -> None:
         self.now = at
         self.store.set_membership(cluster(*online))
         for _ in range(10):  # let the service's tasks see the change
@@ -140,28 +142,28 @@ class Daemon:
 
 @pytest.fixture
 async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
-    made = Daemon()
-    made.services.add(ClusterLog, ClusterLog(made.store, "test"))
-    conditions = Conditions(made.store, made.tell, clock=lambda: made.now)
-    monkeypatch.setattr(service, "Conditions", lambda store, tell: conditions)
-    async with service.running(made.services, made.store, Paths._make(tmp_path for _ in Paths._fields)):
-        made.services.add(Conditions, conditions)
-        yield made
+    daemon = Daemon()
+    daemon.services.add(ClusterLog, ClusterLog(daemon.store, "test"))
+    conditions = Conditions(daemon.store, daemon.notify, clock=lambda: daemon.now)
+    monkeypatch.setattr(service, "Conditions", lambda store, notify: conditions)
+    async with service.running(daemon.services, daemon.store, Paths._make(tmp_path for _ in Paths._fields)):
+        daemon.services.add(Conditions, conditions)
+        yield daemon
 
 
 async def test_each_reboot_of_the_lowest_node_gets_the_full_waiting_time(daemon: Daemon) -> None:
-    await daemon.sees("n2", "n3", at=0)
-    await daemon.sees("n1", "n2", "n3", at=60)
-    await daemon.sees("n2", "n3", at=1000)
-    assert not daemon.told
-    await daemon.sees("n2", "n3", at=1000 + LOST_AFTER_S)
-    assert [event.fields for event in daemon.told] == [{"hostname": "n1"}]
+    await daemon.set_online("n2", "n3", at=0)
+    await daemon.set_online("n1", "n2", "n3", at=60)
+    await daemon.set_online("n2", "n3", at=1000)
+    assert not daemon.notified
+    await daemon.set_online("n2", "n3", at=1000 + LOST_AFTER_S)
+    assert [event.fields for event in daemon.notified] == [{"hostname": "n1"}]
 
 
 async def test_nodes_that_are_lost_together_each_get_an_event(daemon: Daemon) -> None:
-    await daemon.sees("n2", at=0)
-    await daemon.sees("n2", at=LOST_AFTER_S)
-    assert [(event.fields["hostname"], event.data["node"]) for event in daemon.told] == [
+    await daemon.set_online("n2", at=0)
+    await daemon.set_online("n2", at=LOST_AFTER_S)
+    assert [(event.fields["hostname"], event.data["node"]) for event in daemon.notified] == [
         ("n1", "n1"),
         ("n3", "n3"),
     ]
@@ -176,4 +178,4 @@ async def test_full_storages_get_one_event_for_each_node(
     }
     monkeypatch.setattr(service, "read_records", lambda store: records)
     await daemon.services.get(Conditions).check("storage-full")
-    assert daemon.told == [storage_full(keys, records) for keys in (["a n1", "b n1"], ["a n3"], ["nas"])]
+    assert daemon.notified == [storage_full(keys, records) for keys in (["a n1", "b n1"], ["a n3"], ["nas"])]

@@ -55,23 +55,23 @@ def notification(severity: str = "error", **fields: str) -> Notification:
 
 
 def test_the_files_are_read_and_kept() -> None:
-    found = Configuration.parse(TEXT, PRIVATE)
-    assert list(found.targets) == ["mail-to-root", "relay", "ntfy"]
-    assert list(found.matchers) == ["default-matcher", "errors", "work"]
-    assert found.targets["mail-to-root"].all("mailto-user") == ("root@pam", "max@pve")
-    assert found.targets["relay"].secrets() == ("invented",)
-    assert found.file.render() == TEXT
-    assert found.private.render() == PRIVATE
+    config = Configuration.parse(TEXT, PRIVATE)
+    assert list(config.targets) == ["mail-to-root", "relay", "ntfy"]
+    assert list(config.matchers) == ["default-matcher", "errors", "work"]
+    assert config.targets["mail-to-root"].all("mailto-user") == ("root@pam", "max@pve")
+    assert config.targets["relay"].secrets() == ("invented",)
+    assert config.file.render() == TEXT
+    assert config.private.render() == PRIVATE
 
 
 def test_built_in_entries_exist_without_a_file() -> None:
-    found = Configuration.parse("")
-    assert {name: entry.origin for name, entry in (found.targets | found.matchers).items()} == {
+    config = Configuration.parse("")
+    assert {name: entry.origin for name, entry in (config.targets | config.matchers).items()} == {
         "mail-to-root": "builtin",
         "default-matcher": "builtin",
     }
-    changed = found.changed(
-        found.matchers["default-matcher"], {"target": ("mail-to-root", "relay")}, ["comment"]
+    changed = config.changed(
+        config.matchers["default-matcher"], {"target": ("mail-to-root", "relay")}, ["comment"]
     )
     assert (
         changed.file.render()
@@ -84,14 +84,14 @@ def test_built_in_entries_exist_without_a_file() -> None:
 
 
 def test_a_second_value_modifies_a_built_in_entry() -> None:
-    found = Configuration.parse("")
-    changed = found.changed(found.matchers["default-matcher"], {"target": ("mail-to-root", "relay")})
+    config = Configuration.parse("")
+    changed = config.changed(config.matchers["default-matcher"], {"target": ("mail-to-root", "relay")})
     assert changed.matchers["default-matcher"].origin == "modified-builtin"
 
 
 def test_an_edit_changes_its_own_lines_and_secrets() -> None:
-    found = Configuration.parse(TEXT, PRIVATE)
-    changed = found.changed(found.targets["relay"], {"mailto": ("a@x.org", "b@x.org")}, secrets=("new",))
+    config = Configuration.parse(TEXT, PRIVATE)
+    changed = config.changed(config.targets["relay"], {"mailto": ("a@x.org", "b@x.org")}, secrets=("new",))
     assert changed.file.render() == TEXT.replace(
         "\tmailto max@example.com\n", "\tmailto a@x.org\n\tmailto b@x.org\n"
     )
@@ -100,11 +100,11 @@ def test_an_edit_changes_its_own_lines_and_secrets() -> None:
     assert "relay" not in gone.targets
     assert "relay" not in gone.private.render()
     with pytest.raises(ParameterError, match="already exists"):
-        found.created("gotify", "ntfy", {"server": "https://x.org"})
+        config.created("gotify", "ntfy", {"server": "https://x.org"})
 
 
 @pytest.mark.parametrize(
-    ("told", "moment", "targets"),
+    ("notification", "moment", "targets"),
     [
         (notification(), SUNDAY, ["mail-to-root", "relay", "ntfy"]),
         (notification("info"), SUNDAY, ["mail-to-root"]),
@@ -114,9 +114,9 @@ def test_an_edit_changes_its_own_lines_and_secrets() -> None:
     ],
 )
 def test_matchers_choose_each_target_once(
-    told: Notification, moment: datetime.datetime, targets: list[str]
+    notification: Notification, moment: datetime.datetime, targets: list[str]
 ) -> None:
-    assert list(matching.targets_of(Configuration.parse(TEXT), told, moment)) == targets
+    assert list(matching.targets_of(Configuration.parse(TEXT), notification, moment)) == targets
 
 
 def test_disabled_inverted_and_broken_matchers() -> None:
@@ -125,18 +125,23 @@ def test_disabled_inverted_and_broken_matchers() -> None:
         "matcher: a\n\tmatch-severity {}\n\tinvert-match {}\n\ttarget mail-to-root\n"
     )
 
-    def told(severity: str, invert: int) -> bool:
+    def is_notified(severity: str, invert: int) -> bool:
         configuration = Configuration.parse(text.format(severity, invert))
         return bool(matching.targets_of(configuration, notification("info"), SUNDAY))
 
-    assert [told("info", 0), told("info", 1), told("error", 0), told("error", 1)] == [
+    assert [
+        is_notified("info", 0),
+        is_notified("info", 1),
+        is_notified("error", 0),
+        is_notified("error", 1),
+    ] == [
         True,
         False,
         False,
         True,
     ]
-    assert told("severe", 0), "a rule that can't be read keeps nothing back"
-    assert told("severe", 1), "not even in an inverted matcher"
+    assert is_notified("severe", 0), "an unreadable rule suppresses nothing"
+    assert is_notified("severe", 1), "not even in an inverted matcher"
     assert list(matching.problems(text.format("severe", 0))) == [
         "line 6: 'severe' is not a severity; use info, notice, warning, error, unknown"
     ]

@@ -91,7 +91,7 @@ class Node:
     async def settled(self, attempts: int | None = None) -> None:
         """Waits until every notification is delivered or was tried ``attempts`` times."""
         async with asyncio.timeout(20):
-            while any(attempts is None or each.attempts < attempts for each in self.deliveries.waiting) or (
+            while any(attempts is None or entry.attempts < attempts for entry in self.deliveries.waiting) or (
                 attempts is None and list(self.queue.iterdir())
             ):
                 await asyncio.sleep(0.01)
@@ -128,7 +128,7 @@ async def test_it_waits_for_a_server_that_is_off_also_over_a_restart(tmp_path: P
         await notifier.notify(EVENT)
         await notifier.notify(Event("test", "info", {"hostname": "n1"}))
         async with asyncio.timeout(20):
-            while not any(each.attempts for each in before.deliveries.waiting):
+            while not any(entry.attempts for entry in before.deliveries.waiting):
                 await asyncio.sleep(0.01)
     assert len(list((tmp_path / "queue").glob("*.json"))) == 2
     async with mail_server(box, port):
@@ -164,10 +164,10 @@ async def test_only_refused_recipients_are_retried(tmp_path: Path) -> None:
 
 
 async def test_a_silent_server_blocks_no_other_delivery(tmp_path: Path) -> None:
-    asked = asyncio.Event()
+    requested = asyncio.Event()
 
     async def says_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        asked.set()
+        requested.set()
         await reader.read()
         writer.close()
 
@@ -175,7 +175,7 @@ async def test_a_silent_server_blocks_no_other_delivery(tmp_path: Path) -> None:
     node = Node(tmp_path, relay(server.sockets[0].getsockname()[1]))
     async with asyncio.timeout(DEADLINE_S / 2), node.running() as notifier:
         await notifier.notify(EVENT)
-        await asked.wait()
+        await requested.wait()
         await notifier.notify(EVENT)
     assert len(list(node.queue.glob("*.json"))) == 2
     server.close()
@@ -207,16 +207,16 @@ async def test_sendmail_gets_mails_for_root_and_for_a_job(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("status", "headers", "why"),
+    ("status", "headers", "reason"),
     [(200, {}, ""), (401, {}, "answered 401"), (302, {"Location": "http://127.0.0.1:1/"}, "redirects")],
 )
 async def test_a_webhook_is_tested_at_once(
-    tmp_path: Path, status: int, headers: dict[str, str], why: str
+    tmp_path: Path, status: int, headers: dict[str, str], reason: str
 ) -> None:
-    asked: list[tuple[str, str]] = []
+    requests: list[tuple[str, str]] = []
 
     async def answer(request: web.Request) -> web.Response:
-        asked.append((request.path, await request.text()))
+        requests.append((request.path, await request.text()))
         return web.Response(status=status, headers=headers)
 
     app = web.Application()
@@ -228,14 +228,14 @@ async def test_a_webhook_is_tested_at_once(
     config = f"webhook: hook\n\tmethod post\n\turl {url}\n\tbody e3sgbWVzc2FnZSB9fQ==\n"
     node = Node(tmp_path, config, "webhook: hook\n\tsecret name=path,value=aW52ZW50ZWQ=\n")
     async with node.running() as notifier:
-        if why:
-            with pytest.raises(KvorumError, match=why) as raised:
+        if reason:
+            with pytest.raises(KvorumError, match=reason) as raised:
                 await notifier.test("hook")
             assert "invented" not in str(raised.value)
         else:
             await notifier.test("hook")
     await runner.cleanup()
-    [(path, text)] = asked
+    [(path, text)] = requests
     assert path == "/invented"
     assert "target 'hook'" in text
 
@@ -287,12 +287,12 @@ def test_the_full_name_is_found_without_a_name_server(tmp_path: Path) -> None:
 async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_once(tmp_path: Path) -> None:
     sent: list[Waiting] = []
 
-    async def send(each: Waiting) -> None:
-        sent.append(each)
+    async def send(entry: Waiting) -> None:
+        sent.append(entry)
 
     class Slow(Deliveries):
-        async def _write_file(self, each: Waiting) -> None:
-            await super()._write_file(each)
+        async def _write_file(self, entry: Waiting) -> None:
+            await super()._write_file(entry)
             work.append(asyncio.create_task(self.run()))
             await asyncio.wait(work, timeout=0.2)  # time in which the file could be loaded and sent
 

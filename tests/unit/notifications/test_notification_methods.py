@@ -33,11 +33,11 @@ class Api:
         self.store = MemoryStore("n1")
         self.context = Context(self.store, Services(), Identity("root@pam"), Everything())
 
-    async def __call__(self, verb: str, path: str, name: str = "", **given: Any) -> Any:
+    async def __call__(self, verb: str, path: str, name: str = "", **values: Any) -> Any:
         method = METHODS[verb, f"{PATH}/{path}"]
         pairs = [
             (key.replace("_", "-"), text)
-            for key, value in given.items()
+            for key, value in values.items()
             for text in (value if isinstance(value, list) else [value])
         ]
         if verb == "POST":
@@ -128,14 +128,14 @@ async def test_a_target_in_use_stays() -> None:
 
 
 @pytest.mark.parametrize(
-    "given",
+    "parameters",
     [{"comment": "two\n\tmailto evil@example.com"}, {"mailto": "-oQ/tmp"}, {"mailto": "a@b.org,c@d.org"},
      {"from_address": "a b@c"}, {"mailto": []}],
 )  # fmt: skip
-async def test_values_that_would_become_something_else_are_refused(given: dict[str, Any]) -> None:
+async def test_values_that_would_become_something_else_are_refused(parameters: dict[str, Any]) -> None:
     api = Api()
     with pytest.raises(ParameterError):
-        await api("POST", "endpoints/sendmail", "bad", **{"mailto": "max@example.com", **given})
+        await api("POST", "endpoints/sendmail", "bad", **{"mailto": "max@example.com", **parameters})
     assert api.text() == ""
 
 

@@ -63,22 +63,24 @@ def test_a_missing_root_cannot_be_held_and_a_restored_one_can(tmp_path: Path) ->
 
 
 def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    made: list[Path] = []
+    built: list[Path] = []
     inside = threading.Event()
     waits = threading.Event()
 
-    def bootstrap(beside: Path, *_: object) -> None:
+    def bootstrap(staging: Path, *_: object) -> None:
         inside.set()
         assert waits.wait(10)  # the second builder is waiting now
-        made.append(beside)
-        beside.mkdir()
+        built.append(staging)
+        staging.mkdir()
 
     monkeypatch.setattr(rootfs, "_bootstrap", bootstrap)
     monkeypatch.setattr(rootfs, "_check_host", lambda: None)
-    got: list[Path] = []
+    results: list[Path] = []
 
     def build() -> None:
-        got.append(rootfs.cached_root("node", ["dbus"], cache=tmp_path, on_progress=lambda line: waits.set()))
+        results.append(
+            rootfs.cached_root("node", ["dbus"], cache=tmp_path, on_progress=lambda line: waits.set())
+        )
 
     first, second = threading.Thread(target=build), threading.Thread(target=build)
     first.start()
@@ -86,9 +88,9 @@ def test_two_builders_make_a_root_once(tmp_path: Path, monkeypatch: pytest.Monke
     second.start()
     first.join(20)
     second.join(20)
-    assert len(made) == 1
-    assert got[0] == got[1]
-    assert got[0].is_dir()
+    assert len(built) == 1
+    assert results[0] == results[1]
+    assert results[0].is_dir()
 
 
 def test_the_next_builder_removes_a_killed_builders_leftovers(tmp_path: Path) -> None:
@@ -101,7 +103,7 @@ def test_the_next_builder_removes_a_killed_builders_leftovers(tmp_path: Path) ->
 def test_the_cloud_image_is_built_under_the_lock_of_the_folder_that_holds_its_scratch_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise, the build of another image would take these files for leftovers and delete them."""
+    """Without the lock, the build of another image would delete the scratch files as leftovers."""
     leftover = tmp_path / "images" / ".making-x"
     leftover.mkdir(parents=True)
 

@@ -26,19 +26,21 @@ sys.exit(lanes.main(["tests/unit", "tests/lab"], Path(sys.argv[2])))
 """
 
 
-def run(place: Path, *shells: str) -> subprocess.Popen[str]:
+def run(folder: Path, *shells: str) -> subprocess.Popen[str]:
     """Starts the three lanes, each with a shell script instead of pytest."""
-    argv = [sys.executable, "-c", _RUN, str(HERE), str(place), *shells]
+    argv = [sys.executable, "-c", _RUN, str(HERE), str(folder), *shells]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)
 
 
-@pytest.mark.parametrize(("each", "whole"), [((0, 0, 0), 0), ((1, 0, 0), 1), ((0, 2, 0), 2), ((0, 0, 5), 5)])
-def test_the_status_is_zero_only_if_all_are(tmp_path: Path, each: tuple[int, ...], whole: int) -> None:
-    with run(tmp_path, *(f"exit {status}" for status in each)) as lanes:
-        said, _ = lanes.communicate(timeout=60)
-    assert lanes.returncode == whole
-    ends = "no-nodes with {}, shared-lab with {}, own-labs with {}".format(*each)
-    assert f"the lanes ended: {ends}" in said.splitlines()[-2]
+@pytest.mark.parametrize(
+    ("statuses", "expected"), [((0, 0, 0), 0), ((1, 0, 0), 1), ((0, 2, 0), 2), ((0, 0, 5), 5)]
+)
+def test_the_status_is_zero_only_if_all_are(tmp_path: Path, statuses: tuple[int, ...], expected: int) -> None:
+    with run(tmp_path, *(f"exit {status}" for status in statuses)) as lanes:
+        output, _ = lanes.communicate(timeout=60)
+    assert lanes.returncode == expected
+    ends = "no-nodes with {}, shared-lab with {}, own-labs with {}".format(*statuses)
+    assert f"the lanes ended: {ends}" in output.splitlines()[-2]
 
 
 def test_the_last_line_sums_all_up_as_pytest_does(tmp_path: Path) -> None:
@@ -49,33 +51,33 @@ def test_the_last_line_sums_all_up_as_pytest_does(tmp_path: Path) -> None:
         suite.format(3, 0, tmp_path / "own-labs.xml"),
     )
     with run(tmp_path, *shells) as lanes:
-        said, _ = lanes.communicate(timeout=60)
-    assert " 1 failed, 8 passed, 3 skipped in " in said.splitlines()[-1]
+        output, _ = lanes.communicate(timeout=60)
+    assert " 1 failed, 8 passed, 3 skipped in " in output.splitlines()[-1]
     with run(tmp_path, *shells[:2], "exit 2") as lanes:
-        said, _ = lanes.communicate(timeout=60)
-    assert " 1 failed, 6 passed, 2 skipped, a lane did not come to its end in " in said.splitlines()[-1]
+        output, _ = lanes.communicate(timeout=60)
+    assert " 1 failed, 6 passed, 2 skipped, a lane did not come to its end in " in output.splitlines()[-1]
 
 
 def test_the_reports_follow_each_other_and_are_whole(tmp_path: Path) -> None:
     shells = "echo first; exec sleep 0.3", "echo second; sleep 0.6; echo end", "echo third"
     with run(tmp_path, *shells) as lanes:
-        said, _ = lanes.communicate(timeout=60)
-    lines = [line for line in said.splitlines() if line and line[0] not in "-="]
+        output, _ = lanes.communicate(timeout=60)
+    lines = [line for line in output.splitlines() if line and line[0] not in "-="]
     assert lines == ["first", "second", "end", "third"]
 
 
 def test_a_signal_to_end_reaches_all(tmp_path: Path) -> None:
     lane = "trap 'echo its labs are down; exit 3' TERM; {}; while :; do sleep 0.05; done"
     ready = [tmp_path / "second", tmp_path / "third"]
-    awaited = "; ".join(f"until test -e {one}; do sleep 0.05; done" for one in ready)
-    others = (lane.format(f": > {one}") for one in ready)
+    awaited = "; ".join(f"until test -e {marker}; do sleep 0.05; done" for marker in ready)
+    others = (lane.format(f": > {marker}") for marker in ready)
     with run(tmp_path, lane.format(f"{awaited}; echo begun"), *others) as lanes:
         assert lanes.stdout is not None
         assert lanes.stdout.readline() == "begun\n"
         lanes.send_signal(signal.SIGTERM)
-        said, _ = lanes.communicate(timeout=60)
+        output, _ = lanes.communicate(timeout=60)
     assert lanes.returncode == 3
-    assert said.count("its labs are down") == 3
+    assert output.count("its labs are down") == 3
 
 
 _FLAKY = """
@@ -93,19 +95,21 @@ _SHARED = "@__import__('pytest').mark.shared_lab"
 _FINE = {"tests/unit": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
 
 
-def flaky(place: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
+def flaky(root: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
     """Creates a test tree in which one test fails ``failures`` times before it passes."""
-    for each in ("tests/unit", "tests/sim", "tests/ui", "tests/lab"):
-        (place / each).mkdir(parents=True, exist_ok=True)
-    (place / "pytest.ini").write_text("[pytest]\nmarkers = shared_lab: as in the real tree\n")
-    for fine, more in _FINE.items():
-        (place / fine / f"test_fine_{Path(fine).name}.py").write_text(f"{more}def test_fine():\n    pass\n")
-    text = _FLAKY.format(marker=marker, seen=str(place / f"{name}.seen"), failures=failures)
-    (place / folder / f"test_{name}.py").write_text(text)
+    for suite in ("tests/unit", "tests/sim", "tests/ui", "tests/lab"):
+        (root / suite).mkdir(parents=True, exist_ok=True)
+    (root / "pytest.ini").write_text("[pytest]\nmarkers = shared_lab: as in the real tree\n")
+    for passing, more in _FINE.items():
+        (root / passing / f"test_fine_{Path(passing).name}.py").write_text(
+            f"{more}def test_fine():\n    pass\n"
+        )
+    text = _FLAKY.format(marker=marker, seen=str(root / f"{name}.seen"), failures=failures)
+    (root / folder / f"test_{name}.py").write_text(text)
 
 
-def whole_run(place: Path, folders: str = "tests/unit tests/sim tests/ui tests/lab") -> tuple[int, str]:
-    """Runs all lanes with the real pytest on the tree in ``place``. Returns the status and the output."""
+def whole_run(folder: Path, folders: str = "tests/unit tests/sim tests/ui tests/lab") -> tuple[int, str]:
+    """Runs all lanes with the real pytest on the tree in ``folder``. Returns the status and the output."""
     code = (
         f"import sys; sys.path.insert(0, {str(HERE)!r}); import lanes; from pathlib import Path; "
         f"sys.exit(lanes.main({folders.split()}, Path('build').absolute()))"
@@ -113,7 +117,7 @@ def whole_run(place: Path, folders: str = "tests/unit tests/sim tests/ui tests/l
     argv = [sys.executable, "-c", code]
     plain = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(
-        argv, cwd=place, env=plain, capture_output=True, text=True, timeout=100, check=False
+        argv, cwd=folder, env=plain, capture_output=True, text=True, timeout=100, check=False
     )
     return done.returncode, done.stdout
 
@@ -122,9 +126,9 @@ def whole_run(place: Path, folders: str = "tests/unit tests/sim tests/ui tests/l
 @pytest.mark.parametrize("marker", ["", _SHARED])
 def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path: Path, marker: str) -> None:
     flaky(tmp_path, "tests/lab", marker=marker)
-    status, said = whole_run(tmp_path)
-    assert status == 0, said
-    *_, unstable, _, last = said.splitlines()
+    status, output = whole_run(tmp_path)
+    assert status == 0, output
+    *_, unstable, _, last = output.splitlines()
     assert unstable.startswith("UNSTABLE tests/lab/test_x.py::test_meets_a_busy_machine_at_first - ")
     assert unstable.endswith("AssertionError: the node answered late")
     assert " 4 passed, 1 rerun in " in last
@@ -134,17 +138,17 @@ def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path
 @pytest.mark.parametrize(("part", "passed"), [("tests/unit", 1), ("tests/lab", 2)])
 def test_a_part_runs_alone(tmp_path: Path, part: str, passed: int) -> None:
     flaky(tmp_path, "tests/ui", failures=2)
-    status, said = whole_run(tmp_path, part)
-    assert status == 0 and f" {passed} passed in " in said.splitlines()[-1], said
+    status, output = whole_run(tmp_path, part)
+    assert status == 0 and f" {passed} passed in " in output.splitlines()[-1], output
 
 
 @pytest.mark.slow
 def test_a_lab_test_that_fails_again_leaves_the_run_red(tmp_path: Path) -> None:
     flaky(tmp_path, "tests/ui", failures=2)
-    status, said = whole_run(tmp_path)
+    status, output = whole_run(tmp_path)
     assert status == 1
-    assert "UNSTABLE" not in said
-    assert " 1 failed, 3 passed in " in said.splitlines()[-1]
+    assert "UNSTABLE" not in output
+    assert " 1 failed, 3 passed in " in output.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -152,10 +156,10 @@ def test_a_lab_test_that_fails_again_leaves_the_run_red(tmp_path: Path) -> None:
 def test_unit_tests_and_many_failures_have_no_second_chance(tmp_path: Path, folders: list[str]) -> None:
     for number, folder in enumerate(folders):
         flaky(tmp_path, folder, name=f"n{number}")
-    status, said = whole_run(tmp_path)
+    status, output = whole_run(tmp_path)
     assert status == 1
-    assert "once more" not in said
-    assert f" {len(folders)} failed, 3 passed in " in said.splitlines()[-1]
+    assert "once more" not in output
+    assert f" {len(folders)} failed, 3 passed in " in output.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -167,15 +171,15 @@ def test_tests_that_fail_by_one_shared_fixture_count_as_one(tmp_path: Path) -> N
     )
     cases = "@pytest.mark.parametrize('number', range(8))\ndef test_uses_it(lab, number):\n    pass\n"
     test.write_text(f"import pytest\n{text}\n{cases}")
-    status, said = whole_run(tmp_path)
-    assert status == 0, said
-    assert said.count("\nUNSTABLE ") == 8
+    status, output = whole_run(tmp_path)
+    assert status == 0, output
+    assert output.count("\nUNSTABLE ") == 8
 
 
 @pytest.mark.slow
 def test_a_file_that_cannot_be_imported_has_no_second_chance(tmp_path: Path) -> None:
     flaky(tmp_path, "tests/lab")
     (tmp_path / "tests/lab/test_y.py").write_text("import nothing_of_this_name\n")
-    status, said = whole_run(tmp_path)
+    status, output = whole_run(tmp_path)
     assert status != 0
-    assert "once more" not in said
+    assert "once more" not in output

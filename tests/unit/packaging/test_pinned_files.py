@@ -27,11 +27,12 @@ def test_everything_is_pinned_and_no_address_is_named(name: str) -> None:
 def test_every_dependency_of_the_project_is_pinned() -> None:
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    wanted = {
-        re.split("[<>=]", each)[0].replace(".", "-") for each in (*project["dependencies"], *extras["node"])
+    required = {
+        re.split("[<>=]", requirement)[0].replace(".", "-")
+        for requirement in (*project["dependencies"], *extras["node"])
     }
-    assert wanted <= pins("requirements.txt").keys()
-    tools = {re.split("[<>=]", each)[0] for each in extras["dev"]} - {"kvorum[node]"}
+    assert required <= pins("requirements.txt").keys()
+    tools = {re.split("[<>=]", requirement)[0] for requirement in extras["dev"]} - {"kvorum[node]"}
     assert tools <= pins("requirements-dev.txt").keys()
 
 

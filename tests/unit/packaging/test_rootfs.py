@@ -15,12 +15,12 @@ NAMES = st.lists(st.from_regex(r"[a-z][a-z0-9+.-]{1,12}", fullmatch=True), max_s
 
 
 def test_the_key_follows_the_debs_content_not_its_name(tmp_path: Path) -> None:
-    one, same, other = tmp_path / "a.deb", tmp_path / "b.deb", tmp_path / "c.deb"
-    one.write_bytes(b"x")
+    original, same, other = tmp_path / "a.deb", tmp_path / "b.deb", tmp_path / "c.deb"
+    original.write_bytes(b"x")
     same.write_bytes(b"x")
     other.write_bytes(b"y")
-    assert rootfs.key("node", ["dbus"], one) == rootfs.key("node", ["dbus"], same)
-    assert rootfs.key("node", ["dbus"], one) != rootfs.key("node", ["dbus"], other)
+    assert rootfs.key("node", ["dbus"], original) == rootfs.key("node", ["dbus"], same)
+    assert rootfs.key("node", ["dbus"], original) != rootfs.key("node", ["dbus"], other)
     assert rootfs.key("node", ["dbus"], None) != rootfs.key("plain", ["dbus"], None)
 
 
@@ -43,8 +43,8 @@ def test_dependencies_lose_versions_architectures_and_alternatives() -> None:
 
 
 def test_a_root_gets_its_name_only_when_whole(tmp_path: Path) -> None:
-    def fail(beside: Path) -> None:
-        beside.mkdir()
+    def fail(staging: Path) -> None:
+        staging.mkdir()
         raise rootfs.RootError("no room")
 
     with pytest.raises(rootfs.RootError, match="no room"):
@@ -67,7 +67,7 @@ def test_old_roots_go_and_used_ones_stay(tmp_path: Path) -> None:
     ]
 
 
-def test_a_root_that_is_there_is_given_without_a_build(tmp_path: Path) -> None:
+def test_a_cached_root_is_returned_without_a_build(tmp_path: Path) -> None:
     root = tmp_path / f"plain-base-{rootfs.key('plain', ['dbus'], None)}"
     root.mkdir()
     assert rootfs.cached_root("plain", ["dbus"], cache=tmp_path) == root

@@ -21,7 +21,7 @@ def test_the_version_is_later_than_the_released_one() -> None:
     """Without a higher version, ``apt install`` does nothing on a server that has the released package."""
     lists = (REPOSITORY / "tests/unit/interface").glob("released-*.json.xz")
     released = [path.name.removeprefix("released-").removesuffix(".json.xz") for path in lists]
-    assert released and all(numbers(one) < numbers(VERSION) for one in released)
+    assert released and all(numbers(release) < numbers(VERSION) for release in released)
 
 
 def numbers(version: str) -> tuple[int, ...]:

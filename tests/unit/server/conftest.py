@@ -51,11 +51,11 @@ FORBIDDEN_GUEST = 200
 """A guest that no user may access."""
 
 
-class Nothing(Parameters):
+class OnlyNode(Parameters):
     node: NodeName
 
 
-class Echo(Nothing):
+class Echo(OnlyNode):
     text: str = ""
     names: list[str] = Field(default_factory=list)
     flag: Boolean = False
@@ -73,30 +73,30 @@ async def echo(ctx: Context, p: Echo) -> dict[str, object]:
     }
 
 
-async def die(ctx: Context, p: Nothing) -> None:
+async def die(ctx: Context, p: OnlyNode) -> None:
     raise RuntimeError("nobody foresaw this")
 
 
-async def refuse(ctx: Context, p: Nothing) -> None:
+async def refuse(ctx: Context, p: OnlyNode) -> None:
     raise Conflict("VM 100 is locked (migrate)\nand there is more")
 
 
-async def say(ctx: Context, p: Echo) -> None:
+async def refuse_with_text(ctx: Context, p: Echo) -> None:
     raise Conflict(p.text)
 
 
-async def hang(ctx: Context, p: Nothing) -> None:
+async def hang(ctx: Context, p: OnlyNode) -> None:
     await asyncio.get_running_loop().create_future()
 
 
-async def work(ctx: Context, p: Nothing) -> Work:
+async def work(ctx: Context, p: OnlyNode) -> Work:
     async def run(log: TaskLog) -> None:
         log.line("hello")
 
     return Work("qmstart", "100", run)
 
 
-async def many(ctx: Context, p: Nothing) -> Page[int]:
+async def many(ctx: Context, p: OnlyNode) -> Page[int]:
     return Page(range(100_000), 100_000)
 
 
@@ -104,7 +104,7 @@ def _method(
     verb: str,
     path: str,
     handler: Callable[..., Awaitable[object]],
-    parameters: type[Parameters] = Nothing,
+    parameters: type[Parameters] = OnlyNode,
     permission: Requirement = LoggedIn(),  # noqa: B008
     protected: bool = True,
     task: bool = False,
@@ -123,7 +123,7 @@ async def open_to_all(ctx: Context, p: NoParameters) -> str:
     return "welcome"
 
 
-class NewFile(Nothing):
+class NewFile(OnlyNode):
     filename: str
     content: str = ""
 
@@ -138,17 +138,17 @@ async def receive(ctx: Context, p: NewFile) -> dict[str, object]:
             "sha256": digest.hexdigest()}  # fmt: skip
 
 
-async def parrot(ctx: Context, p: Echo) -> WebSocketHandler:
+async def echo_socket(ctx: Context, p: Echo) -> WebSocketHandler:
     if p.text == "no":
         raise Conflict("no parrot today")
 
-    async def talk(socket: WebSocket) -> None:
+    async def handle(socket: WebSocket) -> None:
         while (data := await socket.receive()) is not None:
             if data == b"die":
                 raise Conflict("the parrot is dead")
             await socket.send(ctx.store.node.encode() + b" " + data)
 
-    return talk
+    return handle
 
 
 class SpiceChannel(Parameters):
@@ -158,14 +158,14 @@ class SpiceChannel(Parameters):
 
 
 async def spice_channel(ctx: Context, p: SpiceChannel) -> WebSocketHandler:
-    """Serve a SPICE channel like the package ``guests``, but without a guest.
+    """Serves a SPICE channel like the package ``guests``, but without a guest.
 
     The channel echoes its input, prefixed with the node's name, the client's address and the user.
     """
     if ctx.service(Authentication).spice_ticket_of(p.ticket) is None or p.vmid == FORBIDDEN_GUEST:
         raise PermissionDenied("Permission check failed (/vms/200, VM.Console)")
 
-    async def talk(socket: WebSocket) -> None:
+    async def handle(socket: WebSocket) -> None:
         while (data := await socket.receive()) is not None:
             if data == b"bye":
                 return
@@ -175,19 +175,19 @@ async def spice_channel(ctx: Context, p: SpiceChannel) -> WebSocketHandler:
                 continue
             await socket.send(f"{ctx.store.node} {ctx.identity.address} {ctx.identity.user} ".encode() + data)
 
-    return talk
+    return handle
 
 
-async def viewer(ctx: Context, p: Nothing) -> ViewerFile[dict[str, object]]:
+async def viewer(ctx: Context, p: OnlyNode) -> ViewerFile[dict[str, object]]:
     return ViewerFile({"type": "spice", "tls-port": 61000}, 'vm "100".vv')
 
 
-class Drawn(Parameters):
+class PicturePath(Parameters):
     node: NodeName
     path: str
 
 
-async def picture(ctx: Context, p: Drawn) -> Download[dict[str, str]]:
+async def picture(ctx: Context, p: PicturePath) -> Download[dict[str, str]]:
     return Download(Path(p.path), "image/png", 'a "b"\r\n.png', {"filename": p.path})
 
 
@@ -201,8 +201,8 @@ TEST_METHODS = (
         Anyone(),
         websocket=True,
     ),
-    _method("GET", "/nodes/{node}/picture", picture, Drawn, result=Download[dict[str, str]]),
-    _method("GET", "/nodes/{node}/parrot", parrot, Echo, websocket=True),
+    _method("GET", "/nodes/{node}/picture", picture, PicturePath, result=Download[dict[str, str]]),
+    _method("GET", "/nodes/{node}/parrot", echo_socket, Echo, websocket=True),
     _method(
         "POST",
         "/nodes/{node}/receive",
@@ -219,7 +219,7 @@ TEST_METHODS = (
     _method("POST", "/kvorum/{node}/secret", echo, Echo, permission=NodeOnly()),
     _method("GET", "/nodes/{node}/die", die, protected=False),
     _method("GET", "/nodes/{node}/refuse", refuse),
-    _method("GET", "/nodes/{node}/say", say, Echo),
+    _method("GET", "/nodes/{node}/say", refuse_with_text, Echo),
     _method("GET", "/nodes/{node}/hang", hang),
     _method("GET", "/nodes/{node}/many", many),
     _method("POST", "/nodes/{node}/work", work, task=True),
@@ -305,8 +305,8 @@ async def cluster(
     monkeypatch.setattr(packages, "METHODS", ("access", "tasks", "server"))
     monkeypatch.setattr(packages, "SERVICES", ("tasks",))
     real = packages.methods()
-    own = tuple(m for m in real if not m.path.startswith(("/storage", "/nodes/{node}/qemu")))
-    monkeypatch.setattr(packages, "methods", lambda: (*own, *TEST_METHODS))
+    selected = tuple(m for m in real if not m.path.startswith(("/storage", "/nodes/{node}/qemu")))
+    monkeypatch.setattr(packages, "methods", lambda: (*selected, *TEST_METHODS))
     port = free_port()
     nodes: list[Node] = []
     first: MemoryStore | None = None

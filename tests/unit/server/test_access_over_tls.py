@@ -42,19 +42,19 @@ async def share_users(cluster: "Cluster") -> None:
 async def test_a_token_is_verified_behind_the_proxy_and_on_other_nodes(cluster: "Cluster") -> None:
     root = await cluster.login()
     await call(cluster, "POST", "/access/users", root, userid="ci@pve")
-    made = await call(cluster, "POST", "/access/users/ci@pve/token/t1", root, privsep=0)
-    assert isinstance(made, dict)
+    created = await call(cluster, "POST", "/access/users/ci@pve/token/t1", root, privsep=0)
+    assert isinstance(created, dict)
     await share_users(cluster)
-    token = {"Authorization": f"PVEAPIToken=ci@pve!t1={made['value']}"}
+    token = {"Authorization": f"PVEAPIToken=ci@pve!t1={created['value']}"}
     for path in ("/version", "/nodes/n1/echo", "/nodes/n1/echo-here", "/nodes/n2/echo"):
         await call(cluster, "GET", path, token)
     echoed = await call(cluster, "POST", "/nodes/n2/echo", token, text="no csrf token needed")
     assert isinstance(echoed, dict)
     assert (echoed["user"], echoed["here"]) == ("ci@pve", "n2")
-    for wrong in ("ci@pve!t1=guess", "ci@pve!t2=x", "ci@pve", "=", "ci@pve!t1"):
+    for invalid in ("ci@pve!t1=guess", "ci@pve!t2=x", "ci@pve", "=", "ci@pve!t1"):
         for path in ("/version", "/nodes/n2/echo-here"):
             url = f"{cluster.n1.url}/api2/json{path}"
-            async with cluster.client.get(url, headers={"Authorization": f"PVEAPIToken={wrong}"}) as answer:
+            async with cluster.client.get(url, headers={"Authorization": f"PVEAPIToken={invalid}"}) as answer:
                 assert answer.status == 401
                 assert "no such API token" in (answer.reason or "")
     async with cluster.client.get(f"{cluster.n1.url}/api2/events", headers=token) as answer:
@@ -99,9 +99,9 @@ async def test_proxmoxer_logs_in_with_a_second_factor_and_uses_a_token(cluster: 
     def use() -> tuple[object, object]:
         common = {"verify_ssl": False, "port": cluster.port, "timeout": 15}
         api = ProxmoxAPI("127.0.0.1", user="joe@pve", password="correct horse", otp=totp.at(now), **common)
-        made = api.access.users("joe@pve").token("mine").post()
-        user, _, name = made["full-tokenid"].partition("!")
-        by_token = ProxmoxAPI("127.0.0.1", user=user, token_name=name, token_value=made["value"], **common)
+        token = api.access.users("joe@pve").token("mine").post()
+        user, _, name = token["full-tokenid"].partition("!")
+        by_token = ProxmoxAPI("127.0.0.1", user=user, token_name=name, token_value=token["value"], **common)
         with pytest.raises(ResourceException):
             by_token.access.users("joe@pve").token("other").post()
         return api.version.get(), by_token.version.get()
@@ -146,10 +146,10 @@ async def test_a_new_password_ends_all_logins_of_its_user(cluster: "Cluster") ->
 
 
 async def test_metrics_are_read_with_a_token(cluster: "Cluster") -> None:
-    made = await call(cluster, "POST", "/access/users/root@pam/token/t1", await cluster.login())
-    assert isinstance(made, dict)
+    created = await call(cluster, "POST", "/access/users/root@pam/token/t1", await cluster.login())
+    assert isinstance(created, dict)
     url = f"{cluster.n1.url}/metrics"
-    token = {"Authorization": f"PVEAPIToken=root@pam!t1={made['value']}"}
+    token = {"Authorization": f"PVEAPIToken=root@pam!t1={created['value']}"}
     async with cluster.client.get(url, headers=token) as answer:
         assert (answer.status, answer.content_type, await answer.text()) == (200, "text/plain", "welcome")
     async with cluster.client.get(url, headers={"Authorization": "PVEAPIToken=root@pam!t1=wrong"}) as answer:

@@ -223,7 +223,7 @@ async def test_a_forwarded_request_with_a_token_is_not_forwarded_again(cluster: 
 
 async def test_a_node_shows_its_own_certificate_under_its_own_name(cluster: "Cluster") -> None:
     context = ssl.create_default_context(cadata=cluster.ca)
-    for address, name, fine in (
+    for address, name, is_valid in (
         ("127.0.0.1", "n1.nodes.kvorum", True),
         ("127.0.0.2", "n2.nodes.kvorum", True),
         ("127.0.0.2", "n1.nodes.kvorum", False),
@@ -234,9 +234,9 @@ async def test_a_node_shows_its_own_certificate_under_its_own_name(cluster: "Clu
                     address, cluster.port, ssl=context, server_hostname=name
                 )
             except ssl.SSLCertVerificationError:
-                assert not fine
+                assert not is_valid
                 continue
-            assert fine
+            assert is_valid
             writer.close()
             await writer.wait_closed()
 
@@ -316,8 +316,8 @@ async def test_a_task_runs_and_is_followed_from_any_node(cluster: "Cluster") -> 
 async def test_without_pvedaemon_the_rest_still_answers(cluster: "Cluster", tmp_path: Path) -> None:
     headers = await cluster.login()
     port = free_port()
-    alone = pveproxy.running(cluster.n1.store, Paths.under(tmp_path / "alone"), None, port, "127.0.0.1")
-    async with alone:
+    lone_proxy = pveproxy.running(cluster.n1.store, Paths.under(tmp_path / "alone"), None, port, "127.0.0.1")
+    async with lone_proxy:
         base = f"https://127.0.0.1:{port}/api2/json"
         async with cluster.client.get(f"{base}/version", headers=headers) as answer:
             assert answer.status == 200
@@ -340,10 +340,10 @@ async def test_a_changed_certificate_is_shown_to_the_next_visitor(cluster: "Clus
         assert other is not None
         await cluster.n1.store.write(f"nodes/n1/pveproxy-ssl.{end}", other.data)
     after = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
-    shown = cluster.n2.store.read("nodes/n2/pve-ssl.pem")
-    assert shown is not None
+    certificate = cluster.n2.store.read("nodes/n2/pve-ssl.pem")
+    assert certificate is not None
     assert before != after
-    assert after.split() == shown.text.split()[: len(after.split())]
+    assert after.split() == certificate.text.split()[: len(after.split())]
     await cluster.n1.store.write("nodes/n1/pveproxy-ssl.key", b"broken")
     fallback = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
     assert fallback == before
@@ -375,9 +375,9 @@ async def test_logins_and_tasks_appear_in_the_cluster_log(cluster: "Cluster") ->
         assert answer.status == 401
     headers = await cluster.login()
 
-    async def log(what: str) -> list[dict[str, object]]:
+    async def log(query: str) -> list[dict[str, object]]:
         async with cluster.client.get(
-            f"{cluster.n1.url}/api2/json/cluster/log{what}", headers=headers
+            f"{cluster.n1.url}/api2/json/cluster/log{query}", headers=headers
         ) as answer:
             assert answer.status == 200
             rows: list[dict[str, object]] = (await answer.json())["data"]
@@ -419,8 +419,8 @@ async def test_a_node_is_found_by_a_name_it_once_had(cluster: "Cluster") -> None
     for node in (cluster.n1, cluster.n2):
         await node.store.write("renamed-nodes.json", json.dumps(former))
     base = f"{cluster.n1.url}/api2/json/nodes"
-    for name, here in (("n9", "n2"), ("n2", "n2"), ("n1", "n1")):
+    for name, expected_node in (("n9", "n2"), ("n2", "n2"), ("n1", "n1")):
         async with cluster.client.get(f"{base}/{name}/echo?text=a", headers=headers) as answer:
-            assert (await answer.json())["data"]["here"] == here
+            assert (await answer.json())["data"]["here"] == expected_node
     async with cluster.client.get(f"{base}/n8/echo", headers=headers) as answer:
         assert answer.reason == "no such cluster node 'n8'"

@@ -18,16 +18,16 @@ from kvorum.store.memory import MemoryStore
 N1, N2 = (Member(f"n{n}", n, f"10.0.0.{n}", True) for n in (1, 2))
 
 
-def shake(client: ssl.SSLContext, shown: Pair, directory: Path) -> None:
+def handshake_with_n2(client: ssl.SSLContext, server_pair: Pair, directory: Path) -> None:
     """Runs an in-memory handshake with node n2 as the server. Raises the errors of ``ssl``."""
-    (directory / "pair.pem").write_bytes(shown.certificate + shown.key)
+    (directory / "pair.pem").write_bytes(server_pair.certificate + server_pair.key)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(directory / "pair.pem")
-    talk(client, server, "n2.nodes.kvorum")
+    run_handshake(client, server, "n2.nodes.kvorum")
 
 
-def talk(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
-    """Run a TLS handshake in memory.
+def run_handshake(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
+    """Runs a TLS handshake in memory.
 
     Raises ``ssl.SSLError``; if both sides fail, it is the client's error.
     """
@@ -74,23 +74,23 @@ async def test_without_a_certificate_the_tls_handshake_is_refused(
     await store.transact([Delete("nodes/n1/pve-ssl.pem")])
     client = ssl.create_default_context()
     with caplog.at_level(logging.INFO), pytest.raises(ssl.SSLError, match=r"(?i)unrecognized.name"):
-        talk(client, server, "n1.nodes.kvorum")
+        run_handshake(client, server, "n1.nodes.kvorum")
     assert "'nodes/n1/pve-ssl.pem' or .key is missing" in caplog.text
 
 
 async def test_a_listed_node_is_trusted_until_it_is_removed(store: MemoryStore, tmp_path: Path) -> None:
     certificates, pair = Certificates(store), signed(store)
     await store.write("nodes/n2/pve-ssl.pem", pair.certificate)
-    shake(certificates.client(), pair, tmp_path)
+    handshake_with_n2(certificates.client(), pair, tmp_path)
     store.set_membership(Membership("home", (N1,), True, 2))
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake(certificates.client(), pair, tmp_path)
+        handshake_with_n2(certificates.client(), pair, tmp_path)
 
 
 async def test_a_signed_but_unlisted_certificate_is_not_trusted(store: MemoryStore, tmp_path: Path) -> None:
     """A copy of the CA's key is not enough to pose as a node."""
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake(Certificates(store).client(), signed(store), tmp_path)
+        handshake_with_n2(Certificates(store).client(), signed(store), tmp_path)
 
 
 async def test_a_node_without_members_trusts_the_nodes_in_corosync_conf(
@@ -102,10 +102,12 @@ async def test_a_node_without_members_trusts_the_nodes_in_corosync_conf(
     """
     certificates, pair = Certificates(store), signed(store)
     await store.write("nodes/n2/pve-ssl.pem", pair.certificate)
-    alone = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
-    await store.write("corosync.conf", alone.with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).text)
+    single_node = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
+    await store.write(
+        "corosync.conf", single_node.with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).text
+    )
     store.set_membership(Membership("home", (), True, 2))
-    shake(certificates.client(), pair, tmp_path)
-    await store.write("corosync.conf", alone.text)
+    handshake_with_n2(certificates.client(), pair, tmp_path)
+    await store.write("corosync.conf", single_node.text)
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake(certificates.client(), pair, tmp_path)
+        handshake_with_n2(certificates.client(), pair, tmp_path)

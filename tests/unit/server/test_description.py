@@ -5,12 +5,12 @@ if TYPE_CHECKING:
     from conftest import Cluster
 
 
-async def test_the_description_is_there_for_anyone(cluster: "Cluster") -> None:
+async def test_anyone_may_read_the_description(cluster: "Cluster") -> None:
     async with cluster.client.get(f"{cluster.n1.url}/api2/openapi.json") as answer:
         assert answer.headers["Content-Type"] == "application/json;charset=UTF-8"
-        found = await answer.json(content_type=None)
-    assert found["openapi"].startswith("3.1")
-    assert "post" in found["paths"]["/access/ticket"]
+        description = await answer.json(content_type=None)
+    assert description["openapi"].startswith("3.1")
+    assert "post" in description["paths"]["/access/ticket"]
     async with cluster.client.post(f"{cluster.n1.url}/api2/openapi.json") as answer:
         assert answer.status == 405
 

@@ -24,7 +24,7 @@ from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
 from kvorum.store.memory import MemoryStore
 
-TAKE_IT = """
+METHODS_WITH_DIGEST = """
 POST /nodes/{node}/hosts
 POST /nodes/{node}/qemu/{vmid}/config
 POST /nodes/{node}/qemu/{vmid}/move_disk
@@ -60,16 +60,18 @@ async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
 
 
 def test_every_method_that_should_takes_a_digest() -> None:
-    wanted = set(TAKE_IT.split("\n")) - {""}
+    expected = set(METHODS_WITH_DIGEST.split("\n")) - {""}
     declared = {
         f"{method.verb} {method.path}": method.parameters.model_fields for method in packages.methods()
     }
-    lacking = [key for key in sorted(wanted & declared.keys()) if "digest" not in declared[key]]
-    assert lacking == []
-    assert len(wanted & declared.keys()) >= 3
+    without_digest = [key for key in sorted(expected & declared.keys()) if "digest" not in declared[key]]
+    assert without_digest == []
+    assert len(expected & declared.keys()) >= 3
 
 
-async def test_a_guests_configuration_is_changed_by_whoever_saw_it_last(ctx: Context, tmp_path: Path) -> None:
+async def test_a_guests_configuration_is_changed_only_with_the_current_digest(
+    ctx: Context, tmp_path: Path
+) -> None:
     seen = (await configuration.read(ctx, ReadParameters(node="n1", vmid=100)))["digest"]
     await configuration.update(ctx, ConfigParameters(node="n1", vmid=100, name="after", digest=seen))
     for change in ({"name": "late"}, {"delete": "memory"}, {"scsi0": "local:1"}):
@@ -102,7 +104,7 @@ async def test_a_change_that_comes_between_the_check_and_the_write_is_refused_to
     assert file is not None and file.text == VM + "onboot: 1\n"
 
 
-async def test_a_storage_is_changed_by_whoever_saw_it_last(ctx: Context) -> None:
+async def test_a_storage_is_changed_only_with_the_current_digest(ctx: Context) -> None:
     seen = (await storage.read(ctx, StoragePath(storage="local")))["digest"]
     await storage.update(ctx, UpdateParameters(storage="local", content="images,iso", digest=str(seen)))
     for digest in (str(seen), OLD):

@@ -44,7 +44,7 @@ async def test_a_long_log_is_streamed_whole(cluster: Cluster) -> None:
         assert await answer.read() == log.read_bytes()
 
 
-async def test_a_download_is_the_whole_log_of_a_task_that_there_is(cluster: Cluster) -> None:
+async def test_a_download_is_the_whole_log_of_an_existing_task(cluster: Cluster) -> None:
     headers = await cluster.login()
     upid = await logged(cluster, headers)
     url = f"{cluster.n1.url}/api2/json/nodes/n2/tasks/{upid}/log?download=1"

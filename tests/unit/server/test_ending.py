@@ -24,7 +24,7 @@ The fixture stops them one after another, and two of them wait for the client.
 
 
 async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Send a request and read nothing of its answer."""
+    """Sends a request and reads nothing of its answer."""
     headers = "".join(f"{name}: {value}\r\n" for name, value in (await cluster.login()).items())
     plain = socket.socket()
     plain.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

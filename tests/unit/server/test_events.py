@@ -41,11 +41,11 @@ class Stream:
                     return name, json.loads(data)
         return "", None
 
-    async def until(self, wanted: str) -> Any:
+    async def until(self, event_name: str) -> Any:
         while True:
             name, data = await self.next()
-            assert name, f"the stream ended before '{wanted}'"
-            if name == wanted:
+            assert name, f"the stream ended before '{event_name}'"
+            if name == event_name:
                 return data
 
 
@@ -65,10 +65,10 @@ async def test_changes_of_the_store_are_sent_but_not_secrets(cluster: "Cluster")
         await cluster.n1.store.write("priv/token.cfg", b"secret")
         await cluster.n1.store.write("nodes/n1/priv/x", b"secret")
         await cluster.n1.store.write("datacenter.cfg", b"keyboard: de\n")
-        told = await stream.until("store")
-        while told["path"] != "datacenter.cfg":
-            assert "priv" not in told["path"]
-            told = await stream.until("store")
+        event = await stream.until("store")
+        while event["path"] != "datacenter.cfg":
+            assert "priv" not in event["path"]
+            event = await stream.until("store")
 
 
 async def test_a_guest_that_appears_or_goes_is_sent_as_a_resource_event(cluster: "Cluster") -> None:
@@ -94,8 +94,8 @@ async def test_a_membership_change_is_sent(cluster: "Cluster") -> None:
         await stream.until("hello")
         store: Any = cluster.n1.store
         store.set_membership(msgspec.structs.replace(store.membership, quorate=False, reason="alone"))
-        told = await stream.until("cluster")
-        assert (told["quorate"], told["reason"]) == (0, "alone")
+        event = await stream.until("cluster")
+        assert (event["quorate"], event["reason"]) == (0, "alone")
 
 
 async def test_tasks_are_sent_when_they_begin_and_end(
@@ -180,12 +180,12 @@ async def test_strangers_and_wrong_questions_are_refused(cluster: "Cluster") -> 
 
 
 async def test_a_tasks_lines_come_as_they_are_written_from_any_node(cluster: "Cluster") -> None:
-    goes_on = asyncio.Event()
+    resume = asyncio.Event()
 
     async def run(log: TaskLog) -> None:
         log.line("one")
         log.progress(0.5, "half")
-        await goes_on.wait()
+        await resume.wait()
         log.line("two")
 
     runner = cluster.n2.services.get(TaskRunner)
@@ -193,7 +193,7 @@ async def test_a_tasks_lines_come_as_they_are_written_from_any_node(cluster: "Cl
     async with listening(cluster, f"?task={upid}") as stream:
         assert await stream.next() == ("log", {"n": 1, "t": "one"})
         assert (await stream.until("progress"))["progress"] == 0.5
-        goes_on.set()
+        resume.set()
         assert await stream.until("log") == {"n": 2, "t": "two"}
         assert await stream.until("log") == {"n": 3, "t": "TASK OK"}
         assert (await stream.until("end"))["exitstatus"] == "OK"
@@ -206,11 +206,11 @@ async def test_a_tasks_lines_come_as_they_are_written_from_any_node(cluster: "Cl
 async def test_an_answer_that_breaks_off_half_way_is_not_taken_for_whole(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    goes_on = asyncio.Event()
+    resume = asyncio.Event()
 
     async def run(log: TaskLog) -> None:
         log.line("begun")
-        await goes_on.wait()
+        await resume.wait()
         log.line("more")
         await asyncio.get_running_loop().create_future()
 
@@ -223,7 +223,7 @@ async def test_an_answer_that_breaks_off_half_way_is_not_taken_for_whole(
             raise RuntimeError("broken")
 
         monkeypatch.setattr(endpoint.Events, "_next_log_events", die)
-        goes_on.set()
+        resume.set()
         with pytest.raises(aiohttp.ClientError):
             while (await stream.next())[0]:
                 pass
@@ -236,8 +236,8 @@ async def test_all_users_see_a_new_node_and_only_auditors_see_its_figures(
 
     root = await cluster.login()
     url = f"{cluster.n1.url}/api2/json/access/users"
-    given = {"userid": "joe@pve", "password": "correct horse"}
-    async with cluster.client.post(url, headers=root, data=given) as answer:
+    parameters = {"userid": "joe@pve", "password": "correct horse"}
+    async with cluster.client.post(url, headers=root, data=parameters) as answer:
         assert answer.status == 200
     form = {"username": "joe@pve", "password": "correct horse"}
     async with cluster.client.post(f"{cluster.n1.url}/api2/json/access/ticket", data=form) as answer:
@@ -246,18 +246,18 @@ async def test_all_users_see_a_new_node_and_only_auditors_see_its_figures(
         cpu=0.25, maxcpu=4, mem=1, maxmem=2, disk=3, maxdisk=4, uptime=5, version="1", wait=0.0
     )
 
-    async def told(stream: Stream, figures: bool) -> dict[str, Any]:
+    async def first_rows(stream: Stream, figures: bool) -> dict[str, Any]:
         while True:
             row: dict[str, Any] = await stream.until("resource")
             if row["id"] == "node/n1" and row["status"] == "online" and figures <= ("cpu" in row):
                 return row
 
-    async with listening(cluster) as all, listening(cluster, headers=joe) as some:
+    async with listening(cluster) as all, listening(cluster, headers=joe) as restricted:
         await all.until("hello")
-        await some.until("hello")
+        await restricted.until("hello")
         await cluster.n1.store.publish(KEY, encode(record))
-        assert (await told(all, True))["cpu"] == 0.25
-        assert (await told(some, False)).keys() == {"id", "type", "node", "level", "status"}
+        assert (await first_rows(all, True))["cpu"] == 0.25
+        assert (await first_rows(restricted, False)).keys() == {"id", "type", "node", "level", "status"}
         await cluster.n1.store.publish(KEY, encode(record))
 
 
@@ -284,17 +284,17 @@ async def test_the_streams_of_task_logs_are_limited(
 ) -> None:
     monkeypatch.setattr(endpoint, limit, 1)
     monkeypatch.setattr(endpoint, "ROOT", "nobody else")
-    goes_on = asyncio.Event()
+    resume = asyncio.Event()
 
     async def run(log: TaskLog) -> None:
-        await goes_on.wait()
+        await resume.wait()
 
     query = f"?task={cluster.n1.services.get(TaskRunner).start(Work('x', '', run), 'root@pam')}"
     headers, url = await cluster.login(), f"{cluster.n1.url}/api2/events{query}"
     async with listening(cluster, query, headers=headers) as stream:
         async with cluster.client.get(url, headers=headers) as answer:
             assert answer.status == 503
-        goes_on.set()
+        resume.set()
         await stream.until("end")
         assert await stream.next() == ("", None)
     async with listening(cluster, query, headers=headers) as stream:
@@ -326,10 +326,10 @@ async def test_a_token_without_rights_gets_events_only_of_its_own_tasks(cluster:
         await stream.until("hello")
         tasks = cluster.n1.services.get(TaskRunner)
         tasks.start(Work("qmstart", "100", run), "root@pam")
-        own = tasks.start(Work("qmstart", "101", run), "root@pam!t1")
+        own_upid = tasks.start(Work("qmstart", "101", run), "root@pam!t1")
         while "endtime" not in (row := await stream.until("task")):
-            assert row["upid"] == own
-        assert row["upid"] == own
+            assert row["upid"] == own_upid
+        assert row["upid"] == own_upid
 
 
 @pytest.mark.parametrize("privilege", ["Datastore.Audit", "Datastore.AllocateSpace"])
@@ -337,12 +337,14 @@ async def test_a_user_gets_events_of_the_storages_that_the_list_shows(
     cluster: "Cluster", privilege: str
 ) -> None:
     root, api = await cluster.login(), f"{cluster.n1.url}/api2/json"
-    for verb, path, given in (
+    for verb, path, parameters in (
         ("POST", "users", {"userid": "joe@pve", "password": "correct horse"}),
         ("POST", "roles", {"roleid": "One", "privs": privilege}),
         ("PUT", "acl", {"path": "/storage/mine", "users": "joe@pve", "roles": "One"}),
     ):
-        async with cluster.client.request(verb, f"{api}/access/{path}", headers=root, data=given) as answer:
+        async with cluster.client.request(
+            verb, f"{api}/access/{path}", headers=root, data=parameters
+        ) as answer:
             assert answer.status == 200
     form = {"username": "joe@pve", "password": "correct horse"}
     async with cluster.client.post(f"{api}/access/ticket", data=form) as answer:

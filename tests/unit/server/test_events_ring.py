@@ -43,7 +43,7 @@ def test_the_ring_is_bounded_and_an_overtaken_listener_is_notified() -> None:
 
 
 @pytest.mark.parametrize("last", ["cd-3", "ab-99", "ab-0", "ab-", "ab-x", "", "ab--1", "ab-" + "9" * 30])
-def test_a_place_that_is_not_kept_is_refused(last: str) -> None:
+def test_a_position_that_is_no_longer_stored_is_refused(last: str) -> None:
     ring = Ring("ab", max_events=2)
     for _ in range(3):
         ring.add("store", b"{}", ALL)

@@ -62,14 +62,14 @@ def silent(cluster: "Cluster", full: bool) -> Iterator[None]:
         server.bind(("127.0.0.3", cluster.port))
         server.listen(0 if full else 16)
         waiting = [socket.socket() for _ in range(4 if full else 0)]
-        for one in waiting:
-            one.setblocking(False)
-            one.connect_ex(("127.0.0.3", cluster.port))
+        for pending in waiting:
+            pending.setblocking(False)
+            pending.connect_ex(("127.0.0.3", cluster.port))
         try:
             yield
         finally:
-            for one in waiting:
-                one.close()
+            for pending in waiting:
+                pending.close()
 
 
 @pytest.mark.parametrize("full", [False, True], ids=["takes connections", "drops packets"])
@@ -83,9 +83,9 @@ async def test_a_silent_node_is_595_with_its_name_and_soon(cluster: "Cluster", f
 
 def test_a_node_that_lost_power_is_noticed_on_a_connection_from_before_within_three_seconds() -> None:
     assert forward.UNACKNOWLEDGED_MS / 1000 + forward.CONNECT_TIMEOUT_S < 3
-    made = forward._socket_with_user_timeout((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 1)))
-    with made:
-        assert made.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == forward.UNACKNOWLEDGED_MS
+    sock = forward._socket_with_user_timeout((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 1)))
+    with sock:
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == forward.UNACKNOWLEDGED_MS
 
 
 async def test_a_node_that_does_not_answer_is_596_with_its_name(
@@ -156,9 +156,11 @@ async def test_a_malformed_request_is_refused_once_and_its_connection_ended(
     assert b"welcome" not in answer
     head, _, body = answer.partition(b"\r\n\r\n")
     assert b"Content-Type: application/json;charset=UTF-8" in head
-    assert json.loads(body)["message"].encode() in head.splitlines()[0], "the reason phrase is the sentence"
-    async with cluster.client.get(f"{cluster.n1.url}/api2/json/open") as fine:
-        assert fine.status == 200
+    assert json.loads(body)["message"].encode() in head.splitlines()[0], (
+        "the reason phrase is the error message"
+    )
+    async with cluster.client.get(f"{cluster.n1.url}/api2/json/open") as good_answer:
+        assert good_answer.status == 200
 
 
 @pytest.mark.parametrize(
@@ -192,7 +194,7 @@ async def test_nothing_is_listed_below_an_invalid_node_name(cluster: "Cluster", 
 
 
 @pytest.mark.parametrize("verb", ["PUT", "PATCH", "PROPFIND", "OPTIONS", "TRACE"])
-async def test_a_verb_that_is_not_there_is_501(cluster: "Cluster", verb: str) -> None:
+async def test_an_unknown_verb_is_501(cluster: "Cluster", verb: str) -> None:
     headers = await cluster.login()
     async with cluster.client.request(verb, f"{cluster.n1.url}/api2/json/version", headers=headers) as answer:
         assert (answer.status, answer.reason) == (501, f"Method '{verb} /version' not implemented")
@@ -226,9 +228,9 @@ async def test_an_expired_ticket_is_401_and_a_fresh_one_of_the_same_key_is_not(c
     ["a\r\nSet-Cookie: x=y", "a\nb", "a\x00\x1b[31mb", "ü" * 3000, "\u2028", "", "\ud800", "\x7f", " " * 9],
 )
 def test_a_reason_is_one_line_of_at_most_a_thousand_bytes(text: str) -> None:
-    made = reason(text)
-    assert 0 < len(made.encode()) <= REASON_BYTES
-    assert made.isprintable()
+    phrase = reason(text)
+    assert 0 < len(phrase.encode()) <= REASON_BYTES
+    assert phrase.isprintable()
 
 
 async def test_an_error_message_cannot_add_headers_and_is_complete_in_the_body(cluster: "Cluster") -> None:

@@ -17,7 +17,7 @@ TEXT = (
 )
 
 
-async def test_a_node_that_knows_no_members_goes_by_its_configuration() -> None:
+async def test_a_node_that_knows_no_members_uses_its_configuration() -> None:
     store = MemoryStore("n2")
     await store.write("corosync.conf", TEXT)
     store.set_membership(Membership("home", (), quorate=False, version=1))

@@ -15,10 +15,10 @@ from kvorum.store.memory import MemoryStore
 
 @pytest.fixture
 def paths(tmp_path: Path) -> Paths:
-    made = Paths.under(tmp_path)
-    for folder in (made.run, made.state):
+    paths = Paths.under(tmp_path)
+    for folder in (paths.run, paths.state):
         folder.mkdir(parents=True, exist_ok=True)
-    return made
+    return paths
 
 
 async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(

@@ -16,17 +16,17 @@ if TYPE_CHECKING:
 
 
 def record(error: Exception) -> logging.LogRecord:
-    told = (type(error), error, None)
+    exc_info = (type(error), error, None)
     return logging.LogRecord(
-        "x", logging.ERROR, "", 0, "Error handling request from %s", ("192.0.2.7",), told
+        "x", logging.ERROR, "", 0, "Error handling request from %s", ("192.0.2.7",), exc_info
     )
 
 
 def test_a_malformed_request_is_one_warning_with_the_address_and_no_traceback() -> None:
-    one = record(BadStatusLine("GET \x1b[31m\r\nEvil: 1"))
-    assert Malformed().filter(one)
-    assert one.levelname == "WARNING" and one.exc_info is None
-    text = one.getMessage()
+    entry = record(BadStatusLine("GET \x1b[31m\r\nEvil: 1"))
+    assert Malformed().filter(entry)
+    assert entry.levelname == "WARNING" and entry.exc_info is None
+    text = entry.getMessage()
     assert "192.0.2.7" in text and text.isprintable()
 
 
@@ -35,15 +35,15 @@ def test_a_flood_is_counted_instead_of_logged_and_the_next_period_says_how_many(
     judge = Malformed(lambda: now)
     assert sum(judge.filter(record(BadStatusLine("x"))) for _ in range(1000)) == LINES
     now = PERIOD_S
-    one = record(BadStatusLine("x"))
-    assert judge.filter(one) and f"{1000 - LINES} similar messages" in one.getMessage()
+    entry = record(BadStatusLine("x"))
+    assert judge.filter(entry) and f"{1000 - LINES} similar messages" in entry.getMessage()
     other = record(BadStatusLine("x"))
     assert judge.filter(other) and "more" not in other.getMessage()
 
 
 def test_an_error_of_our_own_keeps_its_traceback() -> None:
-    one = record(RuntimeError("nobody foresaw this"))
-    assert Malformed().filter(one) and one.exc_info and one.levelname == "ERROR"
+    entry = record(RuntimeError("nobody foresaw this"))
+    assert Malformed().filter(entry) and entry.exc_info and entry.levelname == "ERROR"
 
 
 async def test_garbage_on_the_port_is_logged_in_one_line(
@@ -56,5 +56,5 @@ async def test_garbage_on_the_port_is_logged_in_one_line(
     writer.write(b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: nonsense\r\n\r\n")
     assert b"400" in await asyncio.wait_for(reader.readline(), 10)
     writer.transport.abort()
-    (one,) = [one for one in caplog.records if one.name == "kvorum.server.http"]
-    assert "127.0.0.1" in one.getMessage() and one.exc_info is None
+    (entry,) = [entry for entry in caplog.records if entry.name == "kvorum.server.http"]
+    assert "127.0.0.1" in entry.getMessage() and entry.exc_info is None

@@ -29,9 +29,9 @@ packages.methods()  # declares the methods of a join, which the fixture ``cluste
 async def peer(cluster: Cluster) -> Cluster:
     """n1 and n2 as a cluster that accepts joins."""
     store = cluster.n1.store
-    made = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "127.0.0.1"}))
-    made = made.with_node(ConfiguredNode("n2", 2, 1, {0: "127.0.0.2"}))
-    await store.write("corosync.conf", made.text)
+    config = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "127.0.0.1"}))
+    config = config.with_node(ConfiguredNode("n2", 2, 1, {0: "127.0.0.2"}))
+    await store.write("corosync.conf", config.text)
     store._published[VERSION_KEY] = dict.fromkeys(("n1", "n2"), (b"99", 1e12))
     service = cluster_on(store, cluster.n1.paths)
     service.host.write_authkey(b"key")
@@ -47,32 +47,32 @@ def listed(cluster: Cluster) -> list[str]:
 
 async def secret(cluster: Cluster) -> str:
     file = cluster.n1.store.read(FILE)
-    tokens, _, made = Tokens.read(file.text if file else "[]").with_new_token("root@pam", 10, 4e9)
+    tokens, _, token_secret = Tokens.read(file.text if file else "[]").with_new_token("root@pam", 10, 4e9)
     await cluster.n1.store.write(FILE, tokens.text())
-    return made
+    return token_secret
 
 
-@pytest.mark.parametrize("by", ["password", "token"])
-async def test_a_node_is_taken_in_and_off_again(peer: Cluster, by: str) -> None:
-    known = node_fingerprint(peer.n1.store, "n1")
-    given = await secret(peer) if by == "token" else None
-    password = None if given else "the-password"
-    async with RemoteNode("127.0.0.1", password, known, port=peer.port) as remote:
-        if given:
-            told = await remote.call("POST", INFORMATION, {"secret": given})
-            assert isinstance(told, dict) and [row["name"] for row in told["nodelist"]] == ["n1", "n2"]
-        noted = await RemotePeer(remote, "n9", FORM, given).admit()
+@pytest.mark.parametrize("credential", ["password", "token"])
+async def test_a_node_is_taken_in_and_off_again(peer: Cluster, credential: str) -> None:
+    fingerprint = node_fingerprint(peer.n1.store, "n1")
+    token_secret = await secret(peer) if credential == "token" else None
+    password = None if token_secret else "the-password"
+    async with RemoteNode("127.0.0.1", password, fingerprint, port=peer.port) as remote:
+        if token_secret:
+            info = await remote.call("POST", INFORMATION, {"secret": token_secret})
+            assert isinstance(info, dict) and [row["name"] for row in info["nodelist"]] == ["n1", "n2"]
+        admitted = await RemotePeer(remote, "n9", FORM, token_secret).admit()
         assert remote.clock_ahead_s is not None and abs(remote.clock_ahead_s) < 5
     assert listed(peer) == ["n1", "n2", "n9"]
-    assert Configuration.read(noted["configuration"]).node("n9") is not None and noted["key"] == "a2V5"
-    notes = {**noted, "host": "127.0.0.1", "fingerprint": known}
+    assert Configuration.read(admitted["configuration"]).node("n9") is not None and admitted["key"] == "a2V5"
+    notes = {**admitted, "host": "127.0.0.1", "fingerprint": fingerprint}
     await JournaledPeer("n9", notes, port=peer.port).withdraw()
     assert listed(peer) == ["n1", "n2"], "without any login, as after a power cut"
 
 
 async def test_a_wrong_token_opens_nothing(peer: Cluster) -> None:
-    known = node_fingerprint(peer.n1.store, "n1")
-    async with RemoteNode("127.0.0.1", None, known, port=peer.port) as remote:
+    fingerprint = node_fingerprint(peer.n1.store, "n1")
+    async with RemoteNode("127.0.0.1", None, fingerprint, port=peer.port) as remote:
         with pytest.raises(AuthenticationError, match="not valid for this cluster"):
             await RemotePeer(remote, "n9", FORM, "00" * 16).admit()
         with pytest.raises(KvorumError):

@@ -18,11 +18,11 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 class Listener:
     """A fake node that answers the first ``answers`` probes.
 
-    Later probes raise the exception ``then``, or hang if ``then`` is ``None``.
+    Later probes raise the exception ``error``, or hang if ``error`` is ``None``.
     """
 
-    def __init__(self, answers: int = 0, then: Exception | None = None) -> None:
-        self.answers, self.then, self.probes, self.at_once = answers, then, 0, 0
+    def __init__(self, answers: int = 0, error: Exception | None = None) -> None:
+        self.answers, self.error, self.probes, self.at_once = answers, error, 0, 0
 
     async def __call__(self, node: str) -> None:
         self.probes += 1
@@ -30,8 +30,8 @@ class Listener:
         try:
             if self.probes <= self.answers:
                 return
-            if self.then is not None:
-                raise self.then
+            if self.error is not None:
+                raise self.error
             await asyncio.get_running_loop().create_future()
         finally:
             self.at_once -= 1
@@ -57,15 +57,15 @@ async def test_a_slow_node_is_waited_for() -> None:
 
 
 @pytest.mark.parametrize("answers", [0, 3], ids=["from the beginning", "later"])
-@pytest.mark.parametrize("then", [None, OSError(113, "No route to host")], ids=["silent", "no route"])
-async def test_a_dead_node_is_named(answers: int, then: Exception | None) -> None:
+@pytest.mark.parametrize("error", [None, OSError(113, "No route to host")], ids=["silent", "no route"])
+async def test_a_dead_node_is_named(answers: int, error: Exception | None) -> None:
     with pytest.raises(Unreachable, match=r"node 'n2' \(10\.0\.0\.2\) no longer answers"):
-        async with LivenessProbe(Listener(answers, then)).awaiting("n2", "10.0.0.2"):
+        async with LivenessProbe(Listener(answers, error)).awaiting("n2", "10.0.0.2"):
             await asyncio.get_running_loop().create_future()
 
 
 async def test_a_node_whose_pveproxy_restarts_is_alive() -> None:
-    listener = Listener(then=ConnectionRefusedError())
+    listener = Listener(error=ConnectionRefusedError())
     async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0.1)
     assert listener.probes > 1

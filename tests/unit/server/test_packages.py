@@ -19,17 +19,17 @@ def test_every_method_of_every_package_can_be_routed_and_takes_its_path() -> Non
 
 
 def test_tasks_run_where_tasks_can_run() -> None:
-    wrong = [f"{m.verb} {m.path}" for m in packages.methods() if m.task and not m.protected]
-    assert wrong == []
+    offenders = [f"{m.verb} {m.path}" for m in packages.methods() if m.task and not m.protected]
+    assert offenders == []
 
 
 def test_methods_for_nodes_have_other_paths_than_those_for_clients() -> None:
-    wrong = [
+    offenders = [
         m.path
         for m in packages.methods()
         if isinstance(m.permission, NodeOnly) and not m.path.startswith("/kvorum/")
     ]
-    assert wrong == []
+    assert offenders == []
 
 
 def test_each_module_of_a_methods_package_is_imported(

@@ -27,7 +27,7 @@ async def fails_itself(request: web.BaseRequest) -> web.StreamResponse:
 
 
 async def fails_while_another_task_receives(request: web.BaseRequest) -> web.StreamResponse:
-    """Like a console, whose task outlives the handler when the user is logged out."""
+    """Fails while another task still reads the socket, as a console does when its user is logged out."""
     received = asyncio.Event()
 
     async def read_all(socket: WebSocket) -> None:

@@ -52,10 +52,10 @@ def test_a_request_that_names_no_guest_is_refused(head: bytes, status: int) -> N
 
 
 def test_a_request_is_understood_as_clients_and_other_proxies_send_it() -> None:
-    asked = request.parse(b"CONNECT pvespiceproxy:a:b:61000 HTTP/1.0\r\nHost: x\r\nUser-Agent: GLib/2.74")
-    assert (asked.ticket, asked.forwarded) == ("pvespiceproxy:a:b", False)
-    again = request.parse(request.request(asked.ticket, "n1")[:-4])
-    assert (again.ticket, again.forwarded) == (asked.ticket, True)
+    parsed = request.parse(b"CONNECT pvespiceproxy:a:b:61000 HTTP/1.0\r\nHost: x\r\nUser-Agent: GLib/2.74")
+    assert (parsed.ticket, parsed.forwarded) == ("pvespiceproxy:a:b", False)
+    reparsed = request.parse(request.request(parsed.ticket, "n1")[:-4])
+    assert (reparsed.ticket, reparsed.forwarded) == (parsed.ticket, True)
 
 
 @pytest.mark.parametrize(
@@ -66,11 +66,11 @@ def test_another_proxys_answer_is_its_status(head: bytes, status: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "sentence"),
+    ("body", "message"),
     [(b"no\n", "no"), (b"", ""), (b"a\r\nb\x1b[0m\xff", "a b[0m\ufffd"), (b"x" * 4096, "x" * 500)],
 )
-def test_another_proxys_message_is_one_line_of_text(body: bytes, sentence: str) -> None:
-    assert request.error_message_of(body) == sentence
+def test_another_proxys_message_is_one_line_of_text(body: bytes, message: str) -> None:
+    assert request.error_message_of(body) == message
 
 
 class World:
@@ -87,7 +87,7 @@ class World:
     async def raw(self, address: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         return await asyncio.open_connection(address, self.port)
 
-    async def told(self, head: str, address: str = "127.0.0.1") -> str:
+    async def refusal(self, head: str, address: str = "127.0.0.1") -> str:
         """Returns the proxy's answer to a request that it refuses."""
         reader, writer = await self.raw(address)
         writer.write(f"{head}\r\n\r\n".encode())
@@ -111,8 +111,8 @@ class World:
             context = ssl.create_default_context(cadata=self.cluster.ca)
             context.check_hostname = False  # the viewer file names the certificate's subject instead
             await writer.start_tls(context)
-        shown = dict(part[0] for part in writer.get_extra_info("peercert")["subject"])
-        return reader, writer, shown["commonName"]
+        subject = dict(part[0] for part in writer.get_extra_info("peercert")["subject"])
+        return reader, writer, subject["commonName"]
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ async def world(cluster: Any) -> AsyncIterator[World]:
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "127.0.0.2"])
-async def test_a_channel_comes_to_the_guest_by_any_node_and_sees_its_nodes_certificate(
+async def test_a_channel_reaches_the_guest_through_any_node_and_sees_its_nodes_certificate(
     world: World, address: str
 ) -> None:
     reader, writer, name = await world.channel(world.ticket("n2"), address)
@@ -198,30 +198,30 @@ async def test_the_channels_end_reaches_the_client(world: World, node: str) -> N
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_a_user_without_permission_gets_the_reason_before_tls(world: World, node: str) -> None:
-    said = await world.told(f"CONNECT {world.ticket(node, FORBIDDEN)}:61000 HTTP/1.0")
-    assert said.startswith("HTTP/1.0 403 ")
-    assert said.endswith("\r\n\r\nPermission check failed (/vms/200, VM.Console)\n")
+    answer = await world.refusal(f"CONNECT {world.ticket(node, FORBIDDEN)}:61000 HTTP/1.0")
+    assert answer.startswith("HTTP/1.0 403 ")
+    assert answer.endswith("\r\n\r\nPermission check failed (/vms/200, VM.Console)\n")
 
 
 async def test_it_is_no_open_proxy(world: World) -> None:
     changed = world.ticket().replace(":100:", ":101:")
     for target in ("127.0.0.1:8006", "www.example:443", f"{changed}:61000", "pvespiceproxy:x:61000"):
-        assert (await world.told(f"CONNECT {target} HTTP/1.1")).startswith("HTTP/1.0 403 ")
-    assert (await world.told("GET / HTTP/1.1")).startswith("HTTP/1.0 405 ")
-    assert (await world.told("A" * 70000)).startswith("HTTP/1.0 400 ")
-    assert (await world.told("A" * 5000)).startswith("HTTP/1.0 400 ")
+        assert (await world.refusal(f"CONNECT {target} HTTP/1.1")).startswith("HTTP/1.0 403 ")
+    assert (await world.refusal("GET / HTTP/1.1")).startswith("HTTP/1.0 405 ")
+    assert (await world.refusal("A" * 70000)).startswith("HTTP/1.0 400 ")
+    assert (await world.refusal("A" * 5000)).startswith("HTTP/1.0 400 ")
 
 
 async def test_a_node_that_is_away_or_unknown_is_named(world: World) -> None:
-    said = await world.told(f"CONNECT {world.ticket('gone')}:61000 HTTP/1.0")
-    assert said.startswith("HTTP/1.0 502 ") and "'gone' (127.0.0.3) does not answer" in said
-    said = await world.told(f"CONNECT {world.ticket('never')}:61000 HTTP/1.0")
-    assert "no such cluster node 'never'" in said
+    answer = await world.refusal(f"CONNECT {world.ticket('gone')}:61000 HTTP/1.0")
+    assert answer.startswith("HTTP/1.0 502 ") and "'gone' (127.0.0.3) does not answer" in answer
+    answer = await world.refusal(f"CONNECT {world.ticket('never')}:61000 HTTP/1.0")
+    assert "no such cluster node 'never'" in answer
 
 
 async def test_a_forwarded_connection_is_not_forwarded_again(world: World) -> None:
-    said = await world.told(f"CONNECT {world.ticket('n2')}:61000 HTTP/1.0\r\nKvorum-Forwarded: n3")
-    assert said.startswith("HTTP/1.0 502 ") and "'n2' is not this node" in said
+    answer = await world.refusal(f"CONNECT {world.ticket('n2')}:61000 HTTP/1.0\r\nKvorum-Forwarded: n3")
+    assert answer.startswith("HTTP/1.0 502 ") and "'n2' is not this node" in answer
 
 
 async def test_a_silent_client_is_disconnected(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,7 +246,7 @@ async def test_a_client_that_never_begins_tls_is_let_go(
 async def test_one_connection_too_many_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy, "MAX_CONNECTIONS", 1)
     _, writer, _ = await world.channel(world.ticket("n1"))
-    assert (await world.told("GET / HTTP/1.1")).startswith("HTTP/1.0 503 ")
+    assert (await world.refusal("GET / HTTP/1.1")).startswith("HTTP/1.0 503 ")
     writer.close()
 
 
@@ -277,7 +277,7 @@ async def test_without_a_socket_of_systemds_it_does_not_begin(cluster: Any) -> N
             pass
 
 
-async def test_a_viewers_file_comes_by_its_own_format_from_any_node(cluster: Any) -> None:
+async def test_any_node_serves_a_viewer_file_in_its_own_format(cluster: Any) -> None:
     headers, base = await cluster.login(), f"{cluster.n1.url}/api2"
     async with cluster.client.post(f"{base}/spiceconfig/nodes/n2/viewer", headers=headers) as answer:
         assert answer.headers["Content-Type"] == "application/x-virt-viewer; charset=UTF-8"

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
-async def pieces(size: int) -> AsyncIterator[bytes]:
+async def chunks_of(size: int) -> AsyncIterator[bytes]:
     yield b"username=root@pam&password="
     yield b"x" * size
 
@@ -31,7 +31,7 @@ async def pieces(size: int) -> AsyncIterator[bytes]:
 async def test_a_login_has_a_short_body(cluster: Cluster, chunked: bool) -> None:
     url = f"{cluster.n1.url}/api2/json/access/ticket"
     for size, status in ((100, 401), (MAX_ANONYMOUS_BODY_BYTES, 413)):
-        data = pieces(size) if chunked else b"username=root@pam&password=" + b"x" * size
+        data = chunks_of(size) if chunked else b"username=root@pam&password=" + b"x" * size
         async with cluster.client.post(url, headers=FORM, data=data) as answer:
             assert answer.status == status
     headers = await cluster.login() | FORM
@@ -48,11 +48,11 @@ async def test_connections_per_address_are_limited_and_others_are_served(
     monkeypatch.setattr(connection, "MAX_PER_NETWORK", 5)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    kept, served = [], 0
+    connections, served = [], 0
     for _ in range(12):
         with contextlib.suppress(OSError):
             reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port, ssl=context)
-            kept.append(writer)
+            connections.append(writer)
             writer.write(b"GET /api2/json/open HTTP/1.1\r\nHost: n1\r\n\r\n")
             served += (await reader.read(12)).endswith(b"200")
     assert served == 5
@@ -62,11 +62,11 @@ async def test_connections_per_address_are_limited_and_others_are_served(
         other.get(f"{cluster.n1.url}/api2/json/open") as answer,
     ):
         assert answer.status == 200
-    for writer in kept:
+    for writer in connections:
         writer.close()
     async with asyncio.timeout(10):
-        while (again := await _status(cluster)) != 200:
-            assert again == 0
+        while (retry_status := await _status(cluster)) != 200:
+            assert retry_status == 0
 
 
 @pytest.mark.parametrize(

@@ -25,15 +25,15 @@ async def test_any_node_serves_the_last_tasks_of_a_gone_node(cluster: "Cluster")
     ]
     store = cluster.n1.store
     assert isinstance(store, MemoryStore)
-    told = msgspec.json.encode([row(record) for record in records])
-    store._published["tasks"] = {"gone": (told, time.monotonic() + 100)}
+    published = msgspec.json.encode([row(record) for record in records])
+    store._published["tasks"] = {"gone": (published, time.monotonic() + 100)}
     headers = await cluster.login()
 
     async def listed(query: str = "") -> dict[str, str]:
         url = f"{cluster.n1.url}/api2/json/nodes/gone/tasks{query}"
         async with cluster.client.get(url, headers=headers) as answer:
             assert answer.status == 200, answer.reason
-            return {one["upid"]: one["status"] for one in (await answer.json())["data"]}
+            return {task["upid"]: task["status"] for task in (await answer.json())["data"]}
 
     offline = "unknown: node 'gone' is offline"
     assert await listed() == {str(upid(1)): "OK", str(upid(2)): "no room", str(upid(3)): offline}

@@ -22,9 +22,9 @@ def buffered(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     plain = StreamReader.feed_data
 
     def feed(self: Any, data: bytes, *rest: Any) -> Any:
-        told = plain(self, data, *rest)
+        result = plain(self, data, *rest)
         most[0] = max(most[0], self._size)
-        return told
+        return result
 
     monkeypatch.setattr(StreamReader, "feed_data", feed)
     return most
@@ -38,11 +38,11 @@ async def big(digest: Any) -> AsyncIterator[bytes]:
 
 
 def form(file: Any, name: str = "x.iso", **fields: str) -> aiohttp.FormData:
-    made = aiohttp.FormData()
+    form_data = aiohttp.FormData()
     for key, value in fields.items():
-        made.add_field(key, value)
-    made.add_field("filename", file, filename=name, content_type="application/octet-stream")
-    return made
+        form_data.add_field(key, value)
+    form_data.add_field("filename", file, filename=name, content_type="application/octet-stream")
+    return form_data
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
@@ -78,9 +78,9 @@ async def test_a_request_without_an_upload_is_refused_with_a_message(cluster: An
 
 
 async def test_a_field_after_the_file_is_named(cluster: Any) -> None:
-    made = form(b"x")
-    made.add_field("content", "iso")
-    status, body = await refused(cluster, made)
+    form_data = form(b"x")
+    form_data.add_field("content", "iso")
+    status, body = await refused(cluster, form_data)
     assert status == 400 and body["errors"] == {"content": "must be sent before the file"}
 
 
@@ -93,8 +93,8 @@ async def test_a_long_field_and_many_fields_are_refused(cluster: Any) -> None:
 
 async def test_a_body_that_ends_in_the_middle_is_refused(cluster: Any) -> None:
     headers = await cluster.login() | {"Content-Type": "multipart/form-data; boundary=b"}
-    begun = b'--b\r\nContent-Disposition: form-data; name="filename"; filename="x.iso"\r\n\r\nhalf of it'
-    status, body = await refused(cluster, begun, headers)
+    body_start = b'--b\r\nContent-Disposition: form-data; name="filename"; filename="x.iso"\r\n\r\nhalf of it'
+    status, body = await refused(cluster, body_start, headers)
     assert status == 400, body
 
 

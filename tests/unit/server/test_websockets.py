@@ -65,7 +65,7 @@ async def test_errors_are_reported_before_the_websocket_opens(cluster: Any, node
 
 @pytest.fixture
 def shells(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make the terminals of both nodes run a plain ``/bin/sh``."""
+    """Makes the terminals of both nodes run a plain ``/bin/sh``."""
     assert terminal, "its import declares the methods, before the nodes are started"
     monkeypatch.setattr(session, "command", lambda user: ["/bin/sh"])
 
@@ -118,7 +118,7 @@ async def test_a_shell_works_over_a_websocket(cluster: Any, shells: None, node: 
     assert (await runner.wait(offer["upid"], 15)).status == "OK"
 
 
-async def test_a_client_that_goes_ends_the_shell(cluster: Any, shells: None) -> None:
+async def test_the_shell_ends_when_its_client_disconnects(cluster: Any, shells: None) -> None:
     headers = await cluster.login()
     offer = await ask(cluster, headers)
     async with opened(cluster, headers, offer) as socket:
@@ -176,14 +176,14 @@ async def test_a_client_of_another_protocol_gets_an_error(cluster: Any, shells: 
 
 def test_consoles_come_to_an_end() -> None:
     async def reserve() -> None:
-        held, nothing = (
+        consoles, nothing = (
             Consoles(),
             ConsoleSettings("/nodes/n1", lambda socket: session.shell(socket, "root@pam")),
         )
         for _ in range(100):
-            held.reserve("root@pam", nothing)
+            consoles.reserve("root@pam", nothing)
         with pytest.raises(KvorumError, match="100 consoles are open"):
-            held.reserve("root@pam", nothing)
+            consoles.reserve("root@pam", nothing)
 
     asyncio.run(reserve())
 
@@ -208,9 +208,9 @@ async def test_a_logout_closes_the_users_websockets(
 async def test_a_stopped_console_frees_its_port(cluster: Any, began: bool) -> None:
     store, services = cluster.n1.store, cluster.n1.services
     ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
-    wanted = ConsoleSettings("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
-    first = consoles.offer(ctx, wanted)
+    settings = ConsoleSettings("/nodes/n1", lambda socket: session.shell(socket, "root@pam"))
+    first = consoles.offer(ctx, settings)
     if began:
         await asyncio.sleep(0)
     await services.get(TaskRunner).stop(first["upid"], "root@pam")
-    assert consoles.offer(ctx, wanted)["port"] == first["port"]
+    assert consoles.offer(ctx, settings)["port"] == first["port"]

@@ -11,7 +11,7 @@ import pytest
 from kvorum.store.fuse.answers import eio_on_exception
 from kvorum.store.fuse.filesystem import Filesystem
 
-HANDLERS = [name for name, it in vars(pyfuse3.Operations).items() if inspect.iscoroutinefunction(it)]
+HANDLERS = [name for name, member in vars(pyfuse3.Operations).items() if inspect.iscoroutinefunction(member)]
 
 
 @pytest.mark.parametrize("name", HANDLERS)
@@ -23,9 +23,9 @@ async def test_a_handler_that_fails_answers_an_input_output_error(name: str) -> 
         raise pyfuse3.FUSEError(errno.ENOENT)
 
     for handler, number in ((fails, errno.EIO), (refuses, errno.ENOENT)):
-        made = eio_on_exception(type("Handlers", (pyfuse3.Operations,), {name: handler}))()
+        handlers = eio_on_exception(type("Handlers", (pyfuse3.Operations,), {name: handler}))()
         with pytest.raises(pyfuse3.FUSEError) as raised:
-            await getattr(made, name)()
+            await getattr(handlers, name)()
         assert raised.value.errno == number
 
 

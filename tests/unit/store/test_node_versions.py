@@ -38,32 +38,32 @@ class Cluster(MemoryStore):
 
     def __init__(self, node: str = "n1") -> None:
         super().__init__(node, Membership("lab", MEMBERS, quorate=True, version=1))
-        self.told: dict[str, bytes] = {}
+        self.records: dict[str, bytes] = {}
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        return self.told if key == NODE_RECORD_KEY else super().published(key)
+        return self.records if key == NODE_RECORD_KEY else super().published(key)
 
-    def tell(self, node: str, **fields: object) -> None:
+    def publish_as(self, node: str, **fields: object) -> None:
         """Publishes a record as another node."""
-        self.told[node] = msgspec.msgpack.encode(fields)
+        self.records[node] = msgspec.msgpack.encode(fields)
 
     def switch_off(self, *nodes: str) -> None:
         members = tuple(replace(member, online=member.name not in nodes) for member in MEMBERS)
         self.set_membership(Membership("lab", members, quorate=True, version=self.membership.version + 1))
         for node in nodes:
-            self.told.pop(node, None)
+            self.records.pop(node, None)
 
-    def shown(self) -> dict[str, Advertised]:
-        return {one.node: one.advertised for one in node_versions(self).nodes}
+    def advertised_by_node(self) -> dict[str, Advertised]:
+        return {version.node: version.advertised for version in node_versions(self).nodes}
 
 
 @pytest.fixture
 async def store() -> Cluster:
-    made = Cluster()
-    await made.write("corosync.conf", "")
+    cluster = Cluster()
+    await cluster.write("corosync.conf", "")
     for node in NAMES:
-        await made.write(f"nodes/{node}/pve-ssl.pem", "")
-    return made
+        await cluster.write(f"nodes/{node}/pve-ssl.pem", "")
+    return cluster
 
 
 def texts(store: Cluster) -> dict[str, Advertised]:
@@ -73,33 +73,41 @@ def texts(store: Cluster) -> dict[str, Advertised]:
 
 
 async def test_each_node_counts_with_its_published_record(store: Cluster) -> None:
-    store.tell("n2", version="0.3.0", features=["x"], wait=0.1)
-    store.tell("n3", **RELEASED)
-    assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
+    store.publish_as("n2", version="0.3.0", features=["x"], wait=0.1)
+    store.publish_as("n3", **RELEASED)
+    assert store.advertised_by_node() == {
+        "n1": HERE,
+        "n2": Advertised("0.3.0", ("x",)),
+        "n3": Advertised("0.1.0"),
+    }
 
 
 async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
-    store.tell("n2", version="0.3.0", features=["x"])
-    store.tell("n3", **RELEASED)
+    store.publish_as("n2", version="0.3.0", features=["x"])
+    store.publish_as("n3", **RELEASED)
     await update_version_files(store)
     assert texts(store) == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
     store.switch_off("n2", "n3")
-    assert store.shown() == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
-    assert [one.online for one in node_versions(store).nodes] == [True, False, False]
+    assert store.advertised_by_node() == {
+        "n1": HERE,
+        "n2": Advertised("0.3.0", ("x",)),
+        "n3": Advertised("0.1.0"),
+    }
+    assert [version.online for version in node_versions(store).nodes] == [True, False, False]
 
 
 async def test_an_online_nodes_record_overrides_its_note(store: Cluster) -> None:
     """A node that was downgraded no longer has the features that the store has noted for it."""
     await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", ("x",))))
-    store.tell("n2", **RELEASED)
-    assert store.shown()["n2"] == Advertised("0.1.0")
+    store.publish_as("n2", **RELEASED)
+    assert store.advertised_by_node()["n2"] == Advertised("0.1.0")
     await update_version_files(store)
     assert texts(store)["n2"] == Advertised("0.1.0")
 
 
 async def test_an_unreadable_record_is_ignored(store: Cluster) -> None:
-    store.told["n2"] = b"\xc1"
-    assert store.shown()["n2"] == Advertised()
+    store.records["n2"] = b"\xc1"
+    assert store.advertised_by_node()["n2"] == Advertised()
 
 
 async def test_nothing_is_written_where_nothing_is_new(store: Cluster) -> None:
@@ -113,17 +121,17 @@ async def test_one_node_writes_for_all() -> None:
     second = Cluster("n2")
     await second.write("corosync.conf", "")
     await second.write("nodes/n2/pve-ssl.pem", "")
-    second.tell("n1", version="0.2.0", features=[])
+    second.publish_as("n1", version="0.2.0", features=[])
     await update_version_files(second)
     assert texts(second) == {}
-    second.tell("n1", **RELEASED)
+    second.publish_as("n1", **RELEASED)
     await update_version_files(second)
     assert texts(second) == {"n2": HERE}, "n1 has no folder"
 
 
 async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None:
     """Node n3 is removed from the cluster just before its version would be written to its folder."""
-    store.tell("n3", **RELEASED)
+    store.publish_as("n3", **RELEASED)
     transact = store.transact
 
     async def slower(*args: object, **more: object) -> int:
@@ -138,10 +146,10 @@ async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None
 
 @pytest.mark.parametrize("quorate", [True, False])
 async def test_a_node_without_cluster_or_quorum_writes_nothing(quorate: bool) -> None:
-    alone = MemoryStore("n1")
+    standalone = MemoryStore("n1")
     if not quorate:
-        alone.set_membership(Membership("lab", MEMBERS, quorate=False, version=2))
+        standalone.set_membership(Membership("lab", MEMBERS, quorate=False, version=2))
     async with asyncio.timeout(5):
-        await update_version_files(alone)
-    assert alone.version == 0
-    assert node_versions(alone).nodes[0].advertised == HERE
+        await update_version_files(standalone)
+    assert standalone.version == 0
+    assert node_versions(standalone).nodes[0].advertised == HERE

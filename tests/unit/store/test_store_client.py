@@ -27,16 +27,20 @@ def store(paths: Paths):
 
 
 async def test_a_write_is_in_the_mirror_when_it_is_answered_and_on_other_clients_soon(paths: Paths) -> None:
-    async with store(paths), StoreClient(paths.store_socket) as one, StoreClient(paths.store_socket) as two:
-        watching = asyncio.ensure_future(anext(two.watch("a/")))
+    async with (
+        store(paths),
+        StoreClient(paths.store_socket) as first,
+        StoreClient(paths.store_socket) as second,
+    ):
+        watching = asyncio.ensure_future(anext(second.watch("a/")))
         await asyncio.sleep(0)
-        version = await one.write("a/b", "text", who="root@pam")
-        file = one.read("a/b")
-        assert file is not None and file.text == "text" and file.version == version <= one.version
+        version = await first.write("a/b", "text", who="root@pam")
+        file = first.read("a/b")
+        assert file is not None and file.text == "text" and file.version == version <= first.version
         change = await asyncio.wait_for(watching, 5)
         assert (change.path, change.directory) == ("a", True) or change.path == "a/b"
-        assert one.node == two.node == "n1"
-        assert one.membership.quorate and one.membership.cluster is None
+        assert first.node == second.node == "n1"
+        assert first.membership.quorate and first.membership.cluster is None
 
 
 async def test_the_store_outlives_its_daemon(paths: Paths) -> None:
@@ -54,12 +58,12 @@ async def test_a_change_waits_for_a_store_that_restarts(paths: Paths) -> None:
         async with store(paths):
             client = await stack.enter_async_context(StoreClient(paths.store_socket))
             changes = client.watch_membership()
-            heard = [await anext(changes)]
+            received = [await anext(changes)]
             watching = asyncio.ensure_future(anext(changes))
         async with asyncio.timeout(10):
             while client.connected:
                 await asyncio.sleep(0.01)
-        assert client.membership == heard[0] and heard[0].quorate and not watching.done()
+        assert client.membership == received[0] and received[0].quorate and not watching.done()
         change = asyncio.ensure_future(client.write("x", b"1"))
         await asyncio.sleep(0)
         async with store(paths):
@@ -122,18 +126,18 @@ def StoreClient_(paths: Paths):
 
 
 async def test_published_values_reach_all_clients_also_later_ones_and_never_the_disk(paths: Paths) -> None:
-    async with store(paths), StoreClient(paths.store_socket) as one:
-        changes = one.watch()
-        while not one.is_directory("nodes/n1/priv"):  # the daemon's own first change
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        changes = client.watch()
+        while not client.is_directory("nodes/n1/priv"):  # the daemon's own first change
             await asyncio.wait_for(anext(changes), 10)
-        before = one.version
-        await one.publish("status", b"{}", ttl=60)
-        assert dict(one.published("status")) == {"n1": b"{}"}
+        before = client.version
+        await client.publish("status", b"{}", ttl=60)
+        assert dict(client.published("status")) == {"n1": b"{}"}
         async with StoreClient(paths.store_socket) as late:
             assert dict(late.published("status")) == {"n1": b"{}"}
-        assert one.version == before
+        assert client.version == before
         with pytest.raises(KvorumError, match="32768"):
-            await one.publish("big", bytes(40_000))
+            await client.publish("big", bytes(40_000))
 
 
 async def test_many_writers_share_the_disk(paths: Paths) -> None:
@@ -165,7 +169,7 @@ async def test_a_damaged_database_is_set_aside(paths: Paths, caplog: pytest.LogC
     assert list(paths.database.parent.glob("config.db.damaged-*"))
 
 
-async def test_a_files_history_is_told_and_undone(paths: Paths) -> None:
+async def test_a_files_history_is_listed_and_a_change_is_undone(paths: Paths) -> None:
     async with store(paths), StoreClient(paths.store_socket) as client:
         await client.write("f", b"one", who="root@pam")
         await client.write("f", b"two", who="anna@pve")

@@ -25,54 +25,54 @@ from kvorum.store.replica_driver import ReplicaDriver
 
 CTX: Any = SimpleNamespace(uid=0, gid=0, pid=os.getpid())
 ROOT: Any = pyfuse3.ROOT_INODE
-MADE = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).with_node(
+INITIAL = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).with_node(
     ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})
 )
-NEW = MADE.with_votes("n1", 2).bumped()
+NEW = INITIAL.with_votes("n1", 2).bumped()
 
 
 @pytest.fixture
 async def host(tmp_path: Path) -> AsyncIterator[ReplicaDriver]:
-    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as it:
-        await it.transact([], (), "", 5)
-        yield it
+    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as driver:
+        await driver.transact([], (), "", 5)
+        yield driver
 
 
 @pytest.fixture
-async def face(
+async def fs(
     host: ReplicaDriver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Filesystem]:
-    """The file system of node n1, in a cluster of two online nodes that run ``MADE``."""
+    """The file system of node n1, in a cluster of two online nodes that run ``INITIAL``."""
     for name in ("invalidate_inode", "invalidate_entry"):
         monkeypatch.setattr(pyfuse3, name, lambda *_: None)
     running = tmp_path / "corosync.conf"
-    running.write_text(MADE.text)
+    running.write_text(INITIAL.text)
     membership = MembershipSource(running, "n1")
-    here = (Member("n1", 1, "10.0.0.1", True), Member("n2", 2, "10.0.0.2", True))
-    membership.current = Membership("home", here, True, 1, config_version=1)
-    it = Filesystem(host, membership)
+    members = (Member("n1", 1, "10.0.0.1", True), Member("n2", 2, "10.0.0.2", True))
+    membership.current = Membership("home", members, True, 1, config_version=1)
+    filesystem = Filesystem(host, membership)
     monkeypatch.setattr(host.values, "current", lambda: published)
     published = {(node, RUNNING_VERSION_KEY): (b"1", 30.0) for node in ("n1", "n2")}
     monkeypatch.setattr(
         host, "publish", lambda key, value, ttl: published.update({("n1", key): (value, ttl)})
     )
-    await written(it, b"corosync.conf", MADE.text)
-    yield it
-    it.close()
+    await written(filesystem, b"corosync.conf", INITIAL.text)
+    yield filesystem
+    filesystem.close()
 
 
-async def written(face: Filesystem, name: bytes, text: str) -> None:
+async def written(fs: Filesystem, name: bytes, text: str) -> None:
     """Writes a file as an editor does. A refusal is raised at the close."""
-    if face._tree.read(name.decode()) is None:
-        info, _ = await face.create(ROOT, name, 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
+    if fs._tree.read(name.decode()) is None:
+        info, _ = await fs.create(ROOT, name, 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
     else:
-        inode = (await face.lookup(ROOT, name, CTX)).st_ino  # type: ignore[arg-type]
-        info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
+        inode = (await fs.lookup(ROOT, name, CTX)).st_ino  # type: ignore[arg-type]
+        info = await fs.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     try:
-        await face.write(info.fh, 0, text.encode())
-        await face.flush(info.fh)
+        await fs.write(info.fh, 0, text.encode())
+        await fs.flush(info.fh)
     finally:
-        await face.release(info.fh)
+        await fs.release(info.fh)
 
 
 def stored(host: ReplicaDriver) -> str | None:
@@ -81,108 +81,106 @@ def stored(host: ReplicaDriver) -> str | None:
 
 
 async def test_a_good_edit_is_taken_and_a_copy_is_nobodys_business(
-    face: Filesystem, host: ReplicaDriver
+    fs: Filesystem, host: ReplicaDriver
 ) -> None:
-    await written(face, b"corosync.conf.bak", "whatever")
-    await written(face, b"corosync.conf", NEW.text)
+    await written(fs, b"corosync.conf.bak", "whatever")
+    await written(fs, b"corosync.conf", NEW.text)
     assert stored(host) == NEW.text
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         (NEW.text.replace("nodelist {", "nodelist"), "line 5"),
-        (MADE.with_votes("n1", 2).text, "increase it with each change"),
+        (INITIAL.with_votes("n1", 2).text, "increase it with each change"),
         ("", "has no section 'totem'"),
         (NEW.without_node("n2").text, "missing in the new file"),
     ],
 )
 async def test_a_bad_edit_is_refused_at_its_close_with_the_reason(
-    face: Filesystem, host: ReplicaDriver, text: str, sentence: str
+    fs: Filesystem, host: ReplicaDriver, text: str, message: str
 ) -> None:
     with pytest.raises(pyfuse3.FUSEError) as refused:
-        await written(face, b"corosync.conf", text)
+        await written(fs, b"corosync.conf", text)
     assert refused.value.errno == errno.EINVAL
-    assert stored(host) == MADE.text
-    assert sentence in host.values.current()["n1", REFUSED][0].decode()
-    assert sentence in face._virtual.content(".members").decode()
-    await written(face, b"corosync.conf", NEW.text)
+    assert stored(host) == INITIAL.text
+    assert message in host.values.current()["n1", REFUSED][0].decode()
+    assert message in fs._virtual.content(".members").decode()
+    await written(fs, b"corosync.conf", NEW.text)
     assert host.values.current()["n1", REFUSED][0] == b""
-    assert b"refused" not in face._virtual.content(".members")
+    assert b"refused" not in fs._virtual.content(".members")
 
 
 async def test_an_editor_that_moves_files_into_place_is_judged_alike(
-    face: Filesystem, host: ReplicaDriver
+    fs: Filesystem, host: ReplicaDriver
 ) -> None:
-    await written(face, b"corosync.conf.new", MADE.with_votes("n1", 2).text)
+    await written(fs, b"corosync.conf.new", INITIAL.with_votes("n1", 2).text)
     with pytest.raises(pyfuse3.FUSEError) as refused:
-        await face.rename(ROOT, b"corosync.conf.new", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
-    assert refused.value.errno == errno.EINVAL and stored(host) == MADE.text
-    await written(face, b"corosync.conf.new", NEW.text)
-    await face.rename(ROOT, b"corosync.conf.new", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
+        await fs.rename(ROOT, b"corosync.conf.new", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
+    assert refused.value.errno == errno.EINVAL and stored(host) == INITIAL.text
+    await written(fs, b"corosync.conf.new", NEW.text)
+    await fs.rename(ROOT, b"corosync.conf.new", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
     assert stored(host) == NEW.text
 
 
 async def test_an_editor_that_moved_the_old_one_away_is_judged_by_what_runs(
-    face: Filesystem, host: ReplicaDriver
+    fs: Filesystem, host: ReplicaDriver
 ) -> None:
     """To save a file, vim renames it to a backup name and writes a new file.
 
     If the write fails, vim restores the backup by renaming it.
     """
-    await face.rename(ROOT, b"corosync.conf", ROOT, b"corosync.conf~", 0, CTX)  # type: ignore[arg-type]
+    await fs.rename(ROOT, b"corosync.conf", ROOT, b"corosync.conf~", 0, CTX)  # type: ignore[arg-type]
     with pytest.raises(pyfuse3.FUSEError):
-        await written(face, b"corosync.conf", MADE.with_votes("n1", 2).text)
-    await face.rename(ROOT, b"corosync.conf~", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
-    assert stored(host) == MADE.text
+        await written(fs, b"corosync.conf", INITIAL.with_votes("n1", 2).text)
+    await fs.rename(ROOT, b"corosync.conf~", ROOT, b"corosync.conf", 0, CTX)  # type: ignore[arg-type]
+    assert stored(host) == INITIAL.text
 
 
-async def test_a_node_that_does_not_follow_yet_is_waited_for(face: Filesystem, host: ReplicaDriver) -> None:
-    await written(face, b"corosync.conf", NEW.text)
-    again = Configuration.read(NEW.text).with_votes("n1", 3).bumped()
+async def test_a_node_that_does_not_follow_yet_is_waited_for(fs: Filesystem, host: ReplicaDriver) -> None:
+    await written(fs, b"corosync.conf", NEW.text)
+    next_version = Configuration.read(NEW.text).with_votes("n1", 3).bumped()
     with pytest.raises(pyfuse3.FUSEError):
-        await written(face, b"corosync.conf", again.text)
+        await written(fs, b"corosync.conf", next_version.text)
     assert "did not confirm that it runs version 2" in host.values.current()["n1", REFUSED][0].decode()
 
 
-async def test_the_votes_of_offline_nodes_are_not_counted_on(face: Filesystem, host: ReplicaDriver) -> None:
-    now = face._membership.current
+async def test_the_votes_of_offline_nodes_are_not_counted_on(fs: Filesystem, host: ReplicaDriver) -> None:
+    now = fs._membership.current
     gone = (now.members[0], replace(now.members[1], online=False))
-    face._membership.current = replace(now, members=gone)
+    fs._membership.current = replace(now, members=gone)
     with pytest.raises(pyfuse3.FUSEError):
-        await written(face, b"corosync.conf", MADE.with_votes("n2", 2).bumped().text)
+        await written(fs, b"corosync.conf", INITIAL.with_votes("n2", 2).bumped().text)
     assert "would have 1 of the 2 votes needed" in host.values.current()["n1", REFUSED][0].decode()
 
 
-async def test_a_refusal_is_over_with_the_next_version_in_force_whoever_made_it(
-    face: Filesystem, host: ReplicaDriver
-) -> None:
+async def test_a_refusal_is_cleared_when_any_newer_version_runs(fs: Filesystem, host: ReplicaDriver) -> None:
     """The report of a refused edit must be cleared as soon as Corosync runs a newer corosync.conf.
 
     The newer version may come from ``pvecm`` or from another node, which both bypass this file system.
     """
 
-    def tell(node: str, key: str, value: bytes) -> None:
+    def publish(node: str, key: str, value: bytes) -> None:
         host.publish(key, value, 30.0)
         host._notify_listeners(Published(node, key, value, 30.0))
 
     with pytest.raises(pyfuse3.FUSEError):
-        await written(face, b"corosync.conf", MADE.with_votes("n1", 2).text)
+        await written(fs, b"corosync.conf", INITIAL.with_votes("n1", 2).text)
     refusal = host.values.current()["n1", REFUSED][0]
-    tell("n1", REFUSED, refusal)
-    tell("n1", RUNNING_VERSION_KEY, b"1")
+    publish("n1", REFUSED, refusal)
+    publish("n1", RUNNING_VERSION_KEY, b"1")
     assert host.values.current()["n1", REFUSED][0] == refusal, "the same version still runs"
     await host.transact([Write("corosync.conf", NEW.text.encode())], (), "pvecm", 5)
     assert host.values.current()["n1", REFUSED][0] == refusal, "the next one is not in force yet"
-    tell("n1", RUNNING_VERSION_KEY, b"2")
+    publish("n1", RUNNING_VERSION_KEY, b"2")
     assert host.values.current()["n1", REFUSED][0] == b""
 
 
 async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_again(
-    face: Filesystem, host: ReplicaDriver
+    fs: Filesystem, host: ReplicaDriver
 ) -> None:
     """Corosync refused version 2. It was replaced by version 3, which restores the text of version 1."""
-    given_back = MADE.with_version(3).text.encode()
+    given_back = INITIAL.with_version(3).text.encode()
     await host.transact([Write("corosync.conf", given_back)], (), "pvedaemon", 5)
     host.publish(REFUSED, b"corosync refused version 2", 3600.0)
     host._notify_listeners(Published("n1", REFUSED, b"corosync refused version 2", 3600.0))
@@ -194,9 +192,9 @@ async def test_corosyncs_refusal_is_reported_while_the_former_text_is_in_force_a
 
 @pytest.mark.parametrize("start", ["", "x"])
 async def test_a_long_reason_is_cut_between_two_characters(
-    face: Filesystem, monkeypatch: pytest.MonkeyPatch, start: str
+    fs: Filesystem, monkeypatch: pytest.MonkeyPatch, start: str
 ) -> None:
-    monkeypatch.setattr(face._corosync_conf, "_errors", lambda _: (start + "ä" * 3000,))
+    monkeypatch.setattr(fs._corosync_conf, "_errors", lambda _: (start + "ä" * 3000,))
     with pytest.raises(pyfuse3.FUSEError):
-        await written(face, b"corosync.conf", NEW.text)
-    assert b"refused" in face._virtual.content(".members")
+        await written(fs, b"corosync.conf", NEW.text)
+    assert b"refused" in fs._virtual.content(".members")

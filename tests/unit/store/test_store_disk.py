@@ -92,19 +92,21 @@ async def test_memory_is_given_back_once_after_each_pause(
 ) -> None:
     path, loop = tmp_path / "config.db", asyncio.get_running_loop()
     load(path)
-    given: asyncio.Queue[None] = asyncio.Queue()
+    releases: asyncio.Queue[None] = asyncio.Queue()
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
     monkeypatch.setattr(
-        malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(given.put_nowait, None) and None
+        malloc_trim,
+        "release_free_memory",
+        lambda: loop.call_soon_threadsafe(releases.put_nowait, None) and None,
     )
     disk = Disk(path, lambda serial: None, failed, failed)
     for serial in (1, 2):
         disk.write(record(serial, "f", b"x"))
         disk.flush()
-        await asyncio.wait_for(given.get(), 10)
+        await asyncio.wait_for(releases.get(), 10)
         await disk.settle()
-        assert given.empty()
+        assert releases.empty()
     await disk.close()
 
 
@@ -115,18 +117,18 @@ async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
 
     The timer that the first record started is still running at that moment, and no further record arrives.
     """
-    path, given, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
+    path, released, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
     load(path)
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 30)
     monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
     monkeypatch.setattr(checkpointer, "BATCH", 2)
     monkeypatch.setattr(
-        malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(given.set) and None
+        malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(released.set) and None
     )
     queue = checkpointer.Checkpointer(path, lambda *_: None, failed, failed)
     for serial in (1, 2):
         queue.put(serial, record(serial, "f", b"x"), at_once=False)
-    await asyncio.wait_for(given.wait(), 10)
+    await asyncio.wait_for(released.wait(), 10)
     queue.close()
     await asyncio.to_thread(queue.join, 10)
 
@@ -142,15 +144,15 @@ async def test_records_only_in_the_journal_survive_a_crash_and_so_do_later_ones(
         while await asyncio.wait_for(synced.get(), 10) < serial:
             pass
 
-    for life in range(3):
+    for restart in range(3):
         disk = Disk(path, synced.put_nowait, failed, failed)
-        first = 3 * life + 1
-        disk.write(record(first, f"a{life}", b"at once"))
+        first = 3 * restart + 1
+        disk.write(record(first, f"a{restart}", b"at once"))
         disk.flush()
         await until(first)
         disk._checkpointer.put = lambda *_args, **_kwargs: None  # type: ignore[method-assign]  # it dies too early
         for number in (1, 2):
-            disk.write(record(first + number, f"a{life}", b"%d" % number))
+            disk.write(record(first + number, f"a{restart}", b"%d" % number))
             disk.flush()
             await until(first + number)
         crashed = {file.name: file.read_bytes() for file in tmp_path.iterdir() if file.is_file()}
@@ -161,14 +163,14 @@ async def test_records_only_in_the_journal_survive_a_crash_and_so_do_later_ones(
             (tmp_path / name).write_bytes(content)
         stored = load(path)
         assert stored.version == first + 2
-        assert {f.path: f.data for f in stored.tree.files()} == {f"a{n}": b"2" for n in range(life + 1)}
+        assert {f.path: f.data for f in stored.tree.files()} == {f"a{n}": b"2" for n in range(restart + 1)}
     history = sqlite3.connect(path)
     rows = history.execute("SELECT version, before FROM history WHERE path = 'a0' ORDER BY id").fetchall()
     history.close()
     assert rows == [(1, None), (2, b"at once"), (3, b"1")], "also where the journal alone had it"
 
 
-async def test_a_spoilt_journal_sets_the_database_aside(tmp_path: Path) -> None:
+async def test_a_corrupt_journal_sets_the_database_aside(tmp_path: Path) -> None:
     path = tmp_path / "config.db"
     load(path)
     disk = Disk(path, lambda _: None, failed, failed)
@@ -189,13 +191,13 @@ async def test_a_spoilt_journal_sets_the_database_aside(tmp_path: Path) -> None:
 
 
 async def journaled(path: Path, *records: Record) -> None:
-    """Open the store's disk, write the records through its journal, and close it."""
+    """Opens the store's disk, writes the records through its journal, and closes it."""
     load(path)
     synced: asyncio.Queue[int] = asyncio.Queue()
     disk = Disk(path, synced.put_nowait, failed, failed)
     assert await asyncio.wait_for(synced.get(), 10) == 0  # the journal is open now
-    for one in records:
-        disk.write(one)
+    for record in records:
+        disk.write(record)
     await disk.close()
 
 
@@ -249,7 +251,7 @@ async def test_a_first_start_on_a_full_disk_waits_for_space(
     assert load(path).tree.names("") == ("a",)
 
 
-async def test_records_too_large_for_the_journal_keep_their_place(tmp_path: Path) -> None:
+async def test_records_too_large_for_the_journal_stay_in_order(tmp_path: Path) -> None:
     path = tmp_path / "config.db"
     load(path)
     await written(path, *(record(n, "a", bytes([n]) * (3_000_000 if n % 2 else 10)) for n in range(1, 9)))

@@ -54,31 +54,31 @@ class Gate:
 
 @pytest.fixture
 async def host(tmp_path: Path) -> AsyncIterator[ReplicaDriver]:
-    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as it:
-        await it.transact([], (), "", 5)
-        yield it
+    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as driver:
+        await driver.transact([], (), "", 5)
+        yield driver
 
 
 @pytest.fixture
 def gate(host: ReplicaDriver, monkeypatch: pytest.MonkeyPatch) -> Gate:
-    it = Gate(host)
-    monkeypatch.setattr(host, "transact", it.transact)
-    return it
+    gate = Gate(host)
+    monkeypatch.setattr(host, "transact", gate.transact)
+    return gate
 
 
 @pytest.fixture
-async def face(host: ReplicaDriver, gate: Gate, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Filesystem]:
+async def fs(host: ReplicaDriver, gate: Gate, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Filesystem]:
     for name in ("invalidate_inode", "invalidate_entry"):
         monkeypatch.setattr(pyfuse3, name, lambda *_: None)
-    it = Filesystem(host, MembershipSource(None, "n1"))
-    yield it
-    it.close()
+    filesystem = Filesystem(host, MembershipSource(None, "n1"))
+    yield filesystem
+    filesystem.close()
 
 
-async def created(face: Filesystem, content: bytes) -> Any:
+async def created(fs: Filesystem, content: bytes) -> Any:
     """Creates the file ``f``, writes to it, and returns its handle."""
-    info, _ = await face.create(ROOT, b"f", 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
-    await face.write(info.fh, 0, content)
+    info, _ = await fs.create(ROOT, b"f", 0o640, os.O_RDWR, CTX)  # type: ignore[arg-type]
+    await fs.write(info.fh, 0, content)
     return info.fh
 
 
@@ -92,12 +92,12 @@ async def finished(task: asyncio.Task[Any]) -> Any:
 
 
 async def test_a_sync_during_a_commit_waits_for_its_outcome(
-    face: Filesystem, gate: Gate, host: ReplicaDriver
+    fs: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
-    fh = await created(face, b"all")
-    first = asyncio.create_task(face.flush(fh))
+    fh = await created(fs, b"all")
+    first = asyncio.create_task(fs.flush(fh))
     await gate.waiting.wait()
-    others = [asyncio.create_task(call) for call in (face.flush(fh), face.fsync(fh, False))]
+    others = [asyncio.create_task(call) for call in (fs.flush(fh), fs.fsync(fh, False))]
     await asyncio.sleep(0)
     assert not any(task.done() for task in (first, *others))
     gate.open.set()
@@ -107,90 +107,88 @@ async def test_a_sync_during_a_commit_waits_for_its_outcome(
 
 
 async def test_a_commit_that_fails_is_tried_by_the_next_close_and_nothing_is_lost(
-    face: Filesystem, gate: Gate, host: ReplicaDriver
+    fs: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
-    fh = await created(face, b"all")
+    fh = await created(fs, b"all")
     gate.refusal = NoQuorum("no quorum")
     gate.open.set()
     with pytest.raises(pyfuse3.FUSEError) as refused:
-        await face.flush(fh)
+        await fs.flush(fh)
     assert refused.value.errno == errno.EROFS and text(host) is None
-    assert await face.read(fh, 0, 10) == b"all"
-    await face.flush(fh)
+    assert await fs.read(fh, 0, 10) == b"all"
+    await fs.flush(fh)
     assert text(host) == b"all"
 
 
 async def test_a_write_during_a_commit_is_applied_on_top_of_it(
-    face: Filesystem, gate: Gate, host: ReplicaDriver
+    fs: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
-    fh = await created(face, b"first")
+    fh = await created(fs, b"first")
     gate.open.set()
-    await face.flush(fh)
+    await fs.flush(fh)
     gate.open.clear()
     gate.waiting.clear()
-    await face.write(fh, 5, b" second")
-    committing = asyncio.create_task(face.flush(fh))
+    await fs.write(fh, 5, b" second")
+    committing = asyncio.create_task(fs.flush(fh))
     await gate.waiting.wait()
-    assert await face.read(fh, 0, 99) == b"first second"
-    await face.write(fh, 12, b" third")
-    assert (await face.getattr(face._handles.by_number[fh].inode, CTX)).st_size == 18
+    assert await fs.read(fh, 0, 99) == b"first second"
+    await fs.write(fh, 12, b" third")
+    assert (await fs.getattr(fs._handles.by_number[fh].inode, CTX)).st_size == 18
     gate.open.set()
     await finished(committing)
-    await face.release(fh)
+    await fs.release(fh)
     assert text(host) == b"first second third"
 
 
 async def test_a_file_removed_during_its_first_commit_stays_removed(
-    face: Filesystem, gate: Gate, host: ReplicaDriver
+    fs: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
-    fh = await created(face, b"all")
-    committing = asyncio.create_task(face.flush(fh))
+    fh = await created(fs, b"all")
+    committing = asyncio.create_task(fs.flush(fh))
     await gate.waiting.wait()
-    removing = asyncio.create_task(face.unlink(ROOT, b"f", CTX))  # type: ignore[arg-type]
+    removing = asyncio.create_task(fs.unlink(ROOT, b"f", CTX))  # type: ignore[arg-type]
     await asyncio.sleep(0)
     gate.open.set()
     await finished(committing)
     await finished(removing)
     assert text(host) is None
-    assert await face.read(fh, 0, 10) == b"all", "whoever has it open has it still"
-    await face.release(fh)
+    assert await fs.read(fh, 0, 10) == b"all", "an open handle still reads the content"
+    await fs.release(fh)
     assert text(host) is None
 
 
-async def test_a_conflict_in_the_group_reaches_the_writer_with_its_errno(
-    face: Filesystem, gate: Gate
-) -> None:
-    fh = await created(face, b"all")
+async def test_a_conflict_in_the_group_reaches_the_writer_with_its_errno(fs: Filesystem, gate: Gate) -> None:
+    fh = await created(fs, b"all")
     gate.refusal = TreeConflict(errno.ENOSPC, "no room for 'f'")
     gate.open.set()
     with pytest.raises(pyfuse3.FUSEError) as refused:
-        await face.fsync(fh, False)
+        await fs.fsync(fh, False)
     assert refused.value.errno == errno.ENOSPC
 
 
 async def test_to_take_a_lock_is_one_message_in_the_group(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, monkeypatch: pytest.MonkeyPatch
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gate.open.set()
     published: list[str] = []
     monkeypatch.setattr(host, "publish", lambda key, value, ttl: published.append(key))
-    parent: Any = face._inodes.number("priv/lock")
-    entry = await face.mkdir(parent, b"x", 0o750, CTX)  # type: ignore[arg-type]
-    assert published == [] and face._locks._held["priv/lock/x"].holder == "n1"
+    parent: Any = fs._inodes.number("priv/lock")
+    entry = await fs.mkdir(parent, b"x", 0o750, CTX)  # type: ignore[arg-type]
+    assert published == [] and fs._locks._held["priv/lock/x"].holder == "n1"
     fields: Any = SimpleNamespace(
         update_size=False, update_mode=False, update_uid=False, update_gid=False, update_mtime=True
     )
-    await face.setattr(entry.st_ino, SimpleNamespace(st_mtime_ns=1), fields, None, CTX)  # type: ignore[arg-type]
+    await fs.setattr(entry.st_ino, SimpleNamespace(st_mtime_ns=1), fields, None, CTX)  # type: ignore[arg-type]
     assert published == ["lock:priv/lock/x"]
 
 
-async def break_lock(face: Filesystem, path: str) -> None:
+async def break_lock(fs: Filesystem, path: str) -> None:
     """Does what ``touch -d @0`` does."""
-    inode: Any = face._inodes.number(path)
+    inode: Any = fs._inodes.number(path)
     fields: Any = SimpleNamespace(
         update_size=False, update_mode=False, update_uid=False, update_gid=False, update_mtime=True
     )
-    await face.setattr(inode, SimpleNamespace(st_mtime_ns=0), fields, None, CTX)  # type: ignore[arg-type]
+    await fs.setattr(inode, SimpleNamespace(st_mtime_ns=0), fields, None, CTX)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("broken_before", [False, True])
@@ -204,7 +202,7 @@ async def break_lock(face: Filesystem, path: str) -> None:
     ],
 )
 async def test_a_delayed_break_removes_only_the_lock_that_has_expired(
-    face: Filesystem,
+    fs: Filesystem,
     gate: Gate,
     host: ReplicaDriver,
     monkeypatch: pytest.MonkeyPatch,
@@ -212,7 +210,7 @@ async def test_a_delayed_break_removes_only_the_lock_that_has_expired(
     error: int,
     broken_before: bool,
 ) -> None:
-    """A second file system plays another node, whose changes overtake this node's break."""
+    """A second file system plays another node, whose changes arrive before this node breaks the lock."""
     lock, other, earlier = "priv/lock/x", "priv/lock/other", "priv/lock/earlier"
     monkeypatch.delattr(host, "transact")
     rival = Filesystem(host, MembershipSource(None, "n1"))
@@ -224,7 +222,7 @@ async def test_a_delayed_break_removes_only_the_lock_that_has_expired(
         await break_lock(rival, earlier)
     with monkeypatch.context() as delaying:
         delaying.setattr(host, "transact", gate.transact)
-        delayed = asyncio.create_task(break_lock(face, lock))
+        delayed = asyncio.create_task(break_lock(fs, lock))
         await gate.waiting.wait()
     for step in rival_does.split():
         if step == "take":
@@ -244,64 +242,64 @@ async def test_a_delayed_break_removes_only_the_lock_that_has_expired(
 class Kernel:
     """Records the invalidations that are sent to the kernel."""
 
-    face: Filesystem
+    fs: Filesystem
     entries: list[bytes] = field(default_factory=list)
     inodes: list[int] = field(default_factory=list)
 
-    async def told(self) -> list[bytes]:
+    async def invalidated_names(self) -> list[bytes]:
         """Returns the names that were invalidated so far."""
         loop, done = asyncio.get_running_loop(), asyncio.Event()
-        self.face._cache._invalidation.put(lambda: loop.call_soon_threadsafe(done.set) and None)
+        self.fs._cache._invalidation.put(lambda: loop.call_soon_threadsafe(done.set) and None)
         await asyncio.wait_for(done.wait(), 10)
         return self.entries
 
 
 @pytest.fixture
-def kernel(face: Filesystem, gate: Gate, monkeypatch: pytest.MonkeyPatch) -> Kernel:
-    it = Kernel(face)
-    monkeypatch.setattr(pyfuse3, "invalidate_entry", lambda _parent, name: it.entries.append(name))
-    monkeypatch.setattr(pyfuse3, "invalidate_inode", lambda inode, _only: it.inodes.append(inode))
+def kernel(fs: Filesystem, gate: Gate, monkeypatch: pytest.MonkeyPatch) -> Kernel:
+    kernel = Kernel(fs)
+    monkeypatch.setattr(pyfuse3, "invalidate_entry", lambda _parent, name: kernel.entries.append(name))
+    monkeypatch.setattr(pyfuse3, "invalidate_inode", lambda inode, _only: kernel.inodes.append(inode))
     gate.open.set()
-    return it
+    return kernel
 
 
-async def known(face: Filesystem, host: ReplicaDriver, *names: bytes) -> list[int]:
+async def create_and_look_up(fs: Filesystem, host: ReplicaDriver, *names: bytes) -> list[int]:
     """Creates files, looks them up as the kernel does, and returns their inodes."""
     await host.transact([Write(name.decode(), name) for name in names], (), "", 5)
-    return [(await face.lookup(ROOT, name, CTX)).st_ino for name in names]  # type: ignore[arg-type]
+    return [(await fs.lookup(ROOT, name, CTX)).st_ino for name in names]  # type: ignore[arg-type]
 
 
 async def test_names_that_the_kernel_removes_itself_are_not_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    _, _, replaced = await known(face, host, b"f", b"g", b"h")
-    await face.mkdir(ROOT, b"d", 0o750, CTX)  # type: ignore[arg-type]
-    await face.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
-    await face.rename(ROOT, b"g", ROOT, b"h", 0, CTX)  # type: ignore[arg-type]
-    await face.rmdir(ROOT, b"d", CTX)  # type: ignore[arg-type]
-    assert await kernel.told() == []
+    _, _, replaced = await create_and_look_up(fs, host, b"f", b"g", b"h")
+    await fs.mkdir(ROOT, b"d", 0o750, CTX)  # type: ignore[arg-type]
+    await fs.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
+    await fs.rename(ROOT, b"g", ROOT, b"h", 0, CTX)  # type: ignore[arg-type]
+    await fs.rmdir(ROOT, b"d", CTX)  # type: ignore[arg-type]
+    assert await kernel.invalidated_names() == []
     assert replaced in kernel.inodes
-    assert not face._cache._removing
+    assert not fs._cache._removing
 
 
 async def test_names_that_others_remove_are_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    await known(face, host, b"f")
+    await create_and_look_up(fs, host, b"f")
     await host.transact([Delete("f")], (), "", 5)
-    assert await kernel.told() == [b"f"]
+    assert await kernel.invalidated_names() == [b"f"]
 
 
 @pytest.mark.parametrize(
     "error", [OutcomeUnknown("perhaps"), TreeConflict(errno.ENOENT, "'f' does not exist")]
 )
 async def test_a_name_that_vanished_while_its_own_removal_failed_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch, error: Exception
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    await known(face, host, b"f", b"g")
+    await create_and_look_up(fs, host, b"f", b"g")
     for refused in (
-        lambda: face.unlink(ROOT, b"f", CTX),  # type: ignore[arg-type]
-        lambda: face.rename(ROOT, b"g", ROOT, b"h", 0, CTX),  # type: ignore[arg-type]
+        lambda: fs.unlink(ROOT, b"f", CTX),  # type: ignore[arg-type]
+        lambda: fs.rename(ROOT, b"g", ROOT, b"h", 0, CTX),  # type: ignore[arg-type]
     ):
 
         async def fail(operations: Sequence[Operation], *rest: Any) -> int:
@@ -311,40 +309,40 @@ async def test_a_name_that_vanished_while_its_own_removal_failed_is_invalidated(
         monkeypatch.setattr(host, "transact", fail)
         with pytest.raises(pyfuse3.FUSEError):
             await refused()
-    assert await kernel.told() == [b"f", b"g"]
-    assert not face._cache._removing
+    assert await kernel.invalidated_names() == [b"f", b"g"]
+    assert not fs._cache._removing
 
 
 async def test_a_refused_removal_invalidates_nothing(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    await known(face, host, b"f")
+    await create_and_look_up(fs, host, b"f")
     gate.refusal = NoQuorum("no quorum")
     with pytest.raises(pyfuse3.FUSEError):
-        await face.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
-    assert await kernel.told() == []
+        await fs.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
+    assert await kernel.invalidated_names() == []
 
 
 async def test_a_removed_name_that_another_operation_also_uses_is_invalidated(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    (inode,) = await known(face, host, b"f")
+    (inode,) = await create_and_look_up(fs, host, b"f")
     gate.open.clear()
     gate.waiting.clear()
-    removing = asyncio.create_task(face.unlink(ROOT, b"f", CTX))  # type: ignore[arg-type]
-    touching = asyncio.create_task(face._files.touch("f", inode, 1.0, CTX))
+    removing = asyncio.create_task(fs.unlink(ROOT, b"f", CTX))  # type: ignore[arg-type]
+    touching = asyncio.create_task(fs._files.touch("f", inode, 1.0, CTX))
     await gate.waiting.wait()
     await asyncio.sleep(0)
     gate.open.set()
     await finished(removing)
     await asyncio.gather(touching, return_exceptions=True)
-    assert await kernel.told() == [b"f"]
+    assert await kernel.invalidated_names() == [b"f"]
 
 
 async def test_a_name_recreated_elsewhere_during_its_removal_is_another_file(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (old,) = await known(face, host, b"f")
+    (old,) = await create_and_look_up(fs, host, b"f")
 
     async def overtaken(operations: Sequence[Operation], *rest: Any) -> int:
         version = await ReplicaDriver.transact(host, operations, *rest)
@@ -352,205 +350,203 @@ async def test_a_name_recreated_elsewhere_during_its_removal_is_another_file(
         return version
 
     monkeypatch.setattr(host, "transact", overtaken)
-    await face.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
-    new = await face.lookup(ROOT, b"f", CTX)  # type: ignore[arg-type]
+    await fs.unlink(ROOT, b"f", CTX)  # type: ignore[arg-type]
+    new = await fs.lookup(ROOT, b"f", CTX)  # type: ignore[arg-type]
     assert new.st_ino != old and new.st_size == 3
-    assert await kernel.told() == [] and old in kernel.inodes
+    assert await kernel.invalidated_names() == [] and old in kernel.inodes
 
 
 async def test_a_directory_that_is_gone_since_opendir_is_listed_no_more(
-    face: Filesystem, gate: Gate, host: ReplicaDriver
+    fs: Filesystem, gate: Gate, host: ReplicaDriver
 ) -> None:
     gate.open.set()
     await host.transact([MakeDirectory("d"), MakeDirectory("stays")], (), "", 5)
-    face._attributes.of("d")  # the first lookup assigns its inode
-    assert face._attributes.of("d") is face._attributes.of("d"), (
-        "kept: the kernel asks before each change in it"
-    )
+    fs._attributes.of("d")  # the first lookup assigns its inode
+    assert fs._attributes.of("d") is fs._attributes.of("d"), "cached, because the kernel asks often"
     await host.transact([Delete("d")], (), "", 5)
-    listed = {name: entry is not None for name, _, entry in face._attributes.listed("", ["d", "stays"])}
+    listed = {name: entry is not None for name, _, entry in fs._attributes.listed("", ["d", "stays"])}
     assert listed == {b"d": False, b"stays": True}
 
 
-async def emptied(face: Filesystem, host: ReplicaDriver, kernel: Kernel) -> tuple[int, Any]:
-    """Create a file, wait for its invalidations, and open it with O_TRUNC.
+async def open_truncated(fs: Filesystem, host: ReplicaDriver, kernel: Kernel) -> tuple[int, Any]:
+    """Creates a file, waits for its invalidations, and opens it with O_TRUNC.
 
     Returns the inode and the handle.
     """
-    (inode,) = await known(face, host, b"f")
-    info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
+    (inode,) = await create_and_look_up(fs, host, b"f")
+    info = await fs.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
     return inode, info.fh
 
 
-async def heard_at_close(face: Filesystem, kernel: Kernel, fh: Any) -> list[int]:
+async def invalidated_at_close(fs: Filesystem, kernel: Kernel, fh: Any) -> list[int]:
     """Closes a copy of the handle, and returns the inodes that were invalidated so far."""
-    await face.flush(fh)
-    await kernel.told()
+    await fs.flush(fh)
+    await kernel.invalidated_names()
     return kernel.inodes
 
 
 async def test_data_that_the_kernel_wrote_is_not_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """A write through this mount needs no invalidation.
 
     The kernel already has the new content, and drops its cached attributes by itself.
     """
-    info, _ = await face.create(ROOT, b"new", 0o640, os.O_WRONLY, CTX)  # type: ignore[arg-type]
-    await face.write(info.fh, 0, b"new")
-    await face.flush(info.fh)
-    await face.release(info.fh)
-    _, again = await emptied(face, host, kernel)
-    await face.write(again, 0, b"of two ")
-    await face.write(again, 7, b"parts")
-    await face.flush(again)
-    await face.release(again)
-    await kernel.told()
+    info, _ = await fs.create(ROOT, b"new", 0o640, os.O_WRONLY, CTX)  # type: ignore[arg-type]
+    await fs.write(info.fh, 0, b"new")
+    await fs.flush(info.fh)
+    await fs.release(info.fh)
+    _, second_fh = await open_truncated(fs, host, kernel)
+    await fs.write(second_fh, 0, b"of two ")
+    await fs.write(second_fh, 7, b"parts")
+    await fs.flush(second_fh)
+    await fs.release(second_fh)
+    await kernel.invalidated_names()
     assert (text(host), kernel.inodes) == (b"of two parts", [])
 
 
-async def stat_by_inode(face: Filesystem, host: ReplicaDriver, inode: Any) -> None:
-    await face.getattr(inode, CTX)
+async def stat_by_inode(fs: Filesystem, host: ReplicaDriver, inode: Any) -> None:
+    await fs.getattr(inode, CTX)
 
 
-async def stat_by_name(face: Filesystem, host: ReplicaDriver, inode: Any) -> None:
-    await face.lookup(ROOT, b"f", CTX)  # type: ignore[arg-type]
+async def stat_by_name(fs: Filesystem, host: ReplicaDriver, inode: Any) -> None:
+    await fs.lookup(ROOT, b"f", CTX)  # type: ignore[arg-type]
 
 
-async def open_to_read(face: Filesystem, host: ReplicaDriver, inode: Any) -> None:
-    await face.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
+async def open_to_read(fs: Filesystem, host: ReplicaDriver, inode: Any) -> None:
+    await fs.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
 
 
-async def open_to_write(face: Filesystem, host: ReplicaDriver, inode: Any) -> None:
-    await face.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
+async def open_to_write(fs: Filesystem, host: ReplicaDriver, inode: Any) -> None:
+    await fs.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
 
 
-async def set_the_time(face: Filesystem, host: ReplicaDriver, inode: Any) -> None:
+async def set_the_time(fs: Filesystem, host: ReplicaDriver, inode: Any) -> None:
     attr, fields = pyfuse3.EntryAttributes(), SimpleNamespace(
         update_mode=False, update_uid=False, update_gid=False, update_size=False, update_mtime=True
     )  # fmt: skip
     attr.st_mtime_ns = 10**18
-    await face.setattr(inode, attr, fields, None, CTX)  # type: ignore[arg-type]
+    await fs.setattr(inode, attr, fields, None, CTX)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("asking", [stat_by_inode, stat_by_name, open_to_read, open_to_write, set_the_time])
+@pytest.mark.parametrize("access", [stat_by_inode, stat_by_name, open_to_read, open_to_write, set_the_time])
 async def test_data_that_the_kernel_may_have_cached_before_the_commit_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel, asking: Callable[..., Awaitable[None]]
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel, access: Callable[..., Awaitable[None]]
 ) -> None:
-    inode, fh = await emptied(face, host, kernel)
-    await face.write(fh, 0, b"new")
-    await asking(face, host, inode)
-    assert await heard_at_close(face, kernel, fh) == [inode]
+    inode, fh = await open_truncated(fs, host, kernel)
+    await fs.write(fh, 0, b"new")
+    await access(fs, host, inode)
+    assert await invalidated_at_close(fs, kernel, fh) == [inode]
 
 
 async def test_a_file_that_was_open_when_another_handle_truncated_it_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """A reader that opened the file before the truncation still gets the old content.
 
     Its reads can put old content into the kernel's page cache, in pages that the writer did not write.
     """
-    (inode,) = await known(face, host, b"f")
-    await face.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
-    info = await face.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
-    await face.write(info.fh, 0, b"new")
-    assert await heard_at_close(face, kernel, info.fh) == [inode]
+    (inode,) = await create_and_look_up(fs, host, b"f")
+    await fs.open(inode, os.O_RDONLY, CTX)  # type: ignore[arg-type]
+    info = await fs.open(inode, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
+    await fs.write(info.fh, 0, b"new")
+    assert await invalidated_at_close(fs, kernel, info.fh) == [inode]
 
 
 async def test_a_file_that_was_truncated_and_not_written_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    inode, fh = await emptied(face, host, kernel)
-    await face.release(fh)
-    await kernel.told()
+    inode, fh = await open_truncated(fs, host, kernel)
+    await fs.release(fh)
+    await kernel.invalidated_names()
     assert (text(host), kernel.inodes) == (b"", [inode])
 
 
 async def test_a_file_that_may_be_written_through_mmap_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """A file that is open for reading and writing may be written through mmap(2).
 
     The kernel can then keep outdated attributes, because an earlier request for them may be answered after
     the kernel has dropped its cached copy.
     """
-    fh = await created(face, b"new")
-    assert await heard_at_close(face, kernel, fh) == [face._inodes.known("f")]
+    fh = await created(fs, b"new")
+    assert await invalidated_at_close(fs, kernel, fh) == [fs._inodes.known("f")]
 
 
 async def test_a_file_that_was_not_truncated_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """Without a truncation, the kernel's page cache may still hold older content of the file.
 
     The invalidation of that content may not have arrived yet.
     """
-    (inode,) = await known(face, host, b"f")
-    info = await face.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
-    await face.write(info.fh, 0, b"n")
-    assert await heard_at_close(face, kernel, info.fh) == [inode]
+    (inode,) = await create_and_look_up(fs, host, b"f")
+    info = await fs.open(inode, os.O_WRONLY, CTX)  # type: ignore[arg-type]
+    await fs.write(info.fh, 0, b"n")
+    assert await invalidated_at_close(fs, kernel, info.fh) == [inode]
 
 
 async def test_a_remote_change_of_a_file_being_written_here_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
-    inode, fh = await emptied(face, host, kernel)
-    await face.write(fh, 0, b"new")
+    inode, fh = await open_truncated(fs, host, kernel)
+    await fs.write(fh, 0, b"new")
     await ReplicaDriver.transact(host, [Write("f", b"elsewhere")], (), "", 5)
-    await kernel.told()
+    await kernel.invalidated_names()
     assert kernel.inodes == [inode]
-    assert await heard_at_close(face, kernel, fh) == [inode]
+    assert await invalidated_at_close(fs, kernel, fh) == [inode]
     assert text(host) == b"new"
 
 
 async def test_a_second_commit_of_an_open_file_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """After the first commit, another node may change the file, so the kernel's copy may be stale."""
-    inode, fh = await emptied(face, host, kernel)
-    await face.write(fh, 0, b"new")
-    await face.fsync(fh, False)
-    await face.write(fh, 3, b" and more")
-    await face.fsync(fh, False)
-    await kernel.told()
+    inode, fh = await open_truncated(fs, host, kernel)
+    await fs.write(fh, 0, b"new")
+    await fs.fsync(fh, False)
+    await fs.write(fh, 3, b" and more")
+    await fs.fsync(fh, False)
+    await kernel.invalidated_names()
     assert (text(host), kernel.inodes) == (b"new and more", [inode])
 
 
 async def test_a_file_changed_elsewhere_and_renamed_before_its_invalidation_is_not_stale(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel
 ) -> None:
     """On a rename, the kernel moves its cached entry to the new name.
 
     The entry still points to the old file, so the new name must be invalidated too.
     """
-    await known(face, host, b"f")
+    await create_and_look_up(fs, host, b"f")
     await host.transact([Write("f", b"elsewhere")], (), "", 5)
-    await face.rename(ROOT, b"f", ROOT, b"g", 0, CTX)  # type: ignore[arg-type]
-    assert await kernel.told() == [b"f", b"g"]
+    await fs.rename(ROOT, b"f", ROOT, b"g", 0, CTX)  # type: ignore[arg-type]
+    assert await kernel.invalidated_names() == [b"f", b"g"]
 
 
 @pytest.fixture
 async def slow_kernel(
-    face: Filesystem, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
+    fs: Filesystem, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[threading.Event]:
     """Blocks invalidations until the event is set, and makes all callers wait for them."""
-    let = threading.Event()
+    release = threading.Event()
     for name in ("invalidate_inode", "invalidate_entry"):
-        monkeypatch.setattr(pyfuse3, name, lambda *_: let.wait(10) and None)
+        monkeypatch.setattr(pyfuse3, name, lambda *_: release.wait(10) and None)
     monkeypatch.setattr(invalidation, "WAIT_SECONDS", 30)
-    monkeypatch.setattr(face._cache._invalidation, "_on_stalled", lambda: None)
-    yield let
-    let.set()
+    monkeypatch.setattr(fs._cache._invalidation, "_on_stalled", lambda: None)
+    yield release
+    release.set()
 
 
 async def test_a_change_is_not_done_before_the_local_kernel_cache_is_invalidated(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
     """A change must not complete before this node's kernel has dropped its cached copy.
 
     If it did, a read on this node could return old content after another node has reported success.
     """
-    await known(face, host, b"f")
+    await create_and_look_up(fs, host, b"f")
     change = asyncio.create_task(host.transact([Write("f", b"new")], (), "", 5))
     while (file := host.tree.read("f")) is None or file.data != b"new":
         await asyncio.sleep(0)
@@ -561,32 +557,32 @@ async def test_a_change_is_not_done_before_the_local_kernel_cache_is_invalidated
 
 
 async def test_a_change_does_not_wait_for_the_kernel_while_it_may_wait_for_us(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
     """The kernel locks a directory while a file in it is created or removed.
 
     That request waits for all nodes. So another change in the directory must not wait for its invalidation,
     which needs the same lock.
     """
-    await known(face, host, b"f", b"g")
+    await create_and_look_up(fs, host, b"f", b"g")
     gate.open.clear()
-    removing = asyncio.create_task(face.unlink(ROOT, b"g", CTX))  # type: ignore[arg-type]
+    removing = asyncio.create_task(fs.unlink(ROOT, b"g", CTX))  # type: ignore[arg-type]
     await gate.waiting.wait()
     await finished(asyncio.create_task(ReplicaDriver.transact(host, [Delete("f")], (), "", 5)))
     gate.open.set()
     await finished(removing)
-    assert not face._cache._changing and not face._cache._locked
+    assert not fs._cache._changing and not fs._cache._locked
 
 
-async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_written(
-    face: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
+async def test_a_change_waits_for_the_kernel_also_while_a_sibling_file_is_written(
+    fs: Filesystem, gate: Gate, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
     """Writing a file does not lock its directory, so a change of another file there can safely wait."""
-    _, beside = await known(face, host, b"f", b"g")
-    info = await face.open(beside, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
-    await face.write(info.fh, 0, b"n")
+    _, sibling = await create_and_look_up(fs, host, b"f", b"g")
+    info = await fs.open(sibling, os.O_WRONLY | os.O_TRUNC, CTX)  # type: ignore[arg-type]
+    await fs.write(info.fh, 0, b"n")
     gate.open.clear()
-    writing = asyncio.create_task(face.flush(info.fh))
+    writing = asyncio.create_task(fs.flush(info.fh))
     await gate.waiting.wait()
     change = asyncio.create_task(ReplicaDriver.transact(host, [Delete("f")], (), "", 5))
     while host.tree.read("f") is not None:
@@ -600,16 +596,16 @@ async def test_a_change_waits_for_the_kernel_also_while_a_file_beside_it_is_writ
 
 
 async def test_a_change_waits_no_longer_once_a_request_holds_the_directory(
-    face: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
+    fs: Filesystem, host: ReplicaDriver, kernel: Kernel, slow_kernel: threading.Event
 ) -> None:
     """A change must stop waiting for its invalidation when a FUSE request locks the directory.
 
     The request waits for the change, and the invalidation waits for the lock, so waiting would deadlock.
     """
-    await known(face, host, b"f", b"g")
+    await create_and_look_up(fs, host, b"f", b"g")
     change = asyncio.create_task(ReplicaDriver.transact(host, [Delete("f")], (), "", 5))
     while host.tree.read("f") is not None:
         await asyncio.sleep(0)
-    await finished(asyncio.create_task(face.unlink(ROOT, b"g", CTX)))  # type: ignore[arg-type]
+    await finished(asyncio.create_task(fs.unlink(ROOT, b"g", CTX)))  # type: ignore[arg-type]
     await finished(change)
     assert not slow_kernel.is_set()

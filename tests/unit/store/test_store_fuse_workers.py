@@ -32,7 +32,7 @@ class Readers:
         self.fd = fd
         self.workers = FuseWorkers()
         self.read: list[bytes] = []
-        self.heard = asyncio.Event()
+        self.received = asyncio.Event()
         self.ended = 0
         for _ in range(count):
             self.workers.start_soon(self._work)
@@ -45,16 +45,16 @@ class Readers:
                 self.ended += 1
                 return
             self.read.append(os.read(self.fd, 1))
-            self.heard.set()
+            self.received.set()
             await self.answer()
 
     async def answer(self) -> None:
-        """Stands for the work that a handler awaits."""
+        """Simulates the work that a handler awaits."""
 
     async def until(self, count: int) -> None:
         while len(self.read) < count:
-            self.heard.clear()
-            await asyncio.wait_for(self.heard.wait(), 10)
+            self.received.clear()
+            await asyncio.wait_for(self.received.wait(), 10)
 
     async def close(self) -> None:
         self.workers.notify_closing(self.fd)
@@ -105,7 +105,7 @@ async def test_a_handler_may_await_futures_locks_and_turns(pipe: tuple[int, int]
                 await asyncio.sleep(0)
                 await answered
                 self.answers = getattr(self, "answers", 0) + 1
-                self.heard.set()
+                self.received.set()
 
     readers = Slow(pipe[0], 3)
     os.write(pipe[1], b"abc")
@@ -113,8 +113,8 @@ async def test_a_handler_may_await_futures_locks_and_turns(pipe: tuple[int, int]
     assert not hasattr(readers, "answers")
     answered.set_result(None)
     while getattr(readers, "answers", 0) < 3:
-        readers.heard.clear()
-        await asyncio.wait_for(readers.heard.wait(), 10)
+        readers.received.clear()
+        await asyncio.wait_for(readers.received.wait(), 10)
     await readers.close()
 
 
@@ -125,7 +125,7 @@ async def test_a_future_that_fails_is_raised_where_it_is_awaited(pipe: tuple[int
         async def answer(self) -> None:
             with pytest.raises(OSError, match="no such thing"):
                 await failed
-            self.heard.set()
+            self.received.set()
             self.read.append(b"raised")
 
     readers = Failing(pipe[0])

@@ -34,35 +34,35 @@ class Votes:
 
 
 class World:
-    """A ``CorosyncGroup`` of two online nodes with a QDevice. ``told`` records its events in order."""
+    """A ``CorosyncGroup`` of two online nodes with a QDevice. ``events`` records its events in order."""
 
     def __init__(self, settled: Path | None = None) -> None:
-        self.told: list[Ballot | MembersChanged] = []
+        self.events: list[Ballot | MembersChanged] = []
         self.votes = Votes()
         self.counts = asyncio.Event()
         self.group = CorosyncGroup(
             self.ballot,
             nodeid=1,
             address="127.0.0.1",
-            settle_seconds=lambda said: 60.0 if settled or not said else 0.0,
+            settle_seconds=lambda vote_reported: 60.0 if settled or not vote_reported else 0.0,
             settled_file=settled,
         )
-        self.group._handler = self.heard
+        self.group._handler = self.on_event
         self.group._votes = cast(Votequorum, self.votes)
         self.group._ring = (OLD.nodeid, OLD.seq)
         self.members(BOTH)
         self.ring(OLD)
 
     @classmethod
-    async def whole(cls) -> World:
-        made = cls()
-        made.said(True, OLD)
-        await made.until_it_counts()
-        made.told.clear()
-        return made
+    async def with_quorum(cls) -> World:
+        world = cls()
+        world.report_quorum(True, OLD)
+        await world.until_it_counts()
+        world.events.clear()
+        return world
 
     def ballot(self, ballot: Ballot) -> None:
-        self.told.append(ballot)
+        self.events.append(ballot)
         if ballot.settled:
             self.counts.set()
 
@@ -70,9 +70,9 @@ class World:
         await asyncio.wait_for(self.counts.wait(), 5)
         self.counts.clear()
 
-    def heard(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         if isinstance(event, MembersChanged):
-            self.told.append(event)
+            self.events.append(event)
 
     def members(self, members: tuple[Address, ...]) -> None:
         self.group._on_group_change(members, (), ())
@@ -80,7 +80,7 @@ class World:
     def ring(self, ring: RingId) -> None:
         self.group._on_ring_change(ring, ())
 
-    def said(self, quorate: bool, ring: RingId) -> None:
+    def report_quorum(self, quorate: bool, ring: RingId) -> None:
         self.group._on_quorum_change(quorate, ring, ())
 
     def waits(self) -> bool:
@@ -91,7 +91,7 @@ class World:
     @property
     def ballots(self) -> list[tuple[int, bool]]:
         """Returns each reported QDevice vote, and whether it counts."""
-        return [(told.qdevice, told.settled) for told in self.told if isinstance(told, Ballot)]
+        return [(event.qdevice, event.settled) for event in self.events if isinstance(event, Ballot)]
 
 
 def loop_time() -> float:
@@ -100,51 +100,51 @@ def loop_time() -> float:
 
 @pytest.fixture
 async def world() -> World:
-    return await World.whole()
+    return await World.with_quorum()
 
 
 async def test_the_vote_counts_soon_when_corosync_reports_it_for_the_new_ring(world: World) -> None:
     world.members(ALONE)
     world.ring(NEW)
     assert world.waits(), "votequorum still shows the vote of the ring before"
-    world.said(True, NEW)
+    world.report_quorum(True, NEW)
     await world.until_it_counts()
     assert world.ballots == [(1, True)]
 
 
 async def test_a_restarted_store_in_the_same_ring_and_group_does_not_wait_again(tmp_path: Path) -> None:
-    kept = tmp_path / "settled"
-    first = World(kept)
+    settled_file = tmp_path / "settled"
+    first = World(settled_file)
     first.members(ALONE)
     first.ring(NEW)
-    first.said(True, NEW)
-    assert first.waits() and not kept.exists()
+    first.report_quorum(True, NEW)
+    assert first.waits() and not settled_file.exists()
     first.group._on_settled()
     for members, ring, waits in ((ALONE, NEW, False), (BOTH, NEW, True), (ALONE, RingId(1, 16), True)):
-        again = World(kept)
-        again.members(members)
-        again.ring(ring)
-        again.said(True, ring)
+        restarted = World(settled_file)
+        restarted.members(members)
+        restarted.ring(ring)
+        restarted.report_quorum(True, ring)
         if waits:
-            assert again.waits()
+            assert restarted.waits()
         else:
-            await again.until_it_counts()
-            again.members(members)
-            assert again.waits(), "only the first time after a restart"
-            kept.write_text(f"{(NEW.nodeid, NEW.seq)} [1]")
-    again.votes.cast = False
-    again.group._count_votes()
-    assert not kept.exists(), "a vote that was lost must be held again"
+            await restarted.until_it_counts()
+            restarted.members(members)
+            assert restarted.waits(), "only the first time after a restart"
+            settled_file.write_text(f"{(NEW.nodeid, NEW.seq)} [1]")
+    restarted.votes.cast = False
+    restarted.group._count_votes()
+    assert not settled_file.exists(), "a vote that was lost must be held again"
 
 
 async def test_a_vote_received_before_its_ring_counts_with_the_ring(world: World) -> None:
-    world.said(True, NEW)
+    world.report_quorum(True, NEW)
     world.members(ALONE)
     assert world.waits()
     world.ring(NEW)
     await world.until_it_counts()
     assert world.ballots == [(1, True)]
-    assert isinstance(world.told[-2], MembersChanged), "the members come first"
+    assert isinstance(world.events[-2], MembersChanged), "the members come first"
 
 
 async def test_a_vote_for_the_old_ring_does_not_count_for_the_new_one(world: World) -> None:
@@ -156,8 +156,8 @@ async def test_a_vote_for_the_old_ring_does_not_count_for_the_new_one(world: Wor
 async def test_a_no_between_two_yes_is_reported_though_the_vote_is_back(world: World) -> None:
     world.members(ALONE)
     world.ring(NEW)
-    world.said(False, NEW)
-    world.said(True, NEW)
+    world.report_quorum(False, NEW)
+    world.report_quorum(True, NEW)
     await world.until_it_counts()
     assert world.ballots == [(0, False), (1, False), (1, True)]
 
@@ -166,7 +166,7 @@ async def test_a_refused_node_reports_it_and_waits_for_nothing(world: World) -> 
     world.members(ALONE)
     world.ring(NEW)
     world.votes.cast = False
-    world.said(False, NEW)
+    world.report_quorum(False, NEW)
     assert world.ballots == [(0, False)]
     assert not world.waits()
 
@@ -203,20 +203,20 @@ async def test_a_node_whose_slow_disk_fails_does_not_join_the_group_again(
 ) -> None:
     """A node with a failed disk can't answer. If it joined the group, the other members would wait for it."""
     group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
-    happened: asyncio.Queue[Event | str] = asyncio.Queue()
+    events: asyncio.Queue[Event | str] = asyncio.Queue()
 
     async def connect(*_: object, **__: object) -> None:
-        happened.put_nowait("connects to Corosync")
+        events.put_nowait("connects to Corosync")
         await asyncio.Event().wait()
 
     monkeypatch.setattr("kvorum.store.group.corosync.open_with_retry", connect)
     monkeypatch.setattr(group, "_listen", lambda: None)
     group.withdraw()
-    running = asyncio.create_task(group.run(happened.put_nowait))
+    running = asyncio.create_task(group.run(events.put_nowait))
     await asyncio.sleep(0)
     group.leave("the disk has failed")
     try:
-        assert await asyncio.wait_for(happened.get(), 5) == Left("the disk has failed")
+        assert await asyncio.wait_for(events.get(), 5) == Left("the disk has failed")
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
@@ -227,13 +227,13 @@ async def test_the_group_pauses_before_it_connects_again_after_a_refusal(
 ) -> None:
     """Reconnecting to Corosync without a pause would block the event loop, and thus all reads of /etc/pve."""
     group = CorosyncGroup(lambda _: None, nodeid=1, address="127.0.0.1", settle_seconds=lambda _: 0.0)
-    happened: list[str] = []
+    events: list[str] = []
 
     def refuse() -> Votequorum:
-        happened.append("attempt")
-        if happened.count("attempt") == 2:
+        events.append("attempt")
+        if events.count("attempt") == 2:
             raise asyncio.CancelledError
-        asyncio.get_running_loop().call_soon(happened.append, "other work")
+        asyncio.get_running_loop().call_soon(events.append, "other work")
         raise CorosyncDenied("votequorum_initialize", "CS_ERR_ACCESS")
 
     monkeypatch.setattr("kvorum.store.group.corosync._RETRY_SECONDS", 0.0)
@@ -241,4 +241,4 @@ async def test_the_group_pauses_before_it_connects_again_after_a_refusal(
     monkeypatch.setattr(group, "_listen", lambda: None)
     with pytest.raises(asyncio.CancelledError):
         await group.run(lambda _: None)
-    assert happened == ["attempt", "other work", "attempt"]
+    assert events == ["attempt", "other work", "attempt"]

@@ -32,21 +32,21 @@ async def test_a_notification_that_hangs_is_noticed_once(monkeypatch: pytest.Mon
 
 async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(invalidation, "STALL_SECONDS", 0.2)
-    begun, release, calls = threading.Event(), threading.Event(), []
+    started, release, calls = threading.Event(), threading.Event(), []
     queue = Invalidation(lambda: calls.append(1))
 
     def notify() -> None:
-        begun.set()
+        started.set()
         release.wait(10)
 
     queue.put(notify)
-    assert begun.wait(5)
+    assert started.wait(5)
     time.sleep(0.5)  # simulates a pause of both the loop and the kernel
     await asyncio.sleep(0)
     release.set()
-    told = asyncio.Event()
-    queue.when_processed(told.set)
-    await asyncio.wait_for(told.wait(), 5)
+    notified = asyncio.Event()
+    queue.when_processed(notified.set)
+    await asyncio.wait_for(notified.wait(), 5)
     assert calls == []
     queue.close()
 
@@ -106,81 +106,85 @@ class Holding:
     """A notification that blocks in the kernel until the test releases it."""
 
     def __init__(self) -> None:
-        self.inside, self.let = threading.Event(), threading.Event()
+        self.inside, self.release = threading.Event(), threading.Event()
 
     def __call__(self) -> None:
         self.inside.set()
-        self.let.wait(10)
+        self.release.wait(10)
 
 
 @pytest.fixture
-async def patient(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Invalidation]:
+async def waiting_invalidation(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Invalidation]:
     """An ``Invalidation`` whose callers wait until the kernel has taken every notification."""
     monkeypatch.setattr(invalidation, "WAIT_SECONDS", 30)
-    it = Invalidation(lambda: None)
-    yield it
-    it.close()
+    created = Invalidation(lambda: None)
+    yield created
+    created.close()
 
 
 @pytest.fixture
 def hanging() -> Iterator[Holding]:
     """A notification that hangs until the end of the test."""
-    it = Holding()
-    yield it
-    it.let.set()
+    notification = Holding()
+    yield notification
+    notification.release.set()
 
 
-async def test_waiters_are_called_in_order_once_the_kernel_was_notified(patient: Invalidation) -> None:
-    first, second, told, called = Holding(), Holding(), asyncio.Event(), []
-    patient.when_processed(lambda: called.append("nothing to tell"))
+async def test_waiters_are_called_in_order_once_the_kernel_was_notified(
+    waiting_invalidation: Invalidation,
+) -> None:
+    first, second, notified, called = Holding(), Holding(), asyncio.Event(), []
+    waiting_invalidation.when_processed(lambda: called.append("nothing to tell"))
     assert called == ["nothing to tell"]
-    patient.put(first)
-    patient.when_processed(lambda: called.append("first"))
-    patient.put(second)
-    patient.when_processed(lambda: called.append("second") or told.set())
+    waiting_invalidation.put(first)
+    waiting_invalidation.when_processed(lambda: called.append("first"))
+    waiting_invalidation.put(second)
+    waiting_invalidation.when_processed(lambda: called.append("second") or notified.set())
     assert await asyncio.to_thread(first.inside.wait, 5)
-    first.let.set()
+    first.release.set()
     assert await asyncio.to_thread(second.inside.wait, 5)
     while "first" not in called:
         await asyncio.sleep(0)
     assert called == ["nothing to tell", "first"]
-    second.let.set()
-    await asyncio.wait_for(told.wait(), 5)
+    second.release.set()
+    await asyncio.wait_for(notified.wait(), 5)
     assert called == ["nothing to tell", "first", "second"]
 
 
-async def test_nobody_waits_long_for_a_kernel_that_takes_its_time(hanging: Holding) -> None:
-    told = asyncio.Event()
+async def test_the_wait_for_a_slow_kernel_is_bounded(hanging: Holding) -> None:
+    notified = asyncio.Event()
     queue = Invalidation(lambda: None)
     queue.put(hanging)
-    queue.when_processed(told.set)
-    await asyncio.wait_for(told.wait(), 5)
-    assert not hanging.let.is_set()
+    queue.when_processed(notified.set)
+    await asyncio.wait_for(notified.wait(), 5)
+    assert not hanging.release.is_set()
     queue.close()
 
 
 async def test_a_notification_that_need_not_be_awaited_blocks_no_waiter(
-    patient: Invalidation, hanging: Holding
+    waiting_invalidation: Invalidation, hanging: Holding
 ) -> None:
     called: list[object] = []
-    patient.put(hanging, awaited=False)
-    patient.when_processed(lambda: called.append(1))
+    waiting_invalidation.put(hanging, awaited=False)
+    waiting_invalidation.when_processed(lambda: called.append(1))
     assert called == [1]
 
 
-async def test_waiters_skip_notifications_behind_one_that_need_not_be_awaited(patient: Invalidation) -> None:
-    held, called = Holding(), []
-    patient.put(held, awaited=False)
-    patient.put(lambda: None)
-    patient.when_processed(lambda: called.append("behind"))
+async def test_waiters_skip_notifications_behind_one_that_need_not_be_awaited(
+    waiting_invalidation: Invalidation,
+) -> None:
+    blocked, called = Holding(), []
+    waiting_invalidation.put(blocked, awaited=False)
+    waiting_invalidation.put(lambda: None)
+    waiting_invalidation.when_processed(lambda: called.append("behind"))
     assert called == ["behind"]
-    held.let.set()
-    await until_taken(patient, 2)
+    blocked.release.set()
+    await until_taken(waiting_invalidation, 2)
     later = Holding()
-    patient.put(later)
-    patient.when_processed(lambda: called.append("later"))
+    waiting_invalidation.put(later)
+    waiting_invalidation.when_processed(lambda: called.append("later"))
     assert called == ["behind"]
-    later.let.set()
+    later.release.set()
 
 
 async def until_taken(queue: Invalidation, count: int) -> None:
@@ -191,37 +195,37 @@ async def until_taken(queue: Invalidation, count: int) -> None:
 
 
 async def test_waiters_are_released_when_a_request_begins_that_waits_for_them(
-    patient: Invalidation, hanging: Holding
+    waiting_invalidation: Invalidation, hanging: Holding
 ) -> None:
     called: list[object] = []
-    patient.put(hanging)
-    patient.when_processed(lambda: called.append("before"))
-    patient.stop_waiting()
-    patient.when_processed(lambda: called.append("after"))
-    patient.put(lambda: None)
-    patient.when_processed(lambda: called.append("behind it"))
+    waiting_invalidation.put(hanging)
+    waiting_invalidation.when_processed(lambda: called.append("before"))
+    waiting_invalidation.stop_waiting()
+    waiting_invalidation.when_processed(lambda: called.append("after"))
+    waiting_invalidation.put(lambda: None)
+    waiting_invalidation.when_processed(lambda: called.append("behind it"))
     assert called == ["before", "after", "behind it"]
 
 
-async def test_a_closed_queue_blocks_no_waiter(patient: Invalidation, hanging: Holding) -> None:
+async def test_a_closed_queue_blocks_no_waiter(waiting_invalidation: Invalidation, hanging: Holding) -> None:
     called: list[object] = []
-    patient.put(hanging)
-    patient.when_processed(lambda: called.append(1))
-    patient.close()
+    waiting_invalidation.put(hanging)
+    waiting_invalidation.when_processed(lambda: called.append(1))
+    waiting_invalidation.close()
     assert called == [1]
-    hanging.let.set()
-    await asyncio.to_thread(patient._thread.join, 5)
+    hanging.release.set()
+    await asyncio.to_thread(waiting_invalidation._thread.join, 5)
 
 
-async def test_a_later_waiter_is_not_called_before_an_earlier_one(patient: Invalidation) -> None:
+async def test_a_later_waiter_is_not_called_before_an_earlier_one(waiting_invalidation: Invalidation) -> None:
     """The second waiter arrives after the kernel was notified, but before the first waiter was called."""
     notify, called = Holding(), []
-    patient.put(notify)
-    patient.when_processed(lambda: called.append("first"))
-    notify.let.set()
+    waiting_invalidation.put(notify)
+    waiting_invalidation.when_processed(lambda: called.append("first"))
+    notify.release.set()
     deadline = time.monotonic() + 5
-    while not patient._processed_count:  # the loop is blocked meanwhile
+    while not waiting_invalidation._processed_count:  # the loop is blocked meanwhile
         assert time.monotonic() < deadline
         time.sleep(0.001)
-    patient.when_processed(lambda: called.append("second"))
+    waiting_invalidation.when_processed(lambda: called.append("second"))
     assert called == ["first", "second"]

@@ -21,7 +21,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def spoil(path: Path, block: int) -> None:
+def corrupt(path: Path, block: int) -> None:
     with path.open("r+b") as file:
         file.seek(block * BLOCK_BYTES + 33)
         file.write(b"\xff" * 8)
@@ -63,7 +63,7 @@ def test_a_torn_unacknowledged_end_is_dropped(path: Path) -> None:
     for sequence in (1, 2, 3):
         written.append(sequence, 1, b"record")
     written.close()
-    spoil(path, 1)  # record 2 is torn; record 3 is intact by chance
+    corrupt(path, 1)  # record 2 is torn; record 3 is intact by chance
     assert journal.Scan(path).waiting(1, 0) == [(1, b"record")]
 
 
@@ -72,7 +72,7 @@ def test_a_corrupt_acknowledged_record_is_damage(path: Path) -> None:
     for sequence in (1, 2, 3):
         written.append(sequence, sequence - 1, b"record")
     written.close()
-    spoil(path, 1)
+    corrupt(path, 1)
     with pytest.raises(DamagedJournal, match="record 2 of"):
         journal.Scan(path).waiting(1, 0)
 
@@ -116,9 +116,9 @@ def test_whatever_the_sizes_nothing_that_the_database_lacks_is_overwritten(
         if sequence - applied > lag:
             applied = sequence - lag
             written.applied(applied)
-        kept = journal.Scan(path).waiting(1, applied)
-        assert [number for number, _ in kept] == list(range(applied + 1, sequence + 1))
-        assert not kept or kept[-1][1] == data
+        recovered = journal.Scan(path).waiting(1, applied)
+        assert [number for number, _ in recovered] == list(range(applied + 1, sequence + 1))
+        assert not recovered or recovered[-1][1] == data
     written.close()
 
 
@@ -126,10 +126,10 @@ def test_a_journal_that_finds_no_room_takes_none(tmp_path: Path, monkeypatch: py
     path = tmp_path / "log"
     write = os.pwrite
 
-    def full(descriptor: int, data: bytes, place: int) -> int:
-        if place:
+    def full(descriptor: int, data: bytes, offset: int) -> int:
+        if offset:
             raise OSError(errno.ENOSPC, "No space left on device")
-        return write(descriptor, data[: len(data) // 2], place)
+        return write(descriptor, data[: len(data) // 2], offset)
 
     monkeypatch.setattr(os, "pwrite", full)
     with pytest.raises(OSError, match="No space left"):

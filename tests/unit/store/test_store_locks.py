@@ -21,16 +21,16 @@ WRITABLE = StatusChanged(Status(True, False, "", frozenset({1, 2})))
 
 @pytest.fixture
 async def host(tmp_path: Path) -> AsyncIterator[ReplicaDriver]:
-    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as it:
-        yield it
+    async with running_store(Paths.under(tmp_path), node="n1", fuse=False, corosync=False) as driver:
+        yield driver
 
 
 class Time:
     """The loop's clock, moved by the test."""
 
-    def __init__(self, held: Locks) -> None:
-        self.now = held._loop.time()
-        held._loop = self  # type: ignore[assignment]
+    def __init__(self, lock_table: Locks) -> None:
+        self.now = lock_table._loop.time()
+        lock_table._loop = self  # type: ignore[assignment]
 
     def time(self) -> float:
         return self.now
@@ -42,59 +42,59 @@ def test_which_directories_are_locks() -> None:
 
 
 async def test_a_lock_lasts_while_its_holder_renews_it(host: ReplicaDriver) -> None:
-    held = Locks(host)
-    clock = Time(held)
+    lock_table = Locks(host)
+    clock = Time(lock_table)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    assert not held.expired(LOCK)
+    assert not lock_table.expired(LOCK)
     clock.now += locks.LOCK_SECONDS - 1
-    held.renew(LOCK)
+    lock_table.renew(LOCK)
     await host.transact([], (), "", 5)  # waits for the renewal, which is ordered first
     clock.now += locks.LOCK_SECONDS - 1
-    assert not held.expired(LOCK)
+    assert not lock_table.expired(LOCK)
     clock.now += 1
-    assert held.expired(LOCK)
+    assert lock_table.expired(LOCK)
     await host.transact([Delete(LOCK), MakeDirectory(LOCK)], (), "", 5)
-    assert not held.expired(LOCK), "a lock taken anew is held anew"
+    assert not lock_table.expired(LOCK), "a retaken lock gets a new lifetime"
 
 
 async def test_only_its_holder_renews_a_lock(host: ReplicaDriver) -> None:
-    held = Locks(host)
-    clock = Time(held)
+    lock_table = Locks(host)
+    clock = Time(lock_table)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     host._notify_listeners(Published("n2", "lock:" + LOCK, b"", locks.LOCK_SECONDS))
     with pytest.raises(Conflict, match="held by n2"):
-        held.renew(LOCK)
+        lock_table.renew(LOCK)
     clock.now += locks.LOCK_SECONDS
-    held.renew(LOCK)
+    lock_table.renew(LOCK)
 
 
 async def test_a_node_that_has_just_started_breaks_no_lock_early(host: ReplicaDriver) -> None:
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    held = Locks(host)
-    assert not held.expired(LOCK)
-    assert held.expired("priv/lock/never-seen")
+    lock_table = Locks(host)
+    assert not lock_table.expired(LOCK)
+    assert lock_table.expired("priv/lock/never-seen")
 
 
 async def test_the_creator_of_a_lock_holds_it(host: ReplicaDriver) -> None:
-    held = Locks(host)
-    made = (Change(9, LOCK, None, True),)
-    host._notify_listeners(Changed(9, made, b"", "n2"))
+    lock_table = Locks(host)
+    changes = (Change(9, LOCK, None, True),)
+    host._notify_listeners(Changed(9, changes, b"", "n2"))
     with pytest.raises(Conflict, match="held by n2"):
-        held.renew(LOCK)
+        lock_table.renew(LOCK)
     host._notify_listeners(Changed(10, (Change(10, LOCK, None),), b"", "n2"))
-    host._notify_listeners(Changed(11, made, b"", "n1"))
-    held.renew(LOCK)
-    host._notify_listeners(Changed(12, made, b"", "n2"))
-    host._notify_listeners(Changed(13, made, b""))
-    held.renew(LOCK)  # the lock came from a resync, so this node does not know its holder
+    host._notify_listeners(Changed(11, changes, b"", "n1"))
+    lock_table.renew(LOCK)
+    host._notify_listeners(Changed(12, changes, b"", "n2"))
+    host._notify_listeners(Changed(13, changes, b""))
+    lock_table.renew(LOCK)  # the lock came from a resync, so this node does not know its holder
 
 
 async def test_renaming_a_lock_does_not_make_a_node_its_holder(host: ReplicaDriver) -> None:
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    held = Locks(host)
+    lock_table = Locks(host)
     await host.transact([Rename(LOCK, LOCK + "2")], (), "", 5)
-    assert held.expired(LOCK) and not held.expired(LOCK + "2")
-    assert held._held[LOCK + "2"].holder == ""
+    assert lock_table.expired(LOCK) and not lock_table.expired(LOCK + "2")
+    assert lock_table._held[LOCK + "2"].holder == ""
 
 
 async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_lock(
@@ -104,49 +104,49 @@ async def test_a_repeated_renewal_of_the_previous_holder_does_not_affect_a_new_l
 
     So a renewal by a lock's previous holder can arrive after another node has taken the lock.
     """
-    held = Locks(host)
-    clock = Time(held)
+    lock_table = Locks(host)
+    clock = Time(lock_table)
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     host._notify_listeners(Published("n2", "lock:" + LOCK, b"", 10.0))
     clock.now += 10
-    assert not held.expired(LOCK)
-    assert held._held[LOCK].holder == "n1"
+    assert not lock_table.expired(LOCK)
+    assert lock_table._held[LOCK].holder == "n1"
 
 
 @pytest.mark.parametrize(
-    "away", [Status(False, False, "no quorum", frozenset({1})), Status(False, True, "paused", frozenset())]
+    "cut_off", [Status(False, False, "no quorum", frozenset({1})), Status(False, True, "paused", frozenset())]
 )
-async def test_a_node_that_was_cut_off_breaks_no_lock_early(host: ReplicaDriver, away: Status) -> None:
+async def test_a_node_that_was_cut_off_breaks_no_lock_early(host: ReplicaDriver, cut_off: Status) -> None:
     """While this node was cut off, another node may have released a lock and taken it again.
 
     The store's files look the same afterwards, so this node must wait for the lock's full lifetime again.
     """
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    held = Locks(host)
-    clock = Time(held)
-    host._notify_listeners(StatusChanged(away))
+    lock_table = Locks(host)
+    clock = Time(lock_table)
+    host._notify_listeners(StatusChanged(cut_off))
     clock.now += 2 * locks.LOCK_SECONDS
-    assert not held.expired(LOCK)
+    assert not lock_table.expired(LOCK)
     host._notify_listeners(WRITABLE)
     clock.now += locks.LOCK_SECONDS - 1
-    assert not held.expired(LOCK)
+    assert not lock_table.expired(LOCK)
     clock.now += 2
-    assert held.expired(LOCK)
+    assert lock_table.expired(LOCK)
 
 
 async def test_a_change_of_the_other_members_does_not_extend_a_lock(host: ReplicaDriver) -> None:
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
-    held = Locks(host)
-    Time(held).now += locks.LOCK_SECONDS + 1
+    lock_table = Locks(host)
+    Time(lock_table).now += locks.LOCK_SECONDS + 1
     host._notify_listeners(StatusChanged(Status(False, True, "comparing", frozenset({1, 2}))))
     host._notify_listeners(WRITABLE)
-    assert held.expired(LOCK)
+    assert lock_table.expired(LOCK)
 
 
 async def test_a_node_that_started_without_quorum_breaks_no_lock_early(host: ReplicaDriver) -> None:
     await host.transact([MakeDirectory(LOCK)], (), "", 5)
     host.feed(Left("no quorum"))
-    held = Locks(host)
-    Time(held).now += 2 * locks.LOCK_SECONDS
+    lock_table = Locks(host)
+    Time(lock_table).now += 2 * locks.LOCK_SECONDS
     host._notify_listeners(WRITABLE)
-    assert not held.expired(LOCK)
+    assert not lock_table.expired(LOCK)

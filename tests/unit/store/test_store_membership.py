@@ -79,7 +79,12 @@ def state(node: int, view: View) -> State:
         (View(3, {1: "n1", 2: "n2"}, 1.0, "h"), Ballot(1, 3, 1, False), False),
         (View(3, {1: "n1", 2: "n2"}, 1.0, "h"), Ballot(1, 3, 0, True), False),
     ],
-    ids=["others may know more", "never met", "the QDevice has only just given its vote", "no majority"],
+    ids=[
+        "others may know more",
+        "no message has come from this member",
+        "the QDevice has only just given its vote",
+        "no majority",
+    ],
 )
 def test_adopting_is_offered_for_the_rule_of_views_alone(view: View, ballot: Ballot, adoptable: bool) -> None:
     verdict = judge({2: state(2, view)}, {2: ballot})

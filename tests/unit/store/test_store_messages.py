@@ -54,7 +54,7 @@ def test_messages_grow_only_by_fields_that_an_older_package_may_leave_out(kind: 
 
 def test_a_client_that_asks_for_nothing_new_gets_no_new_messages() -> None:
     assert {kind for kind in get_args(messages.ServerMessage) if kind not in FIRST} == set(), (
-        "a client of package 0.1.0 begins its connection anew at each message that it does not know"
+        "a client of package 0.1.0 reconnects at each message that it does not know"
     )
 
 
@@ -80,7 +80,7 @@ async def test_a_client_skips_messages_of_a_newer_pve_cluster(tmp_path: Path) ->
 
     async def newer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         assert isinstance(messages.client_decoder.decode(await messages.read_frame(reader)), messages.Hello)
-        assert not greeted.is_set(), "the connection was begun anew"
+        assert not greeted.is_set(), "the client reconnected"
         greeted.set()
         members = api.Membership(None, (api.Member("n1", 0, "::1", True),), True, 1)
         writer.write(array(1, "n1", 5, b"", "a new field") + array(42, {"of": "a new kind"}))
@@ -93,9 +93,9 @@ async def test_a_client_skips_messages_of_a_newer_pve_cluster(tmp_path: Path) ->
         await writer.wait_closed()
         ended.set()
 
-    place = tmp_path / "socket"
-    async with await asyncio.start_unix_server(newer, place):
-        async with StoreClient(place) as client:
+    socket_path = tmp_path / "socket"
+    async with await asyncio.start_unix_server(newer, socket_path):
+        async with StoreClient(socket_path) as client:
             assert client.node == "n1" and client.membership.quorate
             with pytest.raises(KvorumError, match="no"):
                 await client.adopt()

@@ -20,22 +20,22 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root protects a 
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[Path]:
-    place = tmp_path / "pve"
-    yield place
-    ctypes.CDLL(None).umount2(bytes(place), 2)
-    if place.exists() and os.geteuid() == 0:
-        mount_point._set_immutable(place, False)
+def mount_dir(tmp_path: Path) -> Iterator[Path]:
+    mount_dir = tmp_path / "pve"
+    yield mount_dir
+    ctypes.CDLL(None).umount2(bytes(mount_dir), 2)
+    if mount_dir.exists() and os.geteuid() == 0:
+        mount_point._set_immutable(mount_dir, False)
 
 
-def without_flags(place: Path, immutable: bool) -> None:
+def without_flags(mount_dir: Path, immutable: bool) -> None:
     raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
 
 @needs_root
 @pytest.mark.parametrize("flags", [True, False], ids=["immutable", "a file system without flags"])
 def test_the_folder_is_unwritable_and_its_old_content_is_kept_and_reported(
-    place: Path,
+    mount_dir: Path,
     tmp_path: Path,
     flags: bool,
     monkeypatch: pytest.MonkeyPatch,
@@ -43,41 +43,41 @@ def test_the_folder_is_unwritable_and_its_old_content_is_kept_and_reported(
 ) -> None:
     if not flags:
         monkeypatch.setattr(mount_point, "_set_immutable", without_flags)
-    (place / "nodes/n1").mkdir(parents=True)
-    (place / "nodes/n1/100.conf").write_text("memory: 64\n")
-    (place / "test.cfg").write_text("x\n")
+    (mount_dir / "nodes/n1").mkdir(parents=True)
+    (mount_dir / "nodes/n1/100.conf").write_text("memory: 64\n")
+    (mount_dir / "test.cfg").write_text("x\n")
     for _ in range(2):  # the second start changes nothing
-        mount_point.guard(place, tmp_path / "aside")
-        assert list(place.iterdir()) == []
-        for write in (lambda: (place / "test.cfg").write_text("x"), (place / "folder").mkdir):
+        mount_point.guard(mount_dir, tmp_path / "aside")
+        assert list(mount_dir.iterdir()) == []
+        for write in (lambda: (mount_dir / "test.cfg").write_text("x"), (mount_dir / "folder").mkdir):
             with pytest.raises(OSError) as refused:
                 write()
             assert refused.value.errno in (errno.EPERM, errno.EROFS)
-    mount_point.free(place)
-    (place / "test.cfg").write_text("the package is removed")
-    (kept,) = (tmp_path / "aside").iterdir()
-    assert (kept / "test.cfg").read_text() == "x\n"
-    assert (kept / "nodes/n1/100.conf").read_text() == "memory: 64\n"
-    (told,) = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-    assert "test.cfg, nodes/n1/100.conf" in told and str(kept) in told
+    mount_point.free(mount_dir)
+    (mount_dir / "test.cfg").write_text("the package is removed")
+    (moved,) = (tmp_path / "aside").iterdir()
+    assert (moved / "test.cfg").read_text() == "x\n"
+    assert (moved / "nodes/n1/100.conf").read_text() == "memory: 64\n"
+    (warning,) = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+    assert "test.cfg, nodes/n1/100.conf" in warning and str(moved) in warning
 
 
 @needs_root
-def test_files_in_a_folder_that_is_immutable_already_are_kept_too(place: Path, tmp_path: Path) -> None:
-    place.mkdir()
-    (place / "a").write_text("x")
-    mount_point._set_immutable(place, True)
-    mount_point.guard(place, tmp_path)
-    assert list(place.iterdir()) == [] and len(list(tmp_path.glob("written-without-store-*/a"))) == 1
+def test_files_in_a_folder_that_is_immutable_already_are_kept_too(mount_dir: Path, tmp_path: Path) -> None:
+    mount_dir.mkdir()
+    (mount_dir / "a").write_text("x")
+    mount_point._set_immutable(mount_dir, True)
+    mount_point.guard(mount_dir, tmp_path)
+    assert list(mount_dir.iterdir()) == [] and len(list(tmp_path.glob("written-without-store-*/a"))) == 1
 
 
 def test_a_folder_that_cannot_be_protected_is_named_and_the_store_starts(
-    place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    mount_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def refused(_: Path) -> None:
         raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
 
     monkeypatch.setattr(mount_point, "_set_immutable", without_flags)
     monkeypatch.setattr(mount_point, "_mount_empty", refused)
-    mount_point.guard(place, tmp_path)
-    assert f"'{place}' is not protected against writes while the store is not running" in caplog.text
+    mount_point.guard(mount_dir, tmp_path)
+    assert f"'{mount_dir}' is not protected against writes while the store is not running" in caplog.text

@@ -77,7 +77,7 @@ def test_old_bytes_still_decode() -> None:
     assert messages.decode(STATE_3) == with_leases
     with_endpoint = replace(with_leases, endpoint=b"here")
     assert messages.decode(STATE_4) == with_endpoint
-    assert with_endpoint.versions == (3, 3), "a package that does not say what it speaks"
+    assert with_endpoint.versions == (3, 3), "an older package sends no version range"
     with_versions = replace(with_endpoint, versions=(3, 4), package="0.2.0")
     assert messages.encode(with_versions) == STATE_5
     assert messages.decode(STATE_5) == with_versions
@@ -133,8 +133,8 @@ def test_garbage_is_dropped_with_a_note_and_never_crashes(data: bytes) -> None:
 
 
 @given(st.integers(0, 3), st.binary(min_size=1, max_size=50))
-def test_frames_carry_a_message_of_any_size(pieces: int, tail: bytes) -> None:
-    message = random.Random(1).randbytes(pieces * frames.FRAME_BYTES) + tail
+def test_frames_carry_a_message_of_any_size(full_frames: int, tail: bytes) -> None:
+    message = random.Random(1).randbytes(full_frames * frames.FRAME_BYTES) + tail
     assembly = frames.Assembly()
     parts = frames.split(message, 3)
     assert all(len(part) <= frames.FRAME_BYTES + 2 for part in parts)
@@ -155,13 +155,13 @@ def test_a_large_message_that_shrinks_is_packed_and_one_that_does_not_is_not() -
 
 
 def test_a_packed_message_that_is_damaged_or_a_bomb_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    (whole,) = frames.split(bytes(1 << 20), 3)
-    for spoilt in (whole[:-1], whole[:2] + b"\0" + whole[3:], whole + b"x"):
+    (frame,) = frames.split(bytes(1 << 20), 3)
+    for corrupted in (frame[:-1], frame[:2] + b"\0" + frame[3:], frame + b"x"):
         with pytest.raises(ValueError, match="damaged"):
-            frames.Assembly().add(1, spoilt)
+            frames.Assembly().add(1, corrupted)
     monkeypatch.setattr(frames, "MESSAGE_BYTES", (1 << 20) - 1)
     with pytest.raises(ValueError, match="too large"):
-        frames.Assembly().add(1, whole)
+        frames.Assembly().add(1, frame)
 
 
 class FirstState(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -183,9 +183,9 @@ class FirstState(msgspec.Struct, frozen=True, array_like=True, tag=1):
     endpoint: bytes = b""
 
 
-@pytest.mark.parametrize("speaks", [(3, 3), (3, 4), (5, 6)])
-def test_the_first_package_reads_the_state_of_every_later_one(speaks: tuple[int, int]) -> None:
-    wire = Wire("9.0", dict.fromkeys(range(speaks[0], speaks[1] + 1), NEXT))
+@pytest.mark.parametrize("version_range", [(3, 3), (3, 4), (5, 6)])
+def test_the_first_package_reads_the_state_of_every_later_one(version_range: tuple[int, int]) -> None:
+    wire = Wire("9.0", dict.fromkeys(range(version_range[0], version_range[1] + 1), NEXT))
     (frame,) = wire.frames(replace(state(2, View(3, {2: "n2"})), endpoint=b"here"))
     assert frame[:2] == b"\x03\x03"
     read = msgspec.msgpack.decode(frame[2:], type=FirstState)
@@ -247,8 +247,8 @@ def test_a_whole_message_ends_an_unfinished_one_of_its_sender() -> None:
     assembly = frames.Assembly()
     first, *rest = frames.split(random.Random(1).randbytes(2 * frames.FRAME_BYTES), 3)
     assert assembly.add(1, first) is None
-    (whole,) = frames.split(b"short", 3)
-    assert assembly.add(1, whole) == b"short"
+    (frame,) = frames.split(b"short", 3)
+    assert assembly.add(1, frame) == b"short"
     assert [assembly.add(1, part) for part in rest] == [None] * len(rest)
 
 
@@ -302,8 +302,8 @@ def test_a_node_with_another_clusters_configuration_is_named_and_the_rest_stay()
         return views.foreign_cluster_errors(states, {node: s.ballot for node, s in states.items()})
 
     assert foreign({1: member(1, "a"), 2: member(2, "a"), 3: member(3, "", 0)}) == {}
-    found = foreign({1: member(1, "b"), 2: member(2, "a"), 3: member(3, "a")})
-    assert set(found) == {1} and "the configuration of another cluster than n2, n3" in found[1]
+    outsiders = foreign({1: member(1, "b"), 2: member(2, "a"), 3: member(3, "a")})
+    assert set(outsiders) == {1} and "the configuration of another cluster than n2, n3" in outsiders[1]
     assert set(foreign({1: member(1, "a"), 2: member(2, "b")})) == {2}
 
 
@@ -346,8 +346,8 @@ def test_a_step_returns_the_previous_file_at_each_path() -> None:
         2,
         2.0,
     )
-    was = dict(zip([change.path for change in changes], before, strict=True))
-    assert was == {"a/x": x, "a/y": y, "a/z": None, "b": None, "b/c": None}
+    old_files = dict(zip([change.path for change in changes], before, strict=True))
+    assert old_files == {"a/x": x, "a/y": y, "a/z": None, "b": None, "b/c": None}
 
 
 def test_a_file_that_is_replaced_keeps_its_place() -> None:
@@ -367,14 +367,14 @@ def test_a_difference_in_pieces_makes_any_tree_the_leaders(
     ours: list[tuple[type, str, bytes]], theirs: list[tuple[type, str, bytes]]
 ) -> None:
     leader, laggard = grown(ours), grown(theirs)
-    had = Checksums(laggard)
+    checksums = Checksums(laggard)
     fetched = transfer.Fetched()
-    parts = list(transfer.pieces(leader, Checksums(leader).entries, had.entries, TAG, 2))
+    parts = list(transfer.pieces(leader, Checksums(leader).entries, checksums.entries, TAG, 2))
     assert [fetched.add(part) for part in parts] == [False] * (len(parts) - 1) + [True]
     changes, before = fetched.patch(laggard, 99)
-    had.update(changes)
+    checksums.update(changes)
     assert files(laggard) == files(leader)
-    assert had.root == Checksums(leader).root == Checksums(laggard).root
+    assert checksums.root == Checksums(leader).root == Checksums(laggard).root
     assert len(changes) == len(before)
 
 
@@ -419,8 +419,8 @@ def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_ne
     replica.step(MembersChanged((1, 7), frozenset({(1, 10), (2, 20)}), 0.0))
     ahead = replace(state(1, View(6, {1: "n1"})), tag=TAG, last_view=4, version=64, root=b"r" * 16)
     behind = replace(state(2, replica.view), tag=TAG, last_view=3, version=0, root=replica.root)
-    for sender, told in ((1, ahead), (2, behind)):
-        for frame in Wire().frames(told):
+    for sender, member_state in ((1, ahead), (2, behind)):
+        for frame in Wire().frames(member_state):
             replica.step(Deliver(sender, frame))
     replica.step(MembersChanged((2, 8), frozenset({(2, 20)}), 0.0))
     assert replica.view.number == 6 and not replica._view_change._kept_quorum

@@ -29,47 +29,51 @@ class Past:
         for _ in range(count):
             self.number += 1
             now = Change(self.number, path, File(path, b"now", self.number, 0.0))
-            was = File(path, before, 1, 0.0)
+            old_file = File(path, before, 1, 0.0)
             when = time.time() - days_ago * 86400
             entries.append(
-                (self.number, Record(self.number, self.number, 1, None, (now,), (was,), time=when))
+                (self.number, Record(self.number, self.number, 1, None, (now,), (old_file,), time=when))
             )
         self.database.commit(entries)
 
-    def kept(self) -> dict[str, int]:
+    def revision_counts(self) -> dict[str, int]:
         counted = self.reading.execute("SELECT path, count(*) FROM history GROUP BY path").fetchall()
         pruning = self.database._pruning
         total = "SELECT count(*), coalesce(sum(length(before)), 0) FROM history"
-        assert (pruning._rows, pruning._bytes) == self.reading.execute(total).fetchone(), "the books"
+        assert (pruning._rows, pruning._bytes) == self.reading.execute(total).fetchone(), (
+            "the counters match the database"
+        )
         return dict(counted)
 
 
 @pytest.fixture
 def past(tmp_path: Path) -> Iterator[Past]:
-    one = Past(tmp_path / "config.db")
-    yield one
-    one.reading.close()
-    one.database.close()
+    past = Past(tmp_path / "config.db")
+    yield past
+    past.reading.close()
+    past.database.close()
 
 
 def test_a_chatty_file_does_not_push_out_the_history_of_others(past: Past) -> None:
     past.change("quiet")
     past.change("chatty", 250)
-    assert past.kept() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
+    assert past.revision_counts() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
     for _ in range(24):
         past.change("chatty")
-    assert past.kept() == {"chatty": REVISIONS_PER_FILE + 24, "quiet": 1}, "they are not looked at yet"
+    assert past.revision_counts() == {"chatty": REVISIONS_PER_FILE + 24, "quiet": 1}, (
+        "the ages are not checked yet"
+    )
     past.change("chatty")
-    assert past.kept() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
+    assert past.revision_counts() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
 
 
 def test_excess_history_is_pruned_at_the_start(tmp_path: Path, past: Past) -> None:
     past.change("chatty", 100)
     for _ in range(24):
         past.change("chatty")
-    again = Database(tmp_path / "config.db")
+    reopened = Database(tmp_path / "config.db")
     assert past.reading.execute("SELECT count(*) FROM history").fetchone() == (REVISIONS_PER_FILE,)
-    again.close()
+    reopened.close()
     past.database._pruning.count()
 
 
@@ -77,16 +81,16 @@ def test_the_oldest_changes_go_where_they_are_too_many(past: Past, monkeypatch: 
     monkeypatch.setattr("kvorum.store.disk.pruning.HISTORY_ROWS", 600)
     for number in range(40):
         past.change(f"f{number}", 20)
-    assert past.kept() == {f"f{number}": 20 for number in range(10, 40)}
+    assert past.revision_counts() == {f"f{number}": 20 for number in range(10, 40)}
 
 
 def test_the_oldest_changes_go_where_they_are_too_large(past: Past, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.store.disk.pruning.HISTORY_BYTES", 10_000)
     past.change("small", 5, before=b"")
     past.change("large", before=bytes(9_990))
-    assert past.kept() == {"small": 5, "large": 1}
+    assert past.revision_counts() == {"small": 5, "large": 1}
     past.change("other", before=bytes(11))
-    assert past.kept() == {"other": 1}
+    assert past.revision_counts() == {"other": 1}
 
 
 def test_changes_of_more_than_seven_days_ago_go(past: Past) -> None:
@@ -94,7 +98,7 @@ def test_changes_of_more_than_seven_days_ago_go(past: Past) -> None:
     past.change("new", days_ago=6.9)
     past.database._pruning._age_checked_at = 0.0
     past.change("now")
-    assert past.kept() == {"new": 1, "now": 1}
+    assert past.revision_counts() == {"new": 1, "now": 1}
 
 
 def test_a_commit_that_was_taken_back_counts_for_nothing(past: Past, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,4 +111,4 @@ def test_a_commit_that_was_taken_back_counts_for_nothing(past: Past, monkeypatch
         broken.setattr(Database, "_write_meta", full)
         with pytest.raises(sqlite3.OperationalError):
             past.change("a", 7)
-    assert past.kept() == {"a": 3}
+    assert past.revision_counts() == {"a": 3}

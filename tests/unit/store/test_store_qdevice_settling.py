@@ -39,15 +39,15 @@ def test_the_settling_time_is_the_sum_of_the_configured_timeouts(
 def test_ffsplits_vote_for_the_current_ring_counts_after_qnetds_timeout(
     tmp_path: Path,
 ) -> None:
-    def seconds(algorithm: str, said: bool) -> float:
+    def seconds(algorithm: str, vote_reported: bool) -> float:
         net = f"    net {{\n      host: q\n{algorithm}    }}\n"
         device = f"  device {{\n    model: net\n    timeout: 3000\n    sync_timeout: 5000\n{net}  }}\n"
-        return settle_seconds(config(tmp_path / "c", 2, "  token: 1000\n", device), said)
+        return settle_seconds(config(tmp_path / "c", 2, "  token: 1000\n", device), vote_reported)
 
     assert seconds("      algorithm: ffsplit\n", True) == pytest.approx(3.6)
-    for algorithm, said in (("ffsplit", False), ("lms", True), ("", True)):
+    for algorithm, vote_reported in (("ffsplit", False), ("lms", True), ("", True)):
         line = f"      algorithm: {algorithm}\n" if algorithm else ""
-        assert seconds(line, said) == pytest.approx(12.2), f"{algorithm}, {said}"
+        assert seconds(line, vote_reported) == pytest.approx(12.2), f"{algorithm}, {vote_reported}"
 
 
 def test_without_a_configuration_the_settling_time_is_the_longest(tmp_path: Path) -> None:

@@ -18,12 +18,12 @@ def small(monkeypatch: pytest.MonkeyPatch) -> Tree:
 
     It contains a guest's configuration, a file, an empty directory and a directory with a file.
     """
-    it = Tree()
+    small_tree = Tree()
     operations = [Write("nodes/a/qemu-server/1.conf", b"x"), Write("f", b"12345"), MakeDirectory("empty")]
-    it.apply([*operations, Write("full/f", b"")], (), 1, 0.0)
+    small_tree.apply([*operations, Write("full/f", b"")], (), 1, 0.0)
     monkeypatch.setattr(tree, "MAX_TOTAL_BYTES", 100)
     monkeypatch.setattr(tree, "MAX_FILE_BYTES", 200)
-    return it
+    return small_tree
 
 
 @pytest.mark.parametrize(

@@ -60,18 +60,18 @@ class Three:
         (state,) = self.sent
         assert isinstance(state, messages.State)
         for node in (1, 2, 3):
-            self.hear(node, replace(state, name=f"n{node}"))
+            self.deliver(node, replace(state, name=f"n{node}"))
         self.sync()
         for node in (1, 2, 3):
-            self.hear(node, messages.Ready(state.tag))
+            self.deliver(node, messages.Ready(state.tag))
         assert self.replica.status.writable
         self.sync()
         self.sent.clear()
 
-    def met(self) -> Three:
-        """Deliver a message from each other member, so that the replica starts to send them datagrams."""
+    def enable_datagrams(self) -> Three:
+        """Delivers a message from each other member, so that the replica starts to send them datagrams."""
         for node in self.others:
-            self.hear(node, messages.Ack(self.view, 0))
+            self.deliver(node, messages.Ack(self.view, 0))
         return self
 
     @property
@@ -90,20 +90,22 @@ class Three:
                     self.serial = record.serial
         return effects
 
-    def hear(self, node: int, message: messages.Message) -> list[Answer]:
+    def deliver(self, node: int, message: messages.Message) -> list[Answer]:
         effects: list[Effect] = []
         for frame in Wire().frames(message):
             effects += self.step(Deliver(node, frame))
         return [effect for effect in effects if isinstance(effect, Answer)]
 
-    def hear_datagram(self, node: int, message: messages.Message) -> list[Answer]:
-        """Deliver a datagram of another node."""
+    def deliver_datagram(self, node: int, message: messages.Message) -> list[Answer]:
+        """Delivers a datagram of another node."""
         (frame,) = Wire().frames(message)
         return [effect for effect in self.step(DatagramReceived(node, frame)) if isinstance(effect, Answer)]
 
-    def all_have(self, place: int) -> list[Answer]:
-        """Deliver the other members' acknowledgements of all entries up to the position ``place``."""
-        return [a for node in self.others for a in self.hear_datagram(node, messages.Ack(self.view, place))]
+    def acknowledge_up_to(self, position: int) -> list[Answer]:
+        """Delivers the other members' acknowledgements of all entries up to ``position``."""
+        return [
+            a for node in self.others for a in self.deliver_datagram(node, messages.Ack(self.view, position))
+        ]
 
     def sync(self) -> list[Answer]:
         return [effect for effect in self.step(DiskSynced(self.serial)) if isinstance(effect, Answer)]
@@ -114,8 +116,8 @@ class Three:
         change = messages.Change(self.view, "n2/life", seq, seq, write, expect, "", 0.0)
         return messages.Propose((change,), after)
 
-    def ordered(self, place: int, message: messages.Propose, sender: int = 2) -> messages.Append:
-        return messages.Append(self.view, place, sender, message.changes)
+    def ordered(self, position: int, message: messages.Propose, sender: int = 2) -> messages.Append:
+        return messages.Append(self.view, position, sender, message.changes)
 
 
 def request(number: int, path: str, *expect: Expect) -> Request:
@@ -123,39 +125,41 @@ def request(number: int, path: str, *expect: Expect) -> Request:
 
 
 def test_a_change_is_answered_when_the_last_member_has_it_on_disk() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     version = three.replica.version
-    assert three.hear_datagram(2, messages.Ack(three.view, 1)) == []
+    assert three.deliver_datagram(2, messages.Ack(three.view, 1)) == []
     assert three.sync() == []
-    assert three.hear_datagram(3, messages.Ack(three.view, 1)) == [Answer(7, Outcome.DONE, version)]
+    assert three.deliver_datagram(3, messages.Ack(three.view, 1)) == [Answer(7, Outcome.DONE, version)]
 
 
 def test_watchers_learn_whose_request_a_change_was() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     (frame,) = frames.split(messages.encode(three.changes(1, "a")), 3)
-    told = [effect for effect in three.step(DatagramReceived(2, frame)) if isinstance(effect, Changed)]
-    assert [one.node for one in told] == ["n2"]
+    reports = [effect for effect in three.step(DatagramReceived(2, frame)) if isinstance(effect, Changed)]
+    assert [report.node for report in reports] == ["n2"]
 
 
 def test_a_conflict_is_answered_when_the_conflicting_change_is_on_every_disk() -> None:
-    three = Three().met()
-    three.hear_datagram(2, three.changes(1, "a"))
+    three = Three().enable_datagrams()
+    three.deliver_datagram(2, three.changes(1, "a"))
     three.sync()
     three.step(request(7, "a", Expect("a", None)))
-    assert three.hear_datagram(2, messages.Ack(three.view, 1)) == []
-    assert three.hear_datagram(3, messages.Ack(three.view, 1)) == [], "they may not have heard of it"
-    (answer,) = three.all_have(2)
+    assert three.deliver_datagram(2, messages.Ack(three.view, 1)) == []
+    assert three.deliver_datagram(3, messages.Ack(three.view, 1)) == [], (
+        "the others may not have received the change"
+    )
+    (answer,) = three.acknowledge_up_to(2)
     assert answer.outcome is Outcome.CONFLICT and "already exists" in answer.text
 
 
 def test_the_sequencer_numbers_a_change_and_sends_all_others_one_datagram() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     ((to, ordered),) = three.datagrams
     assert to == (2, 3) and isinstance(ordered, messages.Append)
     assert (ordered.seqno, ordered.sender, ordered.changes[0].origin) == (1, 1, "n1/life")
-    three.hear_datagram(3, replace(three.changes(1, "b"), after=0))
+    three.deliver_datagram(3, replace(three.changes(1, "b"), after=0))
     _, ordered = three.datagrams[-1]
     assert isinstance(ordered, messages.Append)
     assert (ordered.seqno, ordered.sender, ordered.changes[0].origin) == (2, 3, "n2/life")
@@ -163,20 +167,20 @@ def test_the_sequencer_numbers_a_change_and_sends_all_others_one_datagram() -> N
 
 
 def test_another_member_sends_its_changes_to_the_sequencer_and_applies_them_as_they_come_back() -> None:
-    three = Three(3).met()
+    three = Three(3).enable_datagrams()
     three.step(request(7, "a"))
     ((to, changes),) = three.datagrams
     assert to == (1,) and isinstance(changes, messages.Propose)
     assert three.replica.tree.read("a") is None
-    assert three.hear_datagram(2, three.ordered(1, changes, sender=3)) == [], "it is not for n2 to say"
+    assert three.deliver_datagram(2, three.ordered(1, changes, sender=3)) == [], "n2 is not the sequencer"
     assert three.replica.tree.read("a") is None
-    three.hear_datagram(1, three.ordered(1, changes, sender=3))
+    three.deliver_datagram(1, three.ordered(1, changes, sender=3))
     assert three.replica.tree.read("a") is not None
     three.sync()
-    assert three.all_have(1) == [Answer(7, Outcome.DONE, three.replica.version)]
+    assert three.acknowledge_up_to(1) == [Answer(7, Outcome.DONE, three.replica.version)]
 
 
-def test_a_member_that_was_not_heard_in_this_view_gets_multicasts() -> None:
+def test_a_member_that_has_sent_nothing_in_this_view_gets_multicasts() -> None:
     """A member that has sent nothing in the current view may not have started the view yet.
 
     A datagram could reach it too early. Only a multicast is sure to arrive after the view has started.
@@ -192,42 +196,44 @@ def test_a_member_that_was_not_heard_in_this_view_gets_multicasts() -> None:
 
 
 def test_a_message_too_large_for_a_datagram_goes_through_the_group() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(Request(7, (Write("a", random.Random(1).randbytes(200_000)),), (), "test", 0.0))
     assert [type(message) for message in three.sent] == [messages.Append] and three.datagrams == []
 
 
 def test_changes_are_taken_in_their_order_however_they_come() -> None:
-    three = Three(3).met()
+    three = Three(3).enable_datagrams()
     first, second = three.changes(1, "a"), three.changes(2, "b", after=1)
-    three.hear_datagram(1, three.ordered(2, second))
+    three.deliver_datagram(1, three.ordered(2, second))
     assert three.replica.tree.read("b") is None
-    three.hear_datagram(1, three.ordered(1, first))
+    three.deliver_datagram(1, three.ordered(1, first))
     assert three.replica.tree.read("a") is not None and three.replica.tree.read("b") is not None
     version = three.replica.version
-    three.hear_datagram(1, three.ordered(1, first))
-    three.hear(1, three.ordered(2, second))
-    assert three.replica.version == version, "twice is once"
+    three.deliver_datagram(1, three.ordered(1, first))
+    three.deliver(1, three.ordered(2, second))
+    assert three.replica.version == version, "a duplicate is ignored"
 
 
 def test_a_members_messages_are_ordered_as_it_made_them() -> None:
-    three = Three().met()
-    three.hear_datagram(2, three.changes(2, "b", after=1))
+    three = Three().enable_datagrams()
+    three.deliver_datagram(2, three.changes(2, "b", after=1))
     assert three.datagrams == []
-    three.hear_datagram(2, three.changes(1, "a"))
-    told = [message for _, message in three.datagrams]
-    assert [one.changes[0].request_number for one in told if isinstance(one, messages.Append)] == [1, 2]
-    three.hear(2, three.changes(1, "a"))
-    assert len(three.datagrams) == 2, "twice is once"
+    three.deliver_datagram(2, three.changes(1, "a"))
+    datagrams = [message for _, message in three.datagrams]
+    assert [
+        datagram.changes[0].request_number for datagram in datagrams if isinstance(datagram, messages.Append)
+    ] == [1, 2]
+    three.deliver(2, three.changes(1, "a"))
+    assert len(three.datagrams) == 2, "a duplicate is ignored"
 
 
 def test_a_member_acknowledges_only_if_another_waits_for_it() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.datagrams.clear()
     three.sync()
-    assert three.sent == [] and three.datagrams == [], "its own change is its own business"
-    three.hear_datagram(2, three.changes(1, "b"))
+    assert three.sent == [] and three.datagrams == [], "the replica's own change needs no message"
+    three.deliver_datagram(2, three.changes(1, "b"))
     three.datagrams.clear()
     three.sync()
     assert three.sent == []
@@ -235,9 +241,9 @@ def test_a_member_acknowledges_only_if_another_waits_for_it() -> None:
 
 
 def test_a_message_is_acknowledged_when_its_last_record_is_on_disk() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     first, second = three.changes(1, "a"), three.changes(2, "b")
-    three.hear_datagram(2, messages.Propose(first.changes + second.changes))
+    three.deliver_datagram(2, messages.Propose(first.changes + second.changes))
     three.datagrams.clear()
     three.step(DiskSynced(three.serial - 1))
     assert three.datagrams == []
@@ -247,65 +253,65 @@ def test_a_message_is_acknowledged_when_its_last_record_is_on_disk() -> None:
 
 
 def test_a_message_without_records_is_acknowledged_as_soon_as_the_earlier_ones_are_on_disk() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
 
     def acknowledged() -> list[int]:
         return [message.seqno for _, message in three.datagrams if isinstance(message, messages.Ack)]
 
-    three.hear_datagram(2, three.changes(1, "a"))
-    three.hear_datagram(2, three.changes(2, "a", Expect("a", None), after=1))
+    three.deliver_datagram(2, three.changes(1, "a"))
+    three.deliver_datagram(2, three.changes(2, "a", Expect("a", None), after=1))
     assert acknowledged() == []
     three.sync()
     assert acknowledged() == [2]
-    three.hear_datagram(2, three.changes(3, "a", Expect("a", None), after=2))
+    three.deliver_datagram(2, three.changes(3, "a", Expect("a", None), after=2))
     assert acknowledged() == [2, 3]
 
 
 def test_a_datagram_counts_like_a_multicast() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
-    assert three.hear_datagram(2, messages.Ack(three.view, 1)) == []
-    assert three.hear_datagram(2, messages.Ack(three.view, 1)) == [], "twice is once"
+    assert three.deliver_datagram(2, messages.Ack(three.view, 1)) == []
+    assert three.deliver_datagram(2, messages.Ack(three.view, 1)) == [], "a duplicate is ignored"
     assert three.sync() == []
-    assert three.hear(3, messages.Ack(three.view, 1)) == [Answer(7, Outcome.DONE, three.replica.version)]
+    assert three.deliver(3, messages.Ack(three.view, 1)) == [Answer(7, Outcome.DONE, three.replica.version)]
 
 
 def test_a_datagram_may_overtake_the_change_that_it_acknowledges() -> None:
-    three = Three(3).met()
+    three = Three(3).enable_datagrams()
     three.step(request(7, "a"))
     ((_, changes),) = three.datagrams
     assert isinstance(changes, messages.Propose)
-    assert three.all_have(1) == []
-    three.hear_datagram(1, three.ordered(1, changes, sender=3))
+    assert three.acknowledge_up_to(1) == []
+    three.deliver_datagram(1, three.ordered(1, changes, sender=3))
     assert three.sync() == [Answer(7, Outcome.DONE, three.replica.version)]
 
 
 def test_a_datagram_of_another_view_or_of_no_member_is_ignored() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.sync()
     for node in (2, 3):
-        assert three.hear_datagram(node, messages.Ack(three.view - 1, 1)) == []
-    assert three.hear_datagram(4, messages.Ack(three.view, 1)) == []
-    assert three.step(DatagramReceived(2, b"\x03\x03garbage")) != [], "a note"
-    assert three.hear_datagram(2, messages.AckRequest(three.view, 1)) == []
-    assert three.hear_datagram(2, messages.Ack(three.view, 1)) == []
+        assert three.deliver_datagram(node, messages.Ack(three.view - 1, 1)) == []
+    assert three.deliver_datagram(4, messages.Ack(three.view, 1)) == []
+    assert three.step(DatagramReceived(2, b"\x03\x03garbage")) != [], "the garbage is logged"
+    assert three.deliver_datagram(2, messages.AckRequest(three.view, 1)) == []
+    assert three.deliver_datagram(2, messages.Ack(three.view, 1)) == []
     three.datagrams.clear()
-    three.hear_datagram(2, messages.Propose(()))
-    three.hear_datagram(
+    three.deliver_datagram(2, messages.Propose(()))
+    three.deliver_datagram(
         2, replace(three.changes(1, "b"), changes=(replace(three.changes(1, "b").changes[0], view=99),))
     )
     assert three.datagrams == [] and three.replica.tree.read("b") is None
 
 
 def test_a_datagram_in_an_unknown_version_is_ignored() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.sync()
     (frame,) = frames.split(messages.encode(messages.Ack(three.view, 1)), 3)
     for node in (2, 3):
         assert three.step(DatagramReceived(node, b"\x04" + frame[1:])) == []
-    assert len(three.all_have(1)) == 1
+    assert len(three.acknowledge_up_to(1)) == 1
 
 
 def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_all_lost_power() -> None:
@@ -314,8 +320,8 @@ def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_al
     An administrator uses this time to decide whether to discard the other nodes' changes.
     """
     three = Three()
-    met = three.replica.view.time
-    hours = [met + 3600.0 * hour for hour in range(1, 50)]
+    view_time = three.replica.view.time
+    hours = [view_time + 3600.0 * hour for hour in range(1, 50)]
     written = []
     for number, date in enumerate(hours):
         for moment in (0.0, 1.0):  # two clock events per hour must write only one record
@@ -330,65 +336,67 @@ def test_the_last_moment_together_is_known_also_where_nothing_was_written_and_al
 @pytest.mark.parametrize("end", ["the others are gone", "the store stops"])
 def test_a_waiting_member_reports_when_it_last_saw_the_others(end: str) -> None:
     three = Three()
-    parted = three.replica.view.time + 1800.0
-    three.step(Clock(101.0, parted))
+    parted_at = three.replica.view.time + 1800.0
+    three.step(Clock(101.0, parted_at))
     if end == "the store stops":
         effects = three.step(Left("the store is stopping"))
     else:
-        effects = three.step(MembersChanged((1, 2), frozenset({(1, 1)}), parted, b"here"))
+        effects = three.step(MembersChanged((1, 2), frozenset({(1, 1)}), parted_at, b"here"))
         state = three.sent.pop()
         assert isinstance(state, messages.State)
         for frame in Wire().frames(state):
             effects += three.step(Deliver(1, frame))
     (written,) = [effect.record.view for effect in effects if isinstance(effect, Persist)]
-    assert written is not None and written.time == parted
+    assert written is not None and written.time == parted_at
     tag = messages.Tag((1, 3), ((1, 1),), 0)
-    again = messages.State(tag, "n1", written, written.number, 1, b"", False, Ballot(), {}, parted + 60)
-    waits = views.judge({1: again}, {1: Ballot(1, 3, qdevice=1, settled=True)})
-    when = datetime.fromtimestamp(parted, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+    own_state = messages.State(
+        tag, "n1", written, written.number, 1, b"", False, Ballot(), {}, parted_at + 60
+    )
+    waits = views.judge({1: own_state}, {1: Ballot(1, 3, qdevice=1, settled=True)})
+    when = datetime.fromtimestamp(parted_at, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     assert f"last seen together at {when}" in waits.reason
 
 
 def test_an_overdue_acknowledgement_is_requested_and_repeated_by_multicast() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.step(RequestOverdue())
     assert three.sent.pop() == messages.AckRequest(three.view, 1)
-    three.all_have(1)
+    three.acknowledge_up_to(1)
     three.step(RequestOverdue())
     assert three.sent == [], "only its own disk is waited for"
     three.sync()
-    three.hear_datagram(2, three.changes(1, "b"))
+    three.deliver_datagram(2, three.changes(1, "b"))
     three.datagrams.clear()
-    three.hear(2, messages.AckRequest(three.view, 2))
-    assert three.sent == [] and three.datagrams == [], "the disk is at work"
+    three.deliver(2, messages.AckRequest(three.view, 2))
+    assert three.sent == [] and three.datagrams == [], "the disk is still busy"
     three.sync()
     assert three.datagrams == [((2,), messages.Ack(three.view, 2))]
-    three.hear(2, messages.AckRequest(three.view, 2))
+    three.deliver(2, messages.AckRequest(three.view, 2))
     assert three.sent == [messages.Ack(three.view, 2)]
-    three.hear_datagram(2, three.changes(2, "c", after=1))
+    three.deliver_datagram(2, three.changes(2, "c", after=1))
     three.sync()
     assert three.sent[2:] == [messages.Ack(three.view, 3)] and isinstance(three.sent[1], messages.Append)
 
 
 @pytest.mark.parametrize("me", [1, 3])
 def test_a_member_without_datagrams_sends_everything_once_by_multicast(me: int) -> None:
-    three = Three(me, endpoint=b"").met()
+    three = Three(me, endpoint=b"").enable_datagrams()
     three.step(request(7, "a"))
     (sent,) = three.sent
     if isinstance(sent, messages.Propose):  # n1 is the sequencer
-        three.hear(1, three.ordered(1, sent, sender=me))
+        three.deliver(1, three.ordered(1, sent, sender=me))
     three.step(RequestOverdue())
-    three.hear(2, messages.AckRequest(three.view, 1))
-    three.hear(2, messages.Resend(three.view, 0))
+    three.deliver(2, messages.AckRequest(three.view, 1))
+    three.deliver(2, messages.Resend(three.view, 0))
     assert three.sent == [sent] and three.datagrams == []
     three.sync()
-    (answer,) = three.all_have(1)
+    (answer,) = three.acknowledge_up_to(1)
     assert answer.outcome is Outcome.DONE
 
 
 def test_changes_lost_on_their_way_to_the_sequencer_are_repeated_once_by_multicast() -> None:
-    three = Three(3).met()
+    three = Three(3).enable_datagrams()
     three.step(request(7, "a"))
     ((_, changes),) = three.datagrams
     three.step(RequestOverdue())
@@ -400,54 +408,54 @@ def test_changes_lost_on_their_way_to_the_sequencer_are_repeated_once_by_multica
 
 
 def test_changes_lost_on_their_way_from_the_sequencer_are_repeated_once_by_multicast() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.step(request(8, "b"))
     (_, first), (_, second) = three.datagrams
-    three.hear(3, messages.Resend(three.view, 1))
-    assert three.sent == [second], "it had the first"
-    three.hear(2, messages.Resend(three.view, 0))
+    three.deliver(3, messages.Resend(three.view, 1))
+    assert three.sent == [second], "the first change had arrived"
+    three.deliver(2, messages.Resend(three.view, 0))
     assert three.sent == [second, first]
-    three.hear(2, messages.Resend(three.view, 0))
+    three.deliver(2, messages.Resend(three.view, 0))
     assert three.sent == [second, first]
 
 
 def test_a_member_that_is_asked_about_a_missed_change_reports_the_gap() -> None:
-    three = Three(3).met()
-    three.hear(2, messages.AckRequest(three.view, 1))
+    three = Three(3).enable_datagrams()
+    three.deliver(2, messages.AckRequest(three.view, 1))
     assert three.sent == [messages.Resend(three.view, 0)]
 
 
 def test_a_member_acknowledges_a_refused_change_at_once_if_all_earlier_ones_are_on_disk() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     three.step(request(7, "a"))
     three.sync()
     three.datagrams.clear()
-    three.hear_datagram(2, three.changes(1, "a", Expect("a", None)))
-    (_, ordered), told = three.datagrams
-    assert isinstance(ordered, messages.Append) and told == ((2,), messages.Ack(three.view, 2))
+    three.deliver_datagram(2, three.changes(1, "a", Expect("a", None)))
+    (_, ordered), second_datagram = three.datagrams
+    assert isinstance(ordered, messages.Append) and second_datagram == ((2,), messages.Ack(three.view, 2))
 
 
 def test_requests_are_batched_while_two_messages_are_unacknowledged() -> None:
-    three = Three().met()
+    three = Three().enable_datagrams()
     for number in range(1, 7):
         three.step(request(number, f"f{number}"))
     three.sync()
     assert len(three.datagrams) == 2
-    three.all_have(1)
+    three.acknowledge_up_to(1)
     _, third = three.datagrams[-1]
     assert isinstance(third, messages.Append) and len(three.datagrams) == 3
     assert [change.request_number for change in third.changes] == [3, 4, 5, 6]
 
 
-def test_a_lease_is_answered_when_every_member_has_heard_of_it() -> None:
+def test_a_lease_is_answered_when_every_member_has_received_it() -> None:
     three = Three()
     three.step(Claim(9, "a", "n1/1", 5.0))
     (hold,) = three.sent
-    assert three.hear(1, hold) == []
-    (held,) = three.sent[1:]
-    assert three.hear(1, held) == [] and three.hear(3, held) == []
-    assert [answer.outcome for answer in three.hear(2, held)] == [Outcome.DONE]
+    assert three.deliver(1, hold) == []
+    (hold_message,) = three.sent[1:]
+    assert three.deliver(1, hold_message) == [] and three.deliver(3, hold_message) == []
+    assert [answer.outcome for answer in three.deliver(2, hold_message)] == [Outcome.DONE]
 
 
 def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> None:
@@ -462,14 +470,16 @@ def test_a_view_that_never_began_does_not_count_as_the_direct_predecessor() -> N
     (state,) = three.sent
     assert isinstance(state, messages.State)
     ahead = replace(state, name="n2", view=messages.View(3, {2: "n2"}), kept_quorum=True)
-    three.hear(1, state)
-    three.hear(2, ahead)
+    three.deliver(1, state)
+    three.deliver(2, ahead)
     three.sync()
     assert replica.view.number == 4 and not replica.status.writable
     three.sent.clear()
     three.step(MembersChanged((1, 2), frozenset({(1, 1)}), 0.0))
-    (alone,) = three.sent
-    assert isinstance(alone, messages.State) and alone.view.number == 4 and not alone.kept_quorum
+    (lone_state,) = three.sent
+    assert (
+        isinstance(lone_state, messages.State) and lone_state.view.number == 4 and not lone_state.kept_quorum
+    )
 
 
 def test_a_member_with_a_new_address_rejoins_and_keeps_its_waiting_requests() -> None:
@@ -477,8 +487,8 @@ def test_a_member_with_a_new_address_rejoins_and_keeps_its_waiting_requests() ->
     three.step(request(7, "a"))
     three.sync()
     effects = three.step(Moved("the address of this node is now 10.0.0.9"))
-    turned = [type(effect) for effect in effects if isinstance(effect, Withdraw | Rejoin | Answer)]
-    assert turned == [Withdraw, Rejoin]
+    effect_types = [type(effect) for effect in effects if isinstance(effect, Withdraw | Rejoin | Answer)]
+    assert effect_types == [Withdraw, Rejoin]
     status = three.replica.status
     assert not status.writable and status.changing and "10.0.0.9" in status.reason
 

@@ -32,12 +32,12 @@ async def test_other_users_than_root_see_nothing_private_and_change_nothing(
     async with daemon, StoreClient(paths.store_socket) as root:
         monkeypatch.setattr(server, "_is_trusted", lambda _writer: False)
         async with StoreClient(paths.store_socket) as early:
-            told = asyncio.ensure_future(anext(early.watch("user.cfg")))
+            next_change = asyncio.ensure_future(anext(early.watch("user.cfg")))
             await asyncio.sleep(0)
             await root.transact(
                 [Write("priv/key", b"s"), Write("nodes/n1/priv/key", b"s"), Write("user.cfg", b"u")]
             )
-            await asyncio.wait_for(told, 5)
+            await asyncio.wait_for(next_change, 5)
             async with StoreClient(paths.store_socket) as late:
                 for client in (early, late):
                     assert client.read("user.cfg") is not None
@@ -97,8 +97,8 @@ async def test_a_cluster_of_one_becomes_a_node_alone_with_its_history(tmp_path: 
     await in_cluster.transact([Write("user.cfg", b"u")], (), "test", 10)
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
-    again = running_store(paths, node="n1", fuse=False, corosync=False)
-    async with again, StoreClient(paths.store_socket) as client:
+    restarted = running_store(paths, node="n1", fuse=False, corosync=False)
+    async with restarted, StoreClient(paths.store_socket) as client:
         await client.write("storage.cfg", b"y")
         assert client.read("user.cfg") is not None
 
@@ -128,8 +128,8 @@ class Time:
         return self.timers[-1]
 
     def goes_to(self, end: float) -> None:
-        while due := [one for one in self.timers if one.due <= end + 1e-9]:
-            timer = min(due, key=lambda one: one.due)
+        while due := [pending for pending in self.timers if pending.due <= end + 1e-9]:
+            timer = min(due, key=lambda pending: pending.due)
             self.timers.remove(timer)
             self.now = timer.due
             if not timer.cancelled:
@@ -138,7 +138,7 @@ class Time:
 
 
 @dataclass
-class ServerMessage:
+class WrappedServer:
     """Wraps a server that has a fake clock, one fake client and no socket.
 
     ``written`` records the bytes that the server sends to the client.
@@ -165,63 +165,63 @@ class ServerMessage:
 
 
 @pytest.fixture
-async def told(tmp_path: Path) -> AsyncIterator[ServerMessage]:
+async def wrapped(tmp_path: Path) -> AsyncIterator[WrappedServer]:
     host = ReplicaDriver(tmp_path / "config.db", LocalGroup(1), node="n1", nodeid=1, ballot=Ballot(1, 1))
-    yield ServerMessage(server.Server(host, MembershipSource(None, "n1"), tmp_path / "store.sock"))
+    yield WrappedServer(server.Server(host, MembershipSource(None, "n1"), tmp_path / "store.sock"))
     await host._disk.close()
 
 
-def test_readers_are_notified_at_once_and_changes_within_5_ms_are_batched(told: ServerMessage) -> None:
-    first = told.change(1)
-    assert told.written == []
-    told.server._on_event(DiskSynced(1))
-    assert told.written == [first]
-    second = told.change(2)
-    told.server._on_event(DiskSynced(2))
-    told.clock.goes_to(0.004)
-    third = told.change(3)
-    told.server._on_event(DiskSynced(3))
-    assert told.written == [first]
-    told.clock.goes_to(0.005)
-    assert told.written == [first, second + third]
-    told.clock.goes_to(1.0)
-    assert len(told.written) == 2
-    fourth = told.change(4)
-    told.server._on_event(DiskSynced(4))
-    assert told.written == [first, second + third, fourth]
+def test_readers_are_notified_at_once_and_changes_within_5_ms_are_batched(wrapped: WrappedServer) -> None:
+    first = wrapped.change(1)
+    assert wrapped.written == []
+    wrapped.server._on_event(DiskSynced(1))
+    assert wrapped.written == [first]
+    second = wrapped.change(2)
+    wrapped.server._on_event(DiskSynced(2))
+    wrapped.clock.goes_to(0.004)
+    third = wrapped.change(3)
+    wrapped.server._on_event(DiskSynced(3))
+    assert wrapped.written == [first]
+    wrapped.clock.goes_to(0.005)
+    assert wrapped.written == [first, second + third]
+    wrapped.clock.goes_to(1.0)
+    assert len(wrapped.written) == 2
+    fourth = wrapped.change(4)
+    wrapped.server._on_event(DiskSynced(4))
+    assert wrapped.written == [first, second + third, fourth]
 
 
-def test_readers_are_notified_only_after_the_disk_has_the_change(told: ServerMessage) -> None:
-    first = told.change(1)
-    told.server._on_event(DiskSynced(1))
-    second = told.change(2)
-    told.server._on_event(DiskSynced(2))
-    told.clock.goes_to(0.004)
-    third = told.change(3)
-    told.clock.goes_to(0.006)
-    assert told.written == [first], "the disk has only the second"
-    told.server._on_event(DiskSynced(3))
-    assert told.written == [first, second + third]
+def test_readers_are_notified_only_after_the_disk_has_the_change(wrapped: WrappedServer) -> None:
+    first = wrapped.change(1)
+    wrapped.server._on_event(DiskSynced(1))
+    second = wrapped.change(2)
+    wrapped.server._on_event(DiskSynced(2))
+    wrapped.clock.goes_to(0.004)
+    third = wrapped.change(3)
+    wrapped.clock.goes_to(0.006)
+    assert wrapped.written == [first], "the disk has only the second"
+    wrapped.server._on_event(DiskSynced(3))
+    assert wrapped.written == [first, second + third]
 
 
-def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(told: ServerMessage) -> None:
-    first = told.change(1)
-    told.clock.goes_to(0.049)
-    assert told.written == []
-    told.clock.goes_to(0.05)
-    assert told.written == [first]
-    told.server._on_event(DiskSynced(1))
-    second = told.change(2)
-    told.server._on_event(DiskSynced(2))
-    assert told.written == [first], "what comes then gathers anew"
-    told.clock.goes_to(0.055)
-    assert told.written == [first, second]
+def test_readers_wait_50_ms_for_a_slow_disk_and_no_longer(wrapped: WrappedServer) -> None:
+    first = wrapped.change(1)
+    wrapped.clock.goes_to(0.049)
+    assert wrapped.written == []
+    wrapped.clock.goes_to(0.05)
+    assert wrapped.written == [first]
+    wrapped.server._on_event(DiskSynced(1))
+    second = wrapped.change(2)
+    wrapped.server._on_event(DiskSynced(2))
+    assert wrapped.written == [first], "later changes start a new batch"
+    wrapped.clock.goes_to(0.055)
+    assert wrapped.written == [first, second]
 
 
-def test_the_requester_gets_the_change_with_the_answer(told: ServerMessage) -> None:
-    change, reply = told.change(1), messages.frame(messages.Reply(1, 1))
-    told.reader.send(reply)
-    assert told.written == [change + reply]
-    told.server._on_event(DiskSynced(1))
-    told.clock.goes_to(1.0)
-    assert told.written == [change + reply]
+def test_the_requester_gets_the_change_with_the_answer(wrapped: WrappedServer) -> None:
+    change, reply = wrapped.change(1), messages.frame(messages.Reply(1, 1))
+    wrapped.reader.send(reply)
+    assert wrapped.written == [change + reply]
+    wrapped.server._on_event(DiskSynced(1))
+    wrapped.clock.goes_to(1.0)
+    assert wrapped.written == [change + reply]

@@ -120,7 +120,7 @@ def test_a_late_disk_leaves_the_group_and_comes_back_with_its_last_sync() -> Non
     assert (
         not node.replica.status.writable and "has not completed a write for 6 s" in node.replica.status.reason
     )
-    assert not node.join(), "what the group still says is not heard"
+    assert not node.join(), "later events of the group are ignored"
     assert not node.feed(Clock(6.0)) and not node.feed(Clock(7.0))
     assert [type(e) for e in node.feed(DiskSynced(node.serial)) if isinstance(e, Rejoin)] == [Rejoin]
     node.join()
@@ -167,17 +167,17 @@ async def until(client: StoreClient, quorate: bool) -> str:
 
 
 class Faulty:
-    """Makes commits fail or block until ``mended`` is set."""
+    """Makes commits fail or block until ``repaired`` is set."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, error: sqlite3.OperationalError | None) -> None:
-        self.mended = threading.Event()
+        self.repaired = threading.Event()
         commit = Database.commit
 
         def faulty(database: Database, *args: object) -> None:
-            if not self.mended.is_set():
+            if not self.repaired.is_set():
                 if error is not None:
                     raise error
-                self.mended.wait(20)
+                self.repaired.wait(20)
             commit(database, *args)  # type: ignore[arg-type]
 
         monkeypatch.setattr(Database, "commit", faulty)
@@ -199,7 +199,7 @@ async def test_a_full_disk_turns_the_node_read_only_until_there_is_room(
     assert "its disk is full" in await until(client, False)
     with pytest.raises(NoQuorum):
         await client.transact([Write("third", b"3")], timeout=0.2)
-    faulty.mended.set()
+    faulty.repaired.set()
     await until(client, True)
     await client.write("fourth", b"4")
     assert host.tree.read("second") is not None and host.tree.read("third") is None
@@ -213,7 +213,7 @@ async def test_a_record_that_does_not_fit_the_journal_waits_for_the_database(
     faulty = Faulty(monkeypatch, full())
     writing = [asyncio.ensure_future(client.write(f"big-{n}", bytes(1_000_000))) for n in range(8)]
     assert "its disk is full" in await until(client, False)
-    faulty.mended.set()
+    faulty.repaired.set()
     await until(client, True)
     for done in await asyncio.wait_for(asyncio.gather(*writing, return_exceptions=True), 20):
         assert isinstance(done, int | KvorumError)
@@ -227,15 +227,15 @@ async def test_a_slow_disk_turns_the_node_read_only_until_it_catches_up(
     _, client = store
     monkeypatch.setattr(stall, "SLOW_SECONDS", 0.2)
     monkeypatch.setattr("kvorum.store.replica_driver.CLOCK_SECONDS", 0.05)
-    held: list[tuple[int, OnDone]] = []
+    pending: list[tuple[int, OnDone]] = []
     for kind in (KernelFlusher, ThreadFlusher):
-        monkeypatch.setattr(kind, "start", lambda _self, descriptor, done: held.append((descriptor, done)))
+        monkeypatch.setattr(kind, "start", lambda _self, descriptor, done: pending.append((descriptor, done)))
     database = Faulty(monkeypatch, None)  # or the database would sync the record after 0.2 s
     writing = asyncio.ensure_future(client.write("second", b"2"))
     assert "has not completed a write" in await until(client, False)
-    database.mended.set()
+    database.repaired.set()
     monkeypatch.undo()
-    held.pop()[1](None)
+    pending.pop()[1](None)
     await until(client, True)
     await asyncio.wait_for(writing, 10)
 
@@ -285,5 +285,5 @@ async def test_the_status_of_a_failed_disk_never_promises_recovery(
             host.feed(later)
             assert "Input/output error" in host.status.reason
     finally:
-        database.mended.set()
+        database.repaired.set()
         writing.cancel()

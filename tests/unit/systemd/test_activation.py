@@ -22,20 +22,20 @@ print(*(f"{s.getsockname()[1]} {os.get_inheritable(s.fileno())}" for s in inheri
 """
 
 
-@pytest.mark.parametrize(("whose", "told"), [("mine", "{port} False"), ("another's", "")])
-def test_a_socket_is_taken_by_the_process_it_is_meant_for(whose: str, told: str) -> None:
+@pytest.mark.parametrize(("listen_pid", "expected"), [("mine", "{port} False"), ("another's", "")])
+def test_a_socket_is_taken_by_the_process_it_is_meant_for(listen_pid: str, expected: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         run = subprocess.run(
-            [sys.executable, "-c", CHILD, whose, str(server.fileno())],
+            [sys.executable, "-c", CHILD, listen_pid, str(server.fileno())],
             pass_fds=[server.fileno()],
             env={**os.environ, "LISTEN_PID": "1", "LISTEN_FDS": "1"},
             capture_output=True,
             text=True,
             check=True,
         )
-        assert run.stdout.strip() == told.format(port=server.getsockname()[1])
+        assert run.stdout.strip() == expected.format(port=server.getsockname()[1])
 
 
-def test_without_systemd_there_is_none() -> None:
+def test_without_systemd_no_socket_is_passed() -> None:
     assert inherited({}) == []
     assert inherited({"LISTEN_PID": str(os.getpid()), "LISTEN_FDS": "many"}) == []

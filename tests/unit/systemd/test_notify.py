@@ -25,7 +25,7 @@ def test_the_state_reaches_the_manager_socket(
         assert manager.recv(100) == b"READY=1\nSTATUS=quorate"
 
 
-def test_a_manager_that_is_gone_stops_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_service_manager_causes_no_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "gone"))
     notify("READY=1")
 

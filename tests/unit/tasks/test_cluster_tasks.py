@@ -22,13 +22,13 @@ async def test_tasks_of_a_node_are_listed_also_after_it_is_gone_and_none_as_runn
     runner = TaskRunner(lambda: "n1", Archive(tmp_path), changed.set)
     runner.recover()
 
-    async def fine(log: TaskLog) -> None:
+    async def succeed(log: TaskLog) -> None:
         pass
 
     async def hangs(log: TaskLog) -> None:
         await asyncio.get_running_loop().create_future()
 
-    ended = runner.start(Work("qmstart", "100", fine), "root@pam")
+    ended = runner.start(Work("qmstart", "100", succeed), "root@pam")
     await runner.wait(ended, 5)
     running = runner.start(Work("qmmigrate", "100", hangs), "root@pam")
     news = asyncio.create_task(TaskPublisher(store, runner, changed).run())

@@ -14,13 +14,13 @@ from kvorum.tasks.archive import Archive
 from kvorum.tasks.follow import LogEnd, LogLine
 
 
-class Told:
+class RecordingClusterLog:
     """Records the entries for the cluster log."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
 
-    def __call__(self, user: str, text: str, well: bool) -> None:
+    def __call__(self, user: str, text: str, succeeded: bool) -> None:
         self.lines.append(text)
 
     def complaints(self) -> list[str]:
@@ -33,26 +33,26 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def told() -> Told:
-    return Told()
+def cluster_log() -> RecordingClusterLog:
+    return RecordingClusterLog()
 
 
 @pytest.fixture
-def runner(folder: Path, told: Told) -> TaskRunner:
-    made = TaskRunner(lambda: "n1", Archive(folder), cluster_log=told)
-    made.recover()
-    return made
+def runner(folder: Path, cluster_log: RecordingClusterLog) -> TaskRunner:
+    runner = TaskRunner(lambda: "n1", Archive(folder), cluster_log=cluster_log)
+    runner.recover()
+    return runner
 
 
 def refuse(folder: Path) -> Path:
-    """Make every write below ``folder`` fail, even for root, by replacing the folder with a file.
+    """Makes every write below ``folder`` fail, even for root, by replacing the folder with a file.
 
     Returns the path to which the folder was moved.
     """
-    aside = folder.with_name("aside")
-    folder.rename(aside)
+    moved = folder.with_name("aside")
+    folder.rename(moved)
     folder.write_text("a file where the folder was")
-    return aside
+    return moved
 
 
 def allow(folder: Path) -> None:
@@ -83,7 +83,7 @@ LINES = ["line 0", "line 1", "line 2", "TASK OK"]
 
 
 async def test_a_task_begins_works_and_ends_while_nothing_can_be_written(
-    runner: TaskRunner, folder: Path, told: Told, caplog: pytest.LogCaptureFixture
+    runner: TaskRunner, folder: Path, cluster_log: RecordingClusterLog, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     refuse(folder)
@@ -93,20 +93,20 @@ async def test_a_task_begins_works_and_ends_while_nothing_can_be_written(
     assert (await runner.lines(upid))[-4:] == LINES
     assert [line for line in LINES if f"{upid}: {line}" not in caplog.text] == []
     await runner.wait(runner.start(Work("qmstart", "100", work), "root@pam"), 5)
-    (complaint,) = told.complaints()
+    (complaint,) = cluster_log.complaints()
     assert str(folder) in complaint
     assert "Free some space there." in complaint
 
 
 async def test_buffered_lines_reach_the_file_once_it_is_writable(
-    runner: TaskRunner, folder: Path, told: Told
+    runner: TaskRunner, folder: Path, cluster_log: RecordingClusterLog
 ) -> None:
-    go_on = asyncio.Event()
+    resume = asyncio.Event()
 
     async def waits(log: TaskLog) -> None:
         log.line("line 0")
         log.line("line 1")
-        await go_on.wait()
+        await resume.wait()
         log.line("line 2")
 
     refuse(folder)
@@ -115,21 +115,21 @@ async def test_buffered_lines_reach_the_file_once_it_is_writable(
     while len(await runner.lines(upid)) < 2:
         await asyncio.sleep(0)
     allow(folder)
-    go_on.set()
+    resume.set()
     assert await reading == (LINES, "OK")
     assert Archive(folder).log_lines(Upid.parse(upid)) == LINES
     assert await runner.lines(upid) == LINES
     refuse(folder)
     await runner.wait(runner.start(Work("qmstart", "100", work), "root@pam"), 5)
-    assert len(told.complaints()) == 2, "a second time is told again"
+    assert len(cluster_log.complaints()) == 2, "a second failure is reported again"
 
 
 async def test_a_daemon_starts_though_its_lists_of_tasks_can_not_be_written(
-    runner: TaskRunner, folder: Path, told: Told
+    runner: TaskRunner, folder: Path, cluster_log: RecordingClusterLog
 ) -> None:
     await runner.wait(runner.start(Work("qmstart", "100", work), "root@pam"), 5)
     refuse(folder)
-    next_life = TaskRunner(lambda: "n1", Archive(folder), cluster_log=told)
-    next_life.recover()
-    upid = next_life.start(Work("qmstop", "100", work), "root@pam")
-    assert (await next_life.wait(upid, 5)).status == "OK"
+    restarted = TaskRunner(lambda: "n1", Archive(folder), cluster_log=cluster_log)
+    restarted.recover()
+    upid = restarted.start(Work("qmstop", "100", work), "root@pam")
+    assert (await restarted.wait(upid, 5)).status == "OK"

@@ -22,24 +22,24 @@ def job(**options: str) -> dict[str, Section]:
 
 
 def test_a_job_runs_when_it_is_due_and_once() -> None:
-    run, looked, following = due(job(), {}, "n1", NIGHT - HOUR)
-    assert (run, following) == ([], NIGHT)
-    run, looked, following = due(job(), looked, "n1", NIGHT + 1)
-    assert (run, following) == (["a"], NIGHT + 24 * HOUR)
-    assert due(job(), looked, "n1", NIGHT + 2)[0] == []
+    run, states, next_time = due(job(), {}, "n1", NIGHT - HOUR)
+    assert (run, next_time) == ([], NIGHT)
+    run, states, next_time = due(job(), states, "n1", NIGHT + 1)
+    assert (run, next_time) == (["a"], NIGHT + 24 * HOUR)
+    assert due(job(), states, "n1", NIGHT + 2)[0] == []
 
 
 def test_a_missed_run_is_made_up_for_when_wanted() -> None:
-    looked = {"a": JobState(NIGHT - HOUR, "21:00")}
+    states = {"a": JobState(NIGHT - HOUR, "21:00")}
     late = NIGHT + MISSED_S + 1
-    assert due(job(), looked, "n1", late)[0] == []
-    assert due(job(**{"repeat-missed": "1"}), looked, "n1", late)[0] == ["a"]
+    assert due(job(), states, "n1", late)[0] == []
+    assert due(job(**{"repeat-missed": "1"}), states, "n1", late)[0] == ["a"]
 
 
 def test_a_run_that_is_on_time_starts_although_earlier_ones_were_missed() -> None:
-    hourly, looked = job(schedule="*:00"), {"a": JobState(NIGHT - 2.5 * HOUR, "*:00")}
-    assert due(hourly, looked, "n1", NIGHT + 60)[0] == ["a"]
-    assert due(hourly, looked, "n1", NIGHT + MISSED_S + 1)[0] == []
+    hourly, states = job(schedule="*:00"), {"a": JobState(NIGHT - 2.5 * HOUR, "*:00")}
+    assert due(hourly, states, "n1", NIGHT + 60)[0] == ["a"]
+    assert due(hourly, states, "n1", NIGHT + MISSED_S + 1)[0] == []
 
 
 async def test_a_run_is_remembered_although_the_disk_refuses_it(tmp_path: Path) -> None:
@@ -49,9 +49,9 @@ async def test_a_run_is_remembered_although_the_disk_refuses_it(tmp_path: Path) 
 
 
 def test_nothing_new_is_remembered_between_runs() -> None:
-    looked = due(job(), {}, "n1", NIGHT - HOUR)[1]
-    assert due(job(), looked, "n1", NIGHT - 1)[1] == looked
-    after = due(job(), looked, "n1", NIGHT + 1)[1]
+    states = due(job(), {}, "n1", NIGHT - HOUR)[1]
+    assert due(job(), states, "n1", NIGHT - 1)[1] == states
+    after = due(job(), states, "n1", NIGHT + 1)[1]
     assert after == {"a": JobState(NIGHT + 1, "21:00", NIGHT + 1)}
 
 
@@ -65,26 +65,26 @@ def test_another_nodes_clock_starts_no_run_twice_and_one_set_back_keeps_none_fro
 
 def test_a_job_that_is_new_in_the_repeated_hour_runs_once_when_it_is_due(summer_time_ends: float) -> None:
     jobs, half_past = job(schedule="02:30"), summer_time_ends + HOUR / 2
-    run, looked, following = due(jobs, {}, "n1", summer_time_ends + 60)
-    assert (run, following) == ([], half_past)
-    run, looked, following = due(jobs, looked, "n1", half_past + 1)
-    assert (run, following) == (["a"], half_past + 24 * HOUR)
+    run, states, next_time = due(jobs, {}, "n1", summer_time_ends + 60)
+    assert (run, next_time) == ([], half_past)
+    run, states, next_time = due(jobs, states, "n1", half_past + 1)
+    assert (run, next_time) == (["a"], half_past + 24 * HOUR)
 
 
 def test_a_run_that_is_made_up_for_in_the_repeated_hour_starts_once(summer_time_ends: float) -> None:
     jobs = job(schedule="*/15", **{"repeat-missed": "1"})
-    run, looked, _ = due(jobs, {"a": JobState(summer_time_ends - HOUR, "*/15")}, "n1", summer_time_ends + 60)
+    run, states, _ = due(jobs, {"a": JobState(summer_time_ends - HOUR, "*/15")}, "n1", summer_time_ends + 60)
     assert run == ["a"]
-    assert due(jobs, looked, "n1", summer_time_ends + 61)[0] == []
+    assert due(jobs, states, "n1", summer_time_ends + 61)[0] == []
 
 
 def test_disabled_foreign_invalid_and_rescheduled_jobs_do_not_run() -> None:
-    looked = {"a": JobState(NIGHT - HOUR, "21:00")}
-    assert due(job(enabled="0"), looked, "n1", NIGHT)[0] == []
-    assert due(job(node="n2"), looked, "n1", NIGHT)[0] == []
-    assert due(job(schedule="now and then"), looked, "n1", NIGHT)[0] == []
+    states = {"a": JobState(NIGHT - HOUR, "21:00")}
+    assert due(job(enabled="0"), states, "n1", NIGHT)[0] == []
+    assert due(job(node="n2"), states, "n1", NIGHT)[0] == []
+    assert due(job(schedule="now and then"), states, "n1", NIGHT)[0] == []
     other = {"a": JobState(NIGHT - HOUR, "20:30")}
-    assert due(job(), other, "n1", NIGHT + 1)[0] == [], "another schedule begins anew"
+    assert due(job(), other, "n1", NIGHT + 1)[0] == [], "a changed schedule resets the job's state"
 
 
 async def test_the_scheduler_starts_each_run_once_whatever_fails(tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ async def test_one_node_of_the_cluster_starts_a_shared_run_and_makes_up_for_a_mi
 
     nodes = [node(name) for name in ("n1", "n2", "n3")]
     for moment, runs in ((NIGHT - HOUR, 0), (NIGHT + 1, 1), (NIGHT + 2, 1), (NIGHT + 30 * HOUR, 2)):
-        await asyncio.gather(*(each.start_due(moment) for each in nodes))
+        await asyncio.gather(*(scheduler.start_due(moment) for scheduler in nodes))
         assert len(started) == runs, moment
     assert shared_runs(store)["a"].ran == NIGHT + 30 * HOUR
 
@@ -154,11 +154,11 @@ async def test_a_shared_run_waits_for_quorum() -> None:
 
     scheduler = Scheduler(store, "realm-sync", SharedJobStateStore(store), start, repeat_missed=True)
     await scheduler.start_due(NIGHT - HOUR)
-    whole = store.membership
+    full_membership = store.membership
     store.set_membership(Membership("c", (), False, 2, "no quorum"))
     await scheduler.start_due(NIGHT + 1)
     assert started == []
-    store.set_membership(whole)
+    store.set_membership(full_membership)
     await scheduler.start_due(NIGHT + HOUR)
     assert started == ["a"]
 

@@ -38,14 +38,14 @@ async def test_a_user_owns_the_tasks_of_its_tokens_and_a_token_only_its_own(
     upids = {user: runner.start(Work("x", "", nothing), user) for user in users}
     rows = [row(await runner.wait(upid, 5)) for upid in upids.values()]
     await store.publish(KEY, msgspec.json.encode(rows), 60)
-    own = {upids[user] for user in owners}
+    own_upids = {upids[user] for user in owners}
 
-    assert {r["upid"] for r in await methods.cluster_tasks(ctx, NoParameters())} == own
-    assert (await methods.node_tasks(ctx, methods.TaskList(node="n1"))).total == len(own)
+    assert {r["upid"] for r in await methods.cluster_tasks(ctx, NoParameters())} == own_upids
+    assert (await methods.node_tasks(ctx, methods.TaskList(node="n1"))).total == len(own_upids)
     for upid in upids.values():
         path = methods.TaskPath(node="n1", upid=upid)
         for call in (methods.task_status, methods.stop_task):
-            if upid in own:
+            if upid in own_upids:
                 await call(ctx, path)
             else:
                 with pytest.raises(PermissionDenied):

@@ -26,9 +26,9 @@ def test_a_line_of_the_index_has_upid_end_and_status() -> None:
 @example("0 \x1e0", 2)
 @example("0" * 999 + " 0", 2)
 def test_a_record_survives_a_round_trip(status: str, endtime: int) -> None:
-    for one in (record(1, None), TaskRecord(record().upid).ended(endtime, status)):
-        if one.endtime not in (0, 1):
-            assert TaskRecord.parse(one.line()) == one
+    for task in (record(1, None), TaskRecord(record().upid).ended(endtime, status)):
+        if task.endtime not in (0, 1):
+            assert TaskRecord.parse(task.line()) == task
 
 
 @given(st.text())
@@ -37,8 +37,8 @@ def test_a_broken_line_is_skipped(line: str) -> None:
 
 
 def test_a_row_names_user_and_token_apart() -> None:
-    shown = row(record(user="root@pam!ci"))
-    assert (shown["user"], shown["tokenid"], shown["status"], shown["endtime"]) == (
+    listed = row(record(user="root@pam!ci"))
+    assert (listed["user"], listed["tokenid"], listed["status"], listed["endtime"]) == (
         "root@pam",
         "ci",
         "OK",
@@ -48,8 +48,8 @@ def test_a_row_names_user_and_token_apart() -> None:
 
 
 def test_kinds_follow_the_status() -> None:
-    found = [kind(record(1, status)) for status in (None, "OK", "WARNINGS: 2", "unknown", "no space left")]
-    assert found == ["running", "ok", "warning", "unknown", "error"]
+    kinds = [kind(record(1, status)) for status in (None, "OK", "WARNINGS: 2", "unknown", "no space left")]
+    assert kinds == ["running", "ok", "warning", "unknown", "error"]
 
 
 def test_filters_pick_by_each_criterion() -> None:
@@ -60,8 +60,8 @@ def test_filters_pick_by_each_criterion() -> None:
         record(4, type="vzdump", user="joe@pve"),
     ]
 
-    def picked(wanted: Filter) -> list[int]:
-        return [one.upid.starttime - 1000 for one in records if wanted.matches(one)]
+    def picked(task_filter: Filter) -> list[int]:
+        return [task.upid.starttime - 1000 for task in records if task_filter.matches(task)]
 
     assert picked(Filter()) == [1, 2, 3, 4]
     assert picked(Filter(errors=True)) == [2]

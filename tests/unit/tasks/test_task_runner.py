@@ -20,17 +20,17 @@ def archive(tmp_path: Path) -> Archive:
 
 @pytest.fixture
 def runner(archive: Archive) -> TaskRunner:
-    made = TaskRunner(lambda: "n1", archive)
-    made.recover()
-    return made
+    runner = TaskRunner(lambda: "n1", archive)
+    runner.recover()
+    return runner
 
 
-async def fine(log: TaskLog) -> None:
+async def succeed(log: TaskLog) -> None:
     log.line("one\ntwo")
 
 
 async def test_a_task_leaves_its_log_and_its_end(runner: TaskRunner, archive: Archive) -> None:
-    upid = runner.start(Work("qmstart", "100", fine), "root@pam")
+    upid = runner.start(Work("qmstart", "100", succeed), "root@pam")
     parsed = Upid.parse(upid)
     assert parsed.pstart >> 16 == start_ticks(parsed.pid)
     assert [record.upid for record in archive.active()] == [parsed]
@@ -39,7 +39,7 @@ async def test_a_task_leaves_its_log_and_its_end(runner: TaskRunner, archive: Ar
     assert archive.log_lines(parsed) == ["one", "two", "TASK OK"]
     assert archive.log_file(parsed).parent.name == f"{parsed.starttime:08X}"[-1]
     assert archive.active() == []
-    assert [one.upid for one in archive.ended()] == [parsed]
+    assert [ended_task.upid for ended_task in archive.ended()] == [parsed]
 
 
 async def test_a_task_has_the_name_that_its_node_has_at_that_moment(archive: Archive) -> None:
@@ -50,18 +50,18 @@ async def test_a_task_has_the_name_that_its_node_has_at_that_moment(archive: Arc
     archive.prepare()
     node = "n3"
     runner = TaskRunner(lambda: node, archive)
-    before = runner.start(Work("x", "", fine), "root@pam")
+    before = runner.start(Work("x", "", succeed), "root@pam")
     node = "server3"
-    after = runner.start(Work("x", "", fine), "root@pam")
+    after = runner.start(Work("x", "", succeed), "root@pam")
     assert [Upid.parse(task).node for task in (before, after)] == ["n3", "server3"]
     await runner.wait(after, 5)
 
 
 async def test_two_tasks_of_one_second_differ(runner: TaskRunner) -> None:
-    one, two = (runner.start(Work("x", "", fine), "root@pam") for _ in range(2))
-    assert one != two
-    await runner.wait(one, 5)
-    await runner.wait(two, 5)
+    first, second = (runner.start(Work("x", "", succeed), "root@pam") for _ in range(2))
+    assert first != second
+    await runner.wait(first, 5)
+    await runner.wait(second, 5)
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ async def test_warnings_are_counted(runner: TaskRunner, archive: Archive) -> Non
 
 
 class Sleeper:
-    """A task that runs until it is stopped, and cleans up then."""
+    """A task that runs until it is stopped, and then cleans up."""
 
     def __init__(self) -> None:
         self.started = asyncio.Event()
@@ -127,7 +127,7 @@ async def test_a_stopped_task_cleans_up_and_logs_the_user_who_stopped_it(
 
 @pytest.mark.parametrize("daemon_ends", [False, True])
 async def test_a_second_stop_does_not_interrupt_the_clean_up(runner: TaskRunner, daemon_ends: bool) -> None:
-    started, cleaning, go_on, cleaned = (asyncio.Event() for _ in range(4))
+    started, cleaning, resume, cleaned = (asyncio.Event() for _ in range(4))
 
     async def work(log: TaskLog) -> None:
         started.set()
@@ -135,7 +135,7 @@ async def test_a_second_stop_does_not_interrupt_the_clean_up(runner: TaskRunner,
             await asyncio.get_running_loop().create_future()
         finally:
             cleaning.set()
-            await go_on.wait()
+            await resume.wait()
             cleaned.set()
 
     upid = runner.start(Work("x", "", work), "root@pam")
@@ -145,13 +145,13 @@ async def test_a_second_stop_does_not_interrupt_the_clean_up(runner: TaskRunner,
         await cleaning.wait()
         group.create_task(runner.shut_down() if daemon_ends else runner.stop(upid, "ann@pve"))
         await asyncio.sleep(0)
-        go_on.set()
+        resume.set()
     assert cleaned.is_set()
     assert runner.find(upid).status == "interrupted: stopped by joe@pve"
 
 
 async def test_a_task_stopped_before_its_first_step_ends_too(runner: TaskRunner, archive: Archive) -> None:
-    upid = runner.start(Work("x", "", fine), "root@pam")
+    upid = runner.start(Work("x", "", succeed), "root@pam")
     await runner.stop(upid, "root@pam")
     assert runner.find(upid).status == "interrupted: stopped by root@pam"
     assert archive.active() == []
@@ -178,12 +178,12 @@ async def test_tasks_of_a_killed_daemon_are_marked_at_the_next_start(
     other = Archive(archive.log_file(Upid.parse(upid)).parents[1].with_name("other"))
     other.prepare()
     other.write_active(active)  # as a daemon leaves it after SIGKILL
-    again = TaskRunner(lambda: "n1", other)
-    again.recover()
-    assert again.find(upid).status == "interrupted: pvedaemon restarted"
+    restarted = TaskRunner(lambda: "n1", other)
+    restarted.recover()
+    assert restarted.find(upid).status == "interrupted: pvedaemon restarted"
     assert other.log_lines(Upid.parse(upid)) == ["TASK ERROR: interrupted: pvedaemon restarted"]
     assert other.active() == []
-    assert [record.status for record in again.latest()] == ["interrupted: pvedaemon restarted"]
+    assert [record.status for record in restarted.latest()] == ["interrupted: pvedaemon restarted"]
 
 
 async def test_too_many_tasks_are_refused(runner: TaskRunner, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +191,7 @@ async def test_too_many_tasks_are_refused(runner: TaskRunner, monkeypatch: pytes
     sleeper = Sleeper()
     runner.start(Work("x", "", sleeper.run), "root@pam")
     with pytest.raises(KvorumError, match="1 tasks are already running"):
-        runner.start(Work("x", "", fine), "root@pam")
+        runner.start(Work("x", "", succeed), "root@pam")
     await runner.shut_down(5)
 
 
@@ -227,10 +227,10 @@ def test_a_long_index_is_turned_over(archive: Archive, monkeypatch: pytest.Monke
     for number in range(8):
         upid = Upid("n1", 1, number + 1, number, "x", "", "root@pam")
         archive.append(TaskRecord(upid).ended(number, "OK"))
-    found = [record.upid.starttime for record in archive.ended()]
-    assert found == sorted(found, reverse=True)
-    assert found[0] == 7
-    assert 3 <= len(found) <= 8
+    start_times = [record.upid.starttime for record in archive.ended()]
+    assert start_times == sorted(start_times, reverse=True)
+    assert start_times[0] == 7
+    assert 3 <= len(start_times) <= 8
 
 
 def test_only_whole_lines_of_a_log_are_read(tmp_path: Path) -> None:
@@ -244,18 +244,18 @@ def test_only_whole_lines_of_a_log_are_read(tmp_path: Path) -> None:
 
 
 async def test_a_tasks_start_and_end_are_noted_for_the_clusters_log(archive: Archive) -> None:
-    noted: list[tuple[str, str, bool]] = []
-    runner = TaskRunner(lambda: "n1", archive, cluster_log=lambda *what: noted.append(what))
+    entries: list[tuple[str, str, bool]] = []
+    runner = TaskRunner(lambda: "n1", archive, cluster_log=lambda *entry: entries.append(entry))
     runner.recover()
 
     async def bad(log: TaskLog) -> None:
         raise KvorumError("VM 100 is locked")
 
-    good = runner.start(Work("qmstart", "100", fine), "root@pam")
+    good = runner.start(Work("qmstart", "100", succeed), "root@pam")
     await runner.wait(good, 5)
     failed = runner.start(Work("qmstop", "100", bad), "joe@pve")
     await runner.wait(failed, 5)
-    assert noted == [
+    assert entries == [
         ("root@pam", f"starting task {good}", True),
         ("root@pam", f"end task {good} OK", True),
         ("joe@pve", f"starting task {failed}", True),
@@ -284,9 +284,9 @@ async def test_a_log_gets_one_end_whenever_the_daemon_was_killed(
     archive.prepare()
     archive.log_file(upid).write_text(before)
     archive.write_active([TaskRecord(upid)])
-    again = TaskRunner(lambda: "n1", archive)
-    again.recover()
-    assert again.find(str(upid)).status == status
+    restarted = TaskRunner(lambda: "n1", archive)
+    restarted.recover()
+    assert restarted.find(str(upid)).status == status
     assert archive.log_lines(upid) == lines
 
 
@@ -298,13 +298,13 @@ async def test_a_torn_line_of_the_index_swallows_no_other(archive: Archive, tmp_
     assert list(archive.ended()) == [record]
 
 
-@pytest.mark.parametrize("kept", range(10))
+@pytest.mark.parametrize("keep_count", range(10))
 async def test_a_task_whose_index_line_is_cut_before_the_status_gets_its_end_from_its_log(
-    runner: TaskRunner, archive: Archive, kept: int
+    runner: TaskRunner, archive: Archive, keep_count: int
 ) -> None:
-    upid = runner.start(Work("x", "", fine), "root@pam")
+    upid = runner.start(Work("x", "", succeed), "root@pam")
     ended = await runner.wait(upid, 5)
-    (archive.directory / "index").write_text(ended.line()[: len(upid) + kept])
+    (archive.directory / "index").write_text(ended.line()[: len(upid) + keep_count])
     archive.write_active([TaskRecord(ended.upid)])
     restarted = TaskRunner(lambda: "n1", archive)
     restarted.recover()

@@ -34,11 +34,11 @@ N3 = ConfiguredNode("n3", 3, 1, {0: "10.0.0.3"})
 MEMBERS = tuple(Member(n.name, n.nodeid, n.addresses[0], True) for n in (N1, N3))
 
 
-class DaemonEnds(BaseException):
+class DaemonDied(BaseException):
     """Simulates the death of pvedaemon at the point where it is raised."""
 
 
-class PlayedHost(Host):
+class FakeHost(Host):
     """A host with real files and simulated systemd units."""
 
     def __init__(self, store: MemoryStore, paths: Paths) -> None:
@@ -47,9 +47,9 @@ class PlayedHost(Host):
         self.corosync_runs = True
         self.die = ""
 
-    def _reached(self, what: str) -> None:
-        if self.die == what:
-            raise DaemonEnds
+    def _reached(self, step: str) -> None:
+        if self.die == step:
+            raise DaemonDied
 
     async def stop_corosync(self) -> None:
         self.corosync_runs = False
@@ -69,14 +69,14 @@ class PlayedHost(Host):
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> tuple[Cluster, PlayedHost, MemoryStore]:
+async def node(tmp_path: Path) -> tuple[Cluster, FakeHost, MemoryStore]:
     """Returns node n3 of a cluster of n1 and n3."""
     paths, store = Paths.under(tmp_path), MemoryStore("n3")
     text = new_cluster("home", N1).with_node(N3).text
     await store.write("corosync.conf", text)
     await ensure_node_files(store, paths, addresses=["10.0.0.3"])
     store.set_membership(Membership("home", MEMBERS, True, 2))
-    host = PlayedHost(store, paths)
+    host = FakeHost(store, paths)
     host.write_configuration(text)
     host.write_authkey(b"key")
     paths.database.write_text("the cluster's")
@@ -88,7 +88,7 @@ def nobody_was_asked(*_: object) -> object:
     raise AssertionError("no node had to be asked")
 
 
-def alone(host: PlayedHost) -> bool:
+def is_standalone(host: FakeHost) -> bool:
     assert host.database.read_text() == "fresh" and not host.corosync_runs
     assert not host.configuration.exists() and not host.authkey.exists() and not host.removed.exists()
     (backup,) = host.backups.iterdir()
@@ -107,24 +107,24 @@ async def test_a_qdevice_that_does_not_suit_the_remaining_nodes_is_reported() ->
 
 
 async def test_only_the_name_of_a_removed_node_remains_in_the_list_of_former_nodes(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     await store.write("nodes/n3/priv/secret", b"x")
     await store.write("storage.cfg", "dir: a\n\tpath /a\n\tnodes n3\n")
-    known = own_fingerprint(store, "n3")
+    fingerprint = own_fingerprint(store, "n3")
     done = await remove(store, "n3", "root@pam")
     assert done is not None and "storage 'a' existed only on node 'n3'" in done.notes[0]
     assert store.names("nodes") == () and store.read("storage.cfg").text == ""  # type: ignore[union-attr]
     file = store.read("corosync.conf")
     assert file is not None and [n.name for n in Configuration.read(file.text).nodes] == ["n1"]
-    told = store.read(removed.FILE)
-    assert told is not None and removed.find(told.text, known.lower()) is not None
+    notice = store.read(removed.FILE)
+    assert notice is not None and removed.find(notice.text, fingerprint.lower()) is not None
     assert await remove(store, "n3", "root@pam") is None
 
 
 async def test_guests_that_are_removed_with_their_node_lose_their_permissions_and_pool(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
@@ -161,7 +161,7 @@ async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_j
 
 
 async def test_the_records_of_a_removed_node_and_its_guests_go_with_it(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     for path in ("ha/fence/n1", "ha/fence/n3", "ha/failover/100", "ha/failover/101"):
@@ -171,8 +171,8 @@ async def test_the_records_of_a_removed_node_and_its_guests_go_with_it(
     assert store.names("ha/fence") == ("n1",) and store.names("ha/failover") == ("101",)
 
 
-async def test_the_password_of_a_removed_storage_goes_unless_it_decrypts_backups(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+async def test_the_password_of_a_removed_storage_is_deleted_unless_it_decrypts_backups(
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     await store.write(
@@ -188,12 +188,12 @@ async def test_the_password_of_a_removed_storage_goes_unless_it_decrypts_backups
     assert done is not None and any("the password of storage 'vault' stays" in note for note in done.notes)
 
 
-async def test_the_token_that_a_node_came_with_goes_with_it(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+async def test_a_nodes_join_token_is_removed_with_the_node(
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
-    tokens, came, _ = Tokens().with_new_token("root@pam", 10, 1.0)
-    tokens, other, _ = tokens.bind_to_node(came, "n3", 2.0).with_new_token("root@pam", 10, 3.0)
+    tokens, used_token, _ = Tokens().with_new_token("root@pam", 10, 1.0)
+    tokens, other, _ = tokens.bind_to_node(used_token, "n3", 2.0).with_new_token("root@pam", 10, 3.0)
     await store.write(join_token.FILE, tokens.text())
     await remove(store, "n3", "root@pam")
     file = store.read(join_token.FILE)
@@ -201,20 +201,20 @@ async def test_the_token_that_a_node_came_with_goes_with_it(
 
 
 async def test_a_node_whose_join_never_ended_keeps_its_token(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     await store.transact([Delete("nodes/n3/pve-ssl.pem")])
-    tokens, came, _ = Tokens().with_new_token("root@pam", 10, 1.0)
-    text = tokens.bind_to_node(came, "n3", 2.0).text()
+    tokens, used_token, _ = Tokens().with_new_token("root@pam", 10, 1.0)
+    text = tokens.bind_to_node(used_token, "n3", 2.0).text()
     await store.write(join_token.FILE, text)
     await remove(store, "n3", "root@pam")
     file = store.read(join_token.FILE)
     assert file is not None and file.text == text
 
 
-async def test_a_guest_that_comes_at_the_last_moment_keeps_its_node(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+async def test_a_guest_that_arrives_at_the_last_moment_prevents_its_nodes_removal(
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
@@ -224,15 +224,15 @@ async def test_a_guest_that_comes_at_the_last_moment_keeps_its_node(
     assert store.read("nodes/n3/qemu-server/100.conf") is None
 
 
-async def test_a_node_leaves_and_becomes_standalone(node: tuple[Cluster, PlayedHost, MemoryStore]) -> None:
+async def test_a_node_leaves_and_becomes_standalone(node: tuple[Cluster, FakeHost, MemoryStore]) -> None:
     cluster, host, _ = node
     log: list[str] = []
     await leave(cluster, "root@pam", log.append, removed=False, last=False)
-    assert log == list(LEAVE.steps) and alone(host) and cluster.journal.load() is None
+    assert log == list(LEAVE.steps) and is_standalone(host) and cluster.journal.load() is None
 
 
 async def test_the_last_node_keeps_its_files(
-    node: tuple[Cluster, PlayedHost, MemoryStore],
+    node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     cluster, host, store = node
     await remove(store, "n1", "root@pam")
@@ -245,22 +245,22 @@ async def test_the_last_node_keeps_its_files(
 
 @pytest.mark.parametrize("die", ["stop_corosync", "stop_store", "restart_store", "restart_proxy"])
 async def test_a_leave_broken_off_after_the_list_is_finished_at_the_next_start(
-    node: tuple[Cluster, PlayedHost, MemoryStore], die: str
+    node: tuple[Cluster, FakeHost, MemoryStore], die: str
 ) -> None:
     cluster, host, _ = node
     host.die = die
-    with pytest.raises(DaemonEnds):
+    with pytest.raises(DaemonDied):
         await leave(cluster, "root@pam", lambda _: None, removed=False, last=False)
     if die == "restart_store":
         host.database.write_text("fresh")
     host.die = ""
     await recover_leave(cluster, lambda _: None)
-    assert alone(host) and cluster.journal.load() is None
+    assert is_standalone(host) and cluster.journal.load() is None
 
 
-@pytest.mark.parametrize("happened", [True, False])
+@pytest.mark.parametrize("committed", [True, False])
 async def test_an_answer_that_was_lost_is_asked_for(
-    node: tuple[Cluster, PlayedHost, MemoryStore], happened: bool, monkeypatch: pytest.MonkeyPatch
+    node: tuple[Cluster, FakeHost, MemoryStore], committed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, host, _ = node
 
@@ -268,14 +268,14 @@ async def test_an_answer_that_was_lost_is_asked_for(
         raise OutcomeUnknown("the cluster changed")
 
     async def ask(_: object) -> Removed | None:
-        return Removed("n3", "AA", 1, "root@pam") if happened else None
+        return Removed("n3", "AA", 1, "root@pam") if committed else None
 
     monkeypatch.setattr(steps, "remove", lost)
     monkeypatch.setattr(steps, "ask_if_removed", ask)
     work = leave(cluster, "root@pam", lambda _: None, removed=False, last=False)
-    if happened:
+    if committed:
         await work
-        assert alone(host)
+        assert is_standalone(host)
     else:
         with pytest.raises(SequenceFailed, match="this node is still in it; try again"):
             await work
@@ -284,13 +284,13 @@ async def test_an_answer_that_was_lost_is_asked_for(
 
 
 async def test_the_watch_for_a_removal_outlasts_an_unreadable_journal(
-    node: tuple[Cluster, PlayedHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, _, store = node
-    asked = asyncio.Event()
+    requested = asyncio.Event()
 
     async def ask(_: object) -> None:
-        asked.set()
+        requested.set()
 
     monkeypatch.setattr(returned, "ask_if_removed", ask)
     cluster.paths.state.mkdir(parents=True, exist_ok=True)
@@ -300,36 +300,36 @@ async def test_the_watch_for_a_removal_outlasts_an_unreadable_journal(
     try:
         for _turn in range(20):
             await asyncio.sleep(0)
-        assert not watching.done() and not asked.is_set()
+        assert not watching.done() and not requested.is_set()
         cluster.journal.clear()
-        await asyncio.wait_for(asked.wait(), 5)
+        await asyncio.wait_for(requested.wait(), 5)
     finally:
         watching.cancel()
 
 
 async def test_a_removed_node_stops_its_corosync_and_reports_why(
-    node: tuple[Cluster, PlayedHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, host, store = node
-    asked = asyncio.Event()
+    requested = asyncio.Event()
 
     async def ask(_: object) -> Removed | None:
-        asked.set()
+        requested.set()
         return Removed("n3", "AA", 1_790_000_000, "root@pam")
 
     monkeypatch.setattr(returned, "ask_if_removed", ask)
     stopped = asyncio.Event()
     stop = host.stop_corosync
 
-    async def stop_and_tell() -> None:
+    async def stop_and_signal() -> None:
         await stop()
         stopped.set()
 
-    monkeypatch.setattr(host, "stop_corosync", stop_and_tell)
+    monkeypatch.setattr(host, "stop_corosync", stop_and_signal)
     watching = asyncio.create_task(returned.watch_for_removal(cluster))
     try:
         await asyncio.sleep(0)
-        assert not asked.is_set()
+        assert not requested.is_set()
         store.set_membership(Membership("home", MEMBERS, False, 3, "no quorum"))
         await asyncio.wait_for(stopped.wait(), 5)
     finally:

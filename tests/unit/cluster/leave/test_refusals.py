@@ -5,10 +5,10 @@ from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
 
 def cluster(count: int, votes: int = 1) -> Configuration:
-    made = new_cluster("home", ConfiguredNode("n1", 1, votes, {0: "10.0.0.1"}))
+    config = new_cluster("home", ConfiguredNode("n1", 1, votes, {0: "10.0.0.1"}))
     for n in range(2, count + 1):
-        made = made.with_node(ConfiguredNode(f"n{n}", n, 1, {0: f"10.0.0.{n}"}))
-    return made
+        config = config.with_node(ConfiguredNode(f"n{n}", n, 1, {0: f"10.0.0.{n}"}))
+    return config
 
 
 DEAD = Leaver("n3", online=False, guests=())
@@ -46,9 +46,9 @@ def test_a_node_may_not_leave_if_that_costs_quorum() -> None:
 
 
 def test_guests_block_a_leave_unless_the_node_was_removed() -> None:
-    here = Leaver("n3", True, ("100",))
-    assert "VM 100" in leave_refusals(cluster(3), here, ["n1", "n2", "n3"])[0]
-    assert leave_refusals(cluster(3), here, ["n3"], removed=True) == []
+    leaver = Leaver("n3", True, ("100",))
+    assert "VM 100" in leave_refusals(cluster(3), leaver, ["n1", "n2", "n3"])[0]
+    assert leave_refusals(cluster(3), leaver, ["n3"], removed=True) == []
 
 
 def test_there_is_nothing_to_leave_without_a_cluster() -> None:

@@ -23,7 +23,7 @@ zfspool: both
 """
 
 
-def test_a_storage_of_the_node_alone_goes_and_another_loses_its_name() -> None:
+def test_the_nodes_own_storage_is_removed_and_other_storages_drop_its_name() -> None:
     text, notes = cleaned("storage.cfg", STORAGES, N3)
     assert "only3" not in text and "nodes n2\n" in text and "\tsparse\n" in text
     assert text.startswith("dir: local\n\tpath /var/lib/vz\n")
@@ -38,7 +38,7 @@ def test_a_rule_loses_the_node_with_its_priority() -> None:
     assert text == "node-affinity: a\n\tresources vm:100\n\tnodes n33:1\n\n" and len(notes) == 1
 
 
-def test_replication_to_the_node_goes() -> None:
+def test_replication_to_the_node_is_removed() -> None:
     jobs = "local: 100-0\n\ttarget n3\n\nlocal: 100-1\n\ttarget n2\n"
     text, notes = cleaned("replication.cfg", jobs, N3)
     assert text == "local: 100-1\n\ttarget n2\n" and "'100-0'" in notes[0]

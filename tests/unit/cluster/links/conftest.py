@@ -7,6 +7,6 @@ from relink_world import World
 @pytest.fixture
 async def world() -> World:
     """Three nodes on two links."""
-    it = World()
-    await it.begin()
-    return it
+    world = World()
+    await world.set_up()
+    return world

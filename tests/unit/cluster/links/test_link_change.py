@@ -22,50 +22,50 @@ ONLINE = set(NODES)
 NEW = {"n1": "10.2.0.1", "n2": "10.2.0.2", "n3": "10.2.0.3"}
 
 
-def way(now: Configuration, change: Change) -> list[Configuration]:
+def versions_of(config: Configuration, change: Change) -> list[Configuration]:
     """Returns the successive versions of corosync.conf that carry out the change."""
     versions = []
-    while (new := change.next_version(now)) is not None:
+    while (new := change.next_version(config)) is not None:
         versions.append(new)
-        now = new
+        config = new
         assert len(versions) < 4
     return versions
 
 
 def test_an_address_changes_by_removing_the_link_and_adding_it_again() -> None:
     old = configuration()
-    out, back = way(old, moved(old, 1, "n3", "10.1.0.33", None))
+    out, back = versions_of(old, moved(old, 1, "n3", "10.1.0.33", None))
     assert out.links == (0,) and out.config_version == 6
     assert addresses_of(back, 1) == {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.33"}
     assert back.config_version == 7 and back.link_options(1) == {"knet_link_priority": "20"}
 
 
-def test_a_link_comes_with_its_priority_and_goes_without_a_trace() -> None:
+def test_a_link_is_added_with_its_priority_and_removed_without_a_trace() -> None:
     old = configuration()
-    (more,) = way(old, added(old, 2, NEW, 7))
+    (more,) = versions_of(old, added(old, 2, NEW, 7))
     assert more.links == (0, 1, 2) and more.link_options(2) == {"knet_link_priority": "7"}
-    (less,) = way(more, removed(more, 2))
-    assert less.text == old.with_version(7).text
+    (without_link,) = versions_of(more, removed(more, 2))
+    assert without_link.text == old.with_version(7).text
 
 
 def test_a_priority_alone_is_a_change_too() -> None:
     old = configuration()
-    versions = way(old, moved(old, 1, "n3", "10.1.0.3", 9))
+    versions = versions_of(old, moved(old, 1, "n3", "10.1.0.3", 9))
     assert versions[-1].link_options(1) == {"knet_link_priority": "9"}
-    assert way(old, moved(old, 1, "n3", "10.1.0.3", 20)) == []
+    assert versions_of(old, moved(old, 1, "n3", "10.1.0.3", 20)) == []
 
 
 @pytest.mark.parametrize("link", [1, 2])
-def test_from_any_version_in_between_a_change_goes_on_or_back(link: int) -> None:
+def test_a_change_can_be_finished_or_undone_from_any_intermediate_version(link: int) -> None:
     old = configuration(3)
     for change in (moved(old, link, "n2", "10.9.0.2", None), removed(old, link), added(old, 3, NEW, None)):
-        versions = [old, *way(old, change)]
+        versions = [old, *versions_of(old, change)]
         for at in versions:
             to = recovery_change(at, change)
-            end = [at, *way(at, to)][-1]
-            wanted = change.after if at is versions[-1] else change.before
-            assert addresses_of(end, change.link) == dict(wanted)
-            assert all(version.links for version in way(at, to))
+            end = [at, *versions_of(at, to)][-1]
+            expected = change.after if at is versions[-1] else change.before
+            assert addresses_of(end, change.link) == dict(expected)
+            assert all(version.links for version in versions_of(at, to))
 
 
 def test_a_change_is_kept_as_text() -> None:
@@ -95,10 +95,13 @@ def test_a_record_of_version_0_1_0_is_read() -> None:
 def test_a_node_that_was_removed_meanwhile_has_no_part_in_it() -> None:
     old = configuration()
     change = moved(old, 1, "n2", "10.1.0.22", None)
-    now = old.without_link(1).without_node("n3").bumped()
+    config = old.without_link(1).without_node("n3").bumped()
     with pytest.raises(ValueError, match="link 1 can't be restored"):
-        change.back.next_version(now)
-    assert addresses_of(way(now, change.without("n3").back)[-1], 1) == {"n1": "10.1.0.1", "n2": "10.1.0.2"}
+        change.back.next_version(config)
+    assert addresses_of(versions_of(config, change.without("n3").back)[-1], 1) == {
+        "n1": "10.1.0.1",
+        "n2": "10.1.0.2",
+    }
 
 
 OLD = configuration()
@@ -115,9 +118,9 @@ REFUSED = [
 ]
 
 
-@pytest.mark.parametrize(("now", "change", "sentence"), REFUSED, ids=[r[2] for r in REFUSED])
-def test_an_impossible_change_is_refused(now: Configuration, change: Change, sentence: str) -> None:
-    assert sentence in "\n".join(refusals(now, change, ONLINE))
+@pytest.mark.parametrize(("config", "change", "message"), REFUSED, ids=[r[2] for r in REFUSED])
+def test_an_impossible_change_is_refused(config: Configuration, change: Change, message: str) -> None:
+    assert message in "\n".join(refusals(config, change, ONLINE))
 
 
 def test_an_offline_node_blocks_the_change_unless_forced() -> None:

@@ -33,9 +33,9 @@ TWO = OLD.without_node("n2")
 
 
 def holds(world: World, old: Configuration = OLD) -> None:
-    """Check that no version of corosync.conf changed a node's address or other settings in place.
+    """Checks that no version of corosync.conf changed a node's address or other settings in place.
 
-    Also check that the version numbers increase, and that only n3 was ever removed.
+    Also checks that the version numbers increase, and that only n3 was ever removed.
     """
     for before, after in itertools.pairwise([old, *world.store.versions]):
         if before.text == after.text:
@@ -47,13 +47,17 @@ def holds(world: World, old: Configuration = OLD) -> None:
             assert now is not None or node.name == "n3"
 
 
-def has(world: World, address: str, old: Configuration = OLD) -> bool:
+def has_address(world: World, address: str, old: Configuration = OLD) -> bool:
     """Returns whether node n3 has this address and everything else is unchanged."""
-    was, now = old.node("n3"), world.now.node("n3")
-    assert was is not None
-    rest = {name: world.now.node(name) for name in ("n1", "n2") if old.node(name)}
+    old_node, new_node = old.node("n3"), world.config.node("n3")
+    assert old_node is not None
+    rest = {name: world.config.node(name) for name in ("n1", "n2") if old.node(name)}
     assert rest == {name: old.node(name) for name in rest}
-    return now is not None and dict(now.addresses) == {**was.addresses, 0: address} and now.votes == was.votes
+    return (
+        new_node is not None
+        and dict(new_node.addresses) == {**old_node.addresses, 0: address}
+        and new_node.votes == old_node.votes
+    )
 
 
 async def settle(world: World) -> None:
@@ -69,14 +73,14 @@ async def settle(world: World) -> None:
 @pytest.mark.parametrize("old", [OLD, TWO], ids=["three", "two"])
 async def test_a_node_leaves_the_configuration_and_returns_with_its_new_address(old: Configuration) -> None:
     world = World()
-    await world.begin(text=old.text)
+    await world.set_up(text=old.text)
     await world.relinker().check(moving(old))
     await world.relinker().carry_out(moving(old), "root@pam", world.log.append)
-    without, anew = world.store.versions[-2:]
+    without, readded = world.store.versions[-2:]
     assert without.node("n3") is None and [n.name for n in without.nodes] == [
         n.name for n in old.nodes if n.name != "n3"
     ]
-    assert has(world, NEW_ADDRESS, old) and anew.text == world.now.text
+    assert has_address(world, NEW_ADDRESS, old) and readded.text == world.config.text
     assert world.store.read(FILE) is None
     holds(world, old)
 
@@ -86,20 +90,22 @@ async def test_power_cut_at_any_moment_the_node_has_one_address_or_the_other(old
     cut = 0
     while True:
         world = World()
-        await world.begin(text=old.text)
-        world.store.moments, world.store.cut_at = 0, cut
+        await world.set_up(text=old.text)
+        world.store.cut_points, world.store.cut_at = 0, cut
         try:
             await world.relinker().carry_out(moving(old), "root@pam", world.log.append)
             break  # every step has been cut once
         except PowerCut:
             world.store.cut_at = -1
         await settle(world)
-        assert has(world, "10.0.0.3", old) or has(world, NEW_ADDRESS, old), f"cut at moment {cut}"
+        assert has_address(world, "10.0.0.3", old) or has_address(world, NEW_ADDRESS, old), (
+            f"cut at moment {cut}"
+        )
         holds(world, old)
-        if not has(world, NEW_ADDRESS, old):
+        if not has_address(world, NEW_ADDRESS, old):
             world.form_memberships()
-            await world.relinker().carry_out(moving(world.now), "root@pam", world.log.append)
-        assert has(world, NEW_ADDRESS, old)
+            await world.relinker().carry_out(moving(world.config), "root@pam", world.log.append)
+        assert has_address(world, NEW_ADDRESS, old)
         cut += 1
     assert cut >= 5
 
@@ -111,12 +117,12 @@ async def test_a_node_that_does_not_come_back_has_its_former_address_again(old: 
     To undo the change, the remaining node lowers the expected votes to its own votes.
     """
     world = World()
-    await world.begin(text=old.text)
+    await world.set_up(text=old.text)
     world.unusable.add(NEW_ADDRESS)
-    said = r"node 'n3' did not return to the cluster within .*UDP port 5405.*all changes were reverted"
-    with pytest.raises(KvorumError, match=said):
+    pattern = r"node 'n3' did not return to the cluster within .*UDP port 5405.*all changes were reverted"
+    with pytest.raises(KvorumError, match=pattern):
         await world.relinker().carry_out(moving(old), "root@pam", world.log.append)
-    assert has(world, "10.0.0.3", old) and world.store.read(FILE) is None
+    assert has_address(world, "10.0.0.3", old) and world.store.read(FILE) is None
     assert world.expected == (1 if old is TWO else 99)
 
 
@@ -126,7 +132,7 @@ async def test_the_first_online_node_finishes_the_change_of_an_offline_node(worl
     await world.store.write("corosync.conf", heavy.without_node("n3").bumped().text)
     world.online = ("n1", "n3")
     await settle(world)
-    assert has(world, "10.0.0.3", heavy)
+    assert has_address(world, "10.0.0.3", heavy)
     assert "reverting it" in world.log[0]
 
 
@@ -166,16 +172,16 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(
-    ("now", "change", "here", "present", "sentence"), REFUSED, ids=[r[4] for r in REFUSED]
+    ("config", "change", "local_node", "online", "message"), REFUSED, ids=[r[4] for r in REFUSED]
 )
 def test_a_node_that_cannot_leave_the_configuration_is_refused(
-    now: Configuration, change: Readdress, here: str, present: frozenset[int], sentence: str
+    config: Configuration, change: Readdress, local_node: str, online: frozenset[int], message: str
 ) -> None:
-    assert sentence in "\n".join(refusals(now, change, here, present))
+    assert message in "\n".join(refusals(config, change, local_node, online))
 
 
 async def test_all_checks_run_before_anything_is_changed(world: World) -> None:
-    world.says = {"n2": ["n2 does not reach n3"]}
+    world.problems = {"n2": ["n2 does not reach n3"]}
     with pytest.raises(Conflict, match="n2 does not reach n3"):
         await world.relinker().check(moving())
     with pytest.raises(Conflict, match=r"address '10.0.0.2' is set for both"):
@@ -198,16 +204,16 @@ async def test_a_node_that_has_its_new_address_already_can_be_given_it(force: bo
     After the change, n3 fetches the new corosync.conf by itself.
     """
     world = World()
-    await world.begin(online=("n1", "n2"))
-    listed = world.now.node("n3")
+    await world.set_up(online=("n1", "n2"))
+    listed = world.config.node("n3")
     assert listed is not None
-    change = Readdress.of(world.now, listed, "10.0.0.33")
+    change = Readdress.of(world.config, listed, "10.0.0.33")
     with pytest.raises(Conflict, match=r"answers neither at 10\.0\.0\.3 nor at 10\.0\.0\.33"):
         await world.relinker().check(change, force=force)
     world.answering.add("10.0.0.33")
     await world.relinker().check(change, force=force)
-    assert ("n1", "10.0.0.1", "n3=10.0.0.33") in world.asked
+    assert ("n1", "10.0.0.1", "n3=10.0.0.33") in world.checks
     world.online = ("n1", "n2", "n3")
     await world.relinker().carry_out(change, "root@pam", world.log.append)
-    moved = world.now.node("n3")
+    moved = world.config.node("n3")
     assert moved is not None and moved.addresses[0] == "10.0.0.33"

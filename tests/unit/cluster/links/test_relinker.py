@@ -24,9 +24,9 @@ CHANGES = {
 
 
 def holds(world: World) -> None:
-    """Check that the versions of corosync.conf increase.
+    """Checks that the versions of corosync.conf increase.
 
-    Also check that no version changed an address in place or removed link 0.
+    Also checks that no version changed an address in place or removed link 0.
     """
     versions = [OLD, *world.store.versions]
     for old, new in itertools.pairwise(versions):
@@ -53,7 +53,7 @@ async def test_a_change_is_made_and_leaves_nothing_behind(world: World, name: st
     change = CHANGES[name]
     await world.relinker().check(change)
     await world.relinker().carry_out(change, "root@pam", world.log.append)
-    assert addresses_of(world.now, change.link) == dict(change.after)
+    assert addresses_of(world.config, change.link) == dict(change.after)
     assert world.store.read(FILE) is None
     holds(world)
 
@@ -63,23 +63,23 @@ async def test_a_change_is_atomic_with_a_power_cut_at_any_moment(name: str) -> N
     change, cut = CHANGES[name], 0
     while True:
         world = World()
-        await world.begin()
-        world.store.moments, world.store.cut_at = 0, cut
+        await world.set_up()
+        world.store.cut_points, world.store.cut_at = 0, cut
         try:
             await world.relinker().carry_out(change, "root@pam", world.log.append)
             break  # every step has been cut once
         except PowerCut:
             world.store.cut_at = -1
         await settle(world)
-        there = addresses_of(world.now, change.link)
-        assert there in (dict(change.before), dict(change.after)), f"cut at moment {cut}"
-        assert world.now.link_options(change.link) == (
-            dict(change.after_options) if there == dict(change.after) else dict(change.before_options)
+        addresses = addresses_of(world.config, change.link)
+        assert addresses in (dict(change.before), dict(change.after)), f"cut at moment {cut}"
+        assert world.config.link_options(change.link) == (
+            dict(change.after_options) if addresses == dict(change.after) else dict(change.before_options)
         )
         holds(world)
-        again = Change(change.link, there, change.after, change.before_options, change.after_options)
-        await world.relinker().carry_out(again, "root@pam", world.log.append)  # a second try works
-        assert addresses_of(world.now, change.link) == dict(change.after)
+        resumed = Change(change.link, addresses, change.after, change.before_options, change.after_options)
+        await world.relinker().carry_out(resumed, "root@pam", world.log.append)  # a second try works
+        assert addresses_of(world.config, change.link) == dict(change.after)
         cut += 1
     assert cut >= 5
 
@@ -88,7 +88,7 @@ async def test_a_link_that_does_not_come_up_is_taken_back(world: World) -> None:
     world.unusable.add("10.1.0.33")
     with pytest.raises(KvorumError, match=r"link 1 does not connect n1 and n3; n2 and n3 .*UDP port 5406"):
         await world.relinker().carry_out(CHANGES["move"], "root@pam", world.log.append)
-    assert world.now.with_version(5).text == OLD.text
+    assert world.config.with_version(5).text == OLD.text
     assert world.store.read(FILE) is None
     holds(world)
 
@@ -97,35 +97,35 @@ async def test_the_change_is_undone_if_a_node_does_not_follow(world: World) -> N
     world.late = ["n2"]
     with pytest.raises(KvorumError, match=r"corosync on n2 does not run version 6"):
         await world.relinker().carry_out(CHANGES["add"], "root@pam", world.log.append)
-    assert world.now.with_version(5).text == OLD.text and world.store.read(FILE) is None
+    assert world.config.with_version(5).text == OLD.text and world.store.read(FILE) is None
 
 
 async def test_a_change_that_the_user_stops_is_undone(world: World) -> None:
-    reached, go_on = asyncio.Event(), asyncio.Event()
+    reached, resume = asyncio.Event(), asyncio.Event()
 
-    async def followed(version: int) -> list[str]:
+    async def wait_for_version(version: int) -> list[str]:
         if version == 6:
             reached.set()
-            await go_on.wait()
+            await resume.wait()
         return []
 
-    world.followed = followed  # type: ignore[method-assign]
+    world.wait_for_version = wait_for_version  # type: ignore[method-assign]
     task = asyncio.create_task(world.relinker().carry_out(CHANGES["move"], "root@pam", world.log.append))
     await reached.wait()
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert world.now.with_version(5).text == OLD.text and world.store.read(FILE) is None
+    assert world.config.with_version(5).text == OLD.text and world.store.read(FILE) is None
 
 
 async def test_all_nodes_are_asked_about_each_address_that_moves(world: World) -> None:
     await world.relinker().check(CHANGES["move"])
-    assert sorted(world.asked) == [
+    assert sorted(world.checks) == [
         ("n1", "10.1.0.1", "n3=10.1.0.33"),
         ("n2", "10.1.0.2", "n3=10.1.0.33"),
         ("n3", "10.1.0.33", "n1=10.1.0.1,n2=10.1.0.2"),
     ]
-    world.says = {
+    world.problems = {
         "n3": ["address '10.1.0.33' is not configured on node 'n3'"],
         "n1": ["n1 does not reach n3"],
     }
@@ -149,16 +149,16 @@ async def test_the_second_of_two_concurrent_changes_is_refused(world: World) -> 
     ):
         with pytest.raises(Conflict, match="node 'n2' is changing link 2"):
             await attempt
-    assert world.now.text == OLD.text
+    assert world.config.text == OLD.text
 
 
 async def test_the_next_node_finishes_the_change_of_an_offline_node(world: World) -> None:
     change = CHANGES["move"]
     await world.store.write("corosync.conf", OLD.without_link(1).bumped().text)
     await world.store.write(FILE, PendingLinkChange(change, "n2").text())
-    world.members(["n1", "n3"])
+    world.set_online(["n1", "n3"])
     await world.relinker().take_over(world.log.append)
-    assert addresses_of(world.now, 1) == dict(change.before) and world.store.read(FILE) is None
+    assert addresses_of(world.config, 1) == dict(change.before) and world.store.read(FILE) is None
     assert "reverting it" in world.log[0]
 
 
@@ -177,4 +177,4 @@ async def test_a_conflict_before_anything_was_written_takes_nothing_back(world: 
     with pytest.raises(KvorumError):
         await world.relinker().carry_out(CHANGES["move"], "root@pam", world.log.append)
     file = world.store.read(FILE)
-    assert world.now.text == OLD.text and file is not None and file.text == theirs
+    assert world.config.text == OLD.text and file is not None and file.text == theirs

@@ -14,7 +14,7 @@ COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"
 
 
 @pytest.mark.parametrize(
-    ("given", "options"),
+    ("parameters", "options"),
     [
         ({}, []),
         ({"algorithm": "lms", "force": True}, ["--algorithm", "lms", "--force"]),
@@ -26,11 +26,11 @@ COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"
     ],
 )
 async def test_the_last_command_repeats_the_options(
-    ctx: Context, given: dict[str, object], options: list[str]
+    ctx: Context, parameters: dict[str, object], options: list[str]
 ) -> None:
     ctx.services.add(Changer, Mock(Changer, present=lambda: ["n1"]))
     work, log = (
-        await set_up(ctx, Setup.model_validate({"address": "10.0.0.9", "manual": True} | given)),
+        await set_up(ctx, Setup.model_validate({"address": "10.0.0.9", "manual": True} | parameters)),
         Lines(),
     )
     await work.run(log)

@@ -27,11 +27,11 @@ def test_a_request_becomes_the_bundle_that_every_node_imports(
     authority: Authority, request_: Request
 ) -> None:
     bundle = request_.bundle(authority.sign(request_.der))
-    held = pkcs12.load_pkcs12(bundle.pair, None)
-    assert held.cert is not None and held.cert.friendly_name == b"Cluster Cert"
-    assert held.cert.certificate.subject.rfc4514_string() == "CN=home"
-    assert isinstance(held.key, rsa.RSAPrivateKey)
-    assert held.key.public_key() == held.cert.certificate.public_key()
+    loaded = pkcs12.load_pkcs12(bundle.pair, None)
+    assert loaded.cert is not None and loaded.cert.friendly_name == b"Cluster Cert"
+    assert loaded.cert.certificate.subject.rfc4514_string() == "CN=home"
+    assert isinstance(loaded.key, rsa.RSAPrivateKey)
+    assert loaded.key.public_key() == loaded.cert.certificate.public_key()
     assert bundle.digest != request_.bundle(Authority().sign(request_.der)).digest
 
 

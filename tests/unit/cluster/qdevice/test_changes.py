@@ -32,26 +32,26 @@ HERE = (
 )
 
 
-class DaemonEnds(BaseException):
+class DaemonDied(BaseException):
     """Simulates the death of pvedaemon at the point where it is raised."""
 
 
 class World(Peers):
     """Simulates two nodes, a QDevice host and Corosync.
 
-    The step named in ``at`` fails. If ``dies`` is set, the daemon dies at that step instead.
+    The step named in ``fail_at`` fails. If ``dies`` is set, the daemon dies at that step instead.
     """
 
     def __init__(self, path: Path) -> None:
         self.store = MemoryStore("n1")
-        self.at, self.dies, self.way, self.calls = "", False, "", list[str]()
+        self.fail_at, self.dies, self.connect_error, self.calls = "", False, "", list[str]()
         self.changer = Changer(self.store, self, Journal(path / "change.json"), self)
 
-    def reached(self, moment: str) -> None:
-        if self.at == moment:
+    def reached(self, step: str) -> None:
+        if self.fail_at == step:
             if self.dies:
-                raise DaemonEnds
-            raise KvorumError(f"{moment} failed")
+                raise DaemonDied
+            raise KvorumError(f"{step} failed")
 
     async def call(
         self,
@@ -62,11 +62,11 @@ class World(Peers):
         *,
         timeout: float = 10.0,
     ) -> object:
-        what = path.rpartition("/")[2]
-        self.calls.append(f"{node} {what}")
+        endpoint = path.rpartition("/")[2]
+        self.calls.append(f"{node} {endpoint}")
         if node == "n2":
-            self.reached(f"{what} {'with' if self.has_device else 'before'} the device")
-        return {"installed": True, "way": self.way if node == "n2" else ""}
+            self.reached(f"{endpoint} {'with' if self.has_device else 'before'} the device")
+        return {"installed": True, "way": self.connect_error if node == "n2" else ""}
 
     async def wait_for_version(self, version: int) -> list[str]:
         self.reached("corosync")
@@ -108,12 +108,12 @@ class World(Peers):
 
 @pytest.fixture
 async def world(tmp_path: Path) -> World:
-    made = World(tmp_path)
+    world = World(tmp_path)
     text = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
     text = text.with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"}))
-    await made.store.write("corosync.conf", text.text)
-    made.store.set_membership(Membership("home", HERE, quorate=True, version=1, config_version=1))
-    return made
+    await world.store.write("corosync.conf", text.text)
+    world.store.set_membership(Membership("home", HERE, quorate=True, version=1, config_version=1))
+    return world
 
 
 MOMENTS = (
@@ -134,30 +134,30 @@ async def test_a_setup_adds_the_device(world: World) -> None:
     assert log == list(SETUP.steps)
     assert world.has_device and world.has_certificates
     assert world.configuration.total_votes == 3 and world.configuration.quorum == 2
-    kept = world.store.read(HOST_KEY_FILE)
-    assert kept is not None and kept.text == f"{KNOWN_HOST}\n"
+    host_key = world.store.read(HOST_KEY_FILE)
+    assert host_key is not None and host_key.text == f"{KNOWN_HOST}\n"
     assert world.changer.journal.load() is None
     assert "n1 follow" in world.calls and "n2 follow" in world.calls
 
 
-@pytest.mark.parametrize("moment", MOMENTS)
-async def test_a_failed_setup_is_fully_undone_and_a_second_try_works(world: World, moment: str) -> None:
-    world.at = moment
-    with pytest.raises(SequenceFailed, match=f"{moment} failed; (all|not all) changes were reverted"):
+@pytest.mark.parametrize("step", MOMENTS)
+async def test_a_failed_setup_is_fully_undone_and_a_second_try_works(world: World, step: str) -> None:
+    world.fail_at = step
+    with pytest.raises(SequenceFailed, match=f"{step} failed; (all|not all) changes were reverted"):
         await world.set_up()
     assert not world.has_device and not world.has_certificates
     assert world.changer.journal.load() is None
-    world.at = ""
+    world.fail_at = ""
     await world.set_up()
     assert world.has_device and world.has_certificates
 
 
-@pytest.mark.parametrize("moment", MOMENTS)
-async def test_a_daemon_that_dies_in_a_setup_undoes_it_when_it_is_back(world: World, moment: str) -> None:
-    world.at, world.dies = moment, True
-    with pytest.raises(DaemonEnds):
+@pytest.mark.parametrize("step", MOMENTS)
+async def test_a_daemon_that_dies_in_a_setup_undoes_it_when_it_is_back(world: World, step: str) -> None:
+    world.fail_at, world.dies = step, True
+    with pytest.raises(DaemonDied):
         await world.set_up()
-    world.at = ""
+    world.fail_at = ""
     with pytest.raises(
         SequenceFailed, match="interrupted, because pvedaemon ended; all changes were reverted"
     ):
@@ -172,25 +172,25 @@ def loses_quorum_at(world: World, step: str, log: list[str]) -> Callable[[str], 
 
     Quorum returns when the task logs that it is waiting for quorum.
     """
-    here = world.store.membership
+    membership = world.store.membership
 
-    def heard(line: str) -> None:
+    def on_line(line: str) -> None:
         log.append(line)
         if line == step:
             lost = Membership("home", HERE, False, 1, "no quorum: 1 of 2 votes are here")
             world.store.set_membership(lost)
         if line.startswith("waiting for quorum"):
-            asyncio.get_running_loop().call_soon(world.store.set_membership, here)
+            asyncio.get_running_loop().call_soon(world.store.set_membership, membership)
 
-    return heard
+    return on_line
 
 
 async def test_a_setup_that_loses_quorum_waits_for_it_to_be_set_back(world: World) -> None:
     log: list[str] = []
-    heard = loses_quorum_at(world, "start corosync-qdevice on every node", log)
-    world.at = "follow with the device"
+    on_line = loses_quorum_at(world, "start corosync-qdevice on every node", log)
+    world.fail_at = "follow with the device"
     with pytest.raises(SequenceFailed, match="follow with the device failed; all changes were reverted"):
-        await setup(world.changer, world, DEVICE, KNOWN_HOST, True, heard, REQUEST)
+        await setup(world.changer, world, DEVICE, KNOWN_HOST, True, on_line, REQUEST)
     assert "waiting for quorum: no quorum: 1 of 2 votes are here" in log
     assert not world.has_device and not world.has_certificates
 
@@ -200,16 +200,16 @@ async def test_setting_up_a_needed_device_again_waits_for_quorum(
 ) -> None:
     await world.set_up()
     log: list[str] = []
-    heard = loses_quorum_at(world, "import the certificates on every node", log)
-    await setup(world.changer, world, Device("10.0.0.10", "ffsplit", 1), "", True, heard)
+    on_line = loses_quorum_at(world, "import the certificates on every node", log)
+    await setup(world.changer, world, Device("10.0.0.10", "ffsplit", 1), "", True, on_line)
     assert "waiting for quorum: no quorum: 1 of 2 votes are here" in log
     device = world.configuration.device
     assert device is not None and device.host == "10.0.0.10"
 
 
-async def test_a_removal_goes_on_without_a_node_that_died_in_it(world: World) -> None:
+async def test_a_removal_continues_without_a_node_that_died_during_it(world: World) -> None:
     await world.set_up()
-    world.at, log = "follow before the device", list[str]()
+    world.fail_at, log = "follow before the device", list[str]()
     await remove(world.changer, log.append)
     assert "n2: follow before the device failed; the node completes this when it is back" in log
     assert not world.has_device and not world.has_certificates
@@ -220,7 +220,7 @@ async def test_a_failed_repeated_setup_keeps_the_old_one(world: World) -> None:
     await world.set_up()
     before = [world.store.read(path) for path in (AUTHORITY_FILE, BUNDLE_FILE)]
     old = world.configuration.device
-    world.at = "vote"
+    world.fail_at = "vote"
     with pytest.raises(SequenceFailed):
         await setup(world.changer, world, Device("10.0.0.10", "ffsplit", 1), "", True, lambda line: None)
     assert world.configuration.device == old
@@ -229,7 +229,7 @@ async def test_a_failed_repeated_setup_keeps_the_old_one(world: World) -> None:
 
 
 async def test_a_node_that_does_not_reach_qnetd_is_named_with_the_port(world: World) -> None:
-    world.way = "Connection refused"
+    world.connect_error = "Connection refused"
     with pytest.raises(
         SequenceFailed,
         match=(r"n2 \(Connection refused\) can't reach QNetd at 10.0.0.9, port 5403; open TCP port 5403"),
@@ -247,15 +247,13 @@ async def test_a_removal_removes_the_device(world: World) -> None:
     assert world.configuration.total_votes == 2
 
 
-@pytest.mark.parametrize("moment", ["corosync", "follow before the device"])
-async def test_a_removal_that_breaks_off_is_finished_when_the_daemon_is_back(
-    world: World, moment: str
-) -> None:
+@pytest.mark.parametrize("step", ["corosync", "follow before the device"])
+async def test_a_removal_that_breaks_off_is_finished_when_the_daemon_is_back(world: World, step: str) -> None:
     await world.set_up()
-    world.at, world.dies = moment, True
-    with pytest.raises(DaemonEnds):
+    world.fail_at, world.dies = step, True
+    with pytest.raises(DaemonDied):
         await remove(world.changer, lambda line: None)
-    world.at = ""
+    world.fail_at = ""
     with pytest.raises(Conflict, match="being set up or removed"):
         await remove(world.changer, lambda line: None)
     await recover(world.changer, lambda line: None)
@@ -268,13 +266,13 @@ async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_d
     monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
     await world.set_up()
-    world.at = "corosync"
+    world.fail_at = "corosync"
     loop = Recovery(world.store.watch_membership)
     loop.register("QDevice", lambda: finish_device(world.changer), world.changer.ended)
     task = asyncio.create_task(loop.run())
     with pytest.raises(Unfinished, match="so the node repeats it until it succeeds"):
         await remove(world.changer, lambda line: None)
-    world.at = ""
+    world.fail_at = ""
     async with asyncio.timeout(5):
         while world.changer.journal.has_unfinished():
             await asyncio.sleep(0.01)
@@ -284,11 +282,11 @@ async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_d
 
 
 async def test_a_setup_under_way_is_not_taken_for_a_broken_one(world: World) -> None:
-    reached, go_on = asyncio.Event(), asyncio.Event()
+    reached, resume = asyncio.Event(), asyncio.Event()
 
     async def prepare() -> None:
         reached.set()
-        await go_on.wait()
+        await resume.wait()
 
     world.prepare = prepare  # type: ignore[method-assign]
     setting_up = asyncio.create_task(world.set_up())
@@ -296,15 +294,15 @@ async def test_a_setup_under_way_is_not_taken_for_a_broken_one(world: World) -> 
     recovering = asyncio.create_task(recover(world.changer, lambda line: None))
     for _ in range(10):
         await asyncio.sleep(0)
-    go_on.set()
+    resume.set()
     await asyncio.wait_for(asyncio.gather(setting_up, recovering), 5)
     assert world.has_device and world.has_certificates
 
 
 async def test_a_removal_that_would_cost_quorum_is_refused_unless_forced(world: World) -> None:
     await world.set_up()
-    alone = (HERE[0], Member(name="n2", nodeid=2, address="10.0.0.2", online=False))
-    world.store.set_membership(Membership("home", alone, quorate=True, version=1, config_version=1))
+    members = (HERE[0], Member(name="n2", nodeid=2, address="10.0.0.2", online=False))
+    world.store.set_membership(Membership("home", members, quorate=True, version=1, config_version=1))
     with pytest.raises(SequenceFailed, match="would have 1 of the 2 votes needed"):
         await remove(world.changer, lambda line: None)
     assert world.has_device and world.has_certificates

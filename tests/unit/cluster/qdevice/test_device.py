@@ -21,10 +21,10 @@ from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
 
 def cluster(count: int, votes: int = 1) -> Configuration:
-    made = new_cluster("home", ConfiguredNode("n1", 1, votes, {0: "10.0.0.1"}))
+    config = new_cluster("home", ConfiguredNode("n1", 1, votes, {0: "10.0.0.1"}))
     for number in range(2, count + 1):
-        made = made.with_node(ConfiguredNode(f"n{number}", number, 1, {0: f"10.0.0.{number}"}))
-    return made
+        config = config.with_node(ConfiguredNode(f"n{number}", number, 1, {0: f"10.0.0.{number}"}))
+    return config
 
 
 @pytest.mark.parametrize(
@@ -37,23 +37,23 @@ def test_an_even_count_gets_ffsplit_and_an_odd_one_lms(
     configuration = cluster(count)
     chosen, device_votes = choose_algorithm_and_votes(configuration)
     assert (chosen, device_votes) == (algorithm, votes)
-    made = with_device(configuration, Device("10.0.0.9", chosen, device_votes))
-    assert made.config_version == configuration.config_version + 1
-    assert made.total_votes == total and made.quorum == quorum
-    assert Configuration.read(made.text).device == made.device
-    assert algorithm_of(made) == algorithm
+    config = with_device(configuration, Device("10.0.0.9", chosen, device_votes))
+    assert config.config_version == configuration.config_version + 1
+    assert config.total_votes == total and config.quorum == quorum
+    assert Configuration.read(config.text).device == config.device
+    assert algorithm_of(config) == algorithm
 
 
-def test_a_device_takes_the_place_of_another_and_leaves_nothing_behind() -> None:
+def test_a_device_replaces_another_and_leaves_nothing_behind() -> None:
     first = with_device(cluster(2), Device("10.0.0.8", "ffsplit", 1, "/bin/ping -c1 10.0.0.254"))
     assert "exec_kvorum: /bin/ping -c1 10.0.0.254" in first.text and "mode: on" in first.text
     second = with_device(first, Device("10.0.0.9", "ffsplit", 1))
     assert second.device is not None and second.device.host == "10.0.0.9"
     assert second.text.count("device {") == 1 and "heuristics" not in second.text
-    left = without_device(second)
-    assert left.device is None and left.config_version == second.config_version + 1
-    assert left.text.replace("config_version: 4", "config_version: 1") == cluster(2).text
-    assert without_device(left) is left
+    stripped = without_device(second)
+    assert stripped.device is None and stripped.config_version == second.config_version + 1
+    assert stripped.text.replace("config_version: 4", "config_version: 1") == cluster(2).text
+    assert without_device(stripped) is stripped
 
 
 def test_heuristics_may_be_run_at_changes_only() -> None:
@@ -83,7 +83,7 @@ def test_the_timeouts_fit_together() -> None:
 
 
 @pytest.mark.parametrize(
-    ("address", "online", "force", "sentence"),
+    ("address", "online", "force", "message"),
     [
         ("10.0.0.2", ["n1", "n2"], True, "10.0.0.2 is node 'n2' of this cluster"),
         ("n1", ["n1", "n2"], False, "n1 is node 'n1' of this cluster"),
@@ -91,17 +91,17 @@ def test_the_timeouts_fit_together() -> None:
     ],
 )
 def test_obstacles_to_a_setup_give_an_error_message(
-    address: str, online: list[str], force: bool, sentence: str
+    address: str, online: list[str], force: bool, message: str
 ) -> None:
-    with pytest.raises(Conflict, match=sentence):
+    with pytest.raises(Conflict, match=message):
         check_setup(cluster(2), address, online, force=force)
 
 
 def test_a_doubtful_setup_is_only_a_warning_with_force() -> None:
-    there = with_device(cluster(2), Device("10.0.0.8", "ffsplit", 1))
+    with_qdevice = with_device(cluster(2), Device("10.0.0.8", "ffsplit", 1))
     with pytest.raises(Conflict, match=r"already has a QDevice at 10\.0\.0\.8"):
-        check_setup(there, "10.0.0.9", ["n1", "n2"], force=False)
-    assert len(check_setup(there, "10.0.0.9", ["n1"], force=True)) == 2
+        check_setup(with_qdevice, "10.0.0.9", ["n1", "n2"], force=False)
+    assert len(check_setup(with_qdevice, "10.0.0.9", ["n1"], force=True)) == 2
     assert check_setup(cluster(2), "10.0.0.9", ["n1", "n2"], force=False) == []
 
 

@@ -62,7 +62,7 @@ class Node(LocalDevice):
         return "model net"
 
     async def follow(self) -> None:
-        """Apply the store with a new follower, as after a restart of pvedaemon."""
+        """Applies the store with a new follower, as after a restart of pvedaemon."""
         with contextlib.suppress(KvorumError):
             await DeviceFollower(self.store, self, lambda: 99).apply_now()
 
@@ -78,11 +78,11 @@ class Node(LocalDevice):
 
 @pytest.fixture
 async def node(tmp_path: Path) -> Node:
-    made = Node(tmp_path)
-    await made.store.write("corosync.conf", WITH.text)
-    made.make("theirs")
-    await made.start(restart=False)
-    return made
+    node = Node(tmp_path)
+    await node.store.write("corosync.conf", WITH.text)
+    node.make("theirs")
+    await node.start(restart=False)
+    return node
 
 
 @pytest.mark.parametrize("fails", ["", "import", "start"])

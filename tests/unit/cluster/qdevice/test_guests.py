@@ -34,7 +34,7 @@ GUESTS = [(Guest("100", "n1"), OTHER), (Guest("101", "n2"), VOTER)]
 
 
 @pytest.mark.parametrize(
-    ("known", "guest"),
+    ("addresses", "guest"),
     [
         (MachineAddresses(frozenset({"10.0.0.7"}), frozenset({MAC})), Guest("101", "n2")),
         (MachineAddresses(frozenset({"10.0.0.9"})), Guest("100", "n1")),
@@ -44,15 +44,15 @@ GUESTS = [(Guest("100", "n1"), OTHER), (Guest("101", "n2"), VOTER)]
     ],
 )
 def test_a_guest_is_known_by_its_hardware_address_or_its_configured_one(
-    known: MachineAddresses, guest: Guest | None
+    addresses: MachineAddresses, guest: Guest | None
 ) -> None:
-    assert guest_with(known, GUESTS) == guest
+    assert guest_with(addresses, GUESTS) == guest
 
 
 def test_the_mac_of_an_address_is_read_from_the_kernel(tmp_path: Path) -> None:
     arp = tmp_path / "arp"
     assert resolve_addresses("10.0.0.7", arp) == MachineAddresses(frozenset({"10.0.0.7"})), (
-        "no table, no hardware"
+        "without an ARP table there is no MAC address"
     )
     arp.write_text(ARP)
     assert resolve_addresses("10.0.0.7", arp) == MachineAddresses(frozenset({"10.0.0.7"}), frozenset({MAC}))

@@ -16,7 +16,7 @@ class Machine:
     address = "10.0.0.9"
 
     def __init__(self, state: str) -> None:
-        self.state, self.systemd, self.made, self.ran = state, True, False, list[str]()
+        self.state, self.systemd, self.has_database, self.ran = state, True, False, list[str]()
 
     async def succeeds(self, argv: Sequence[str]) -> bool:
         words = " ".join(argv)
@@ -35,7 +35,7 @@ class Machine:
         if "-l" in argv:
             assert self.state == "running", "the tool asks the daemon"
             return b"Cluster home:\n    Node ID 1:\n    Node ID 2:\n"
-        return b"made\n" if self.made and "nssdb" in argv[-1] else b""
+        return b"made\n" if self.has_database and "nssdb" in argv[-1] else b""
 
 
 async def test_a_qnetd_that_is_off_serves_nobody_and_is_started() -> None:
@@ -62,26 +62,28 @@ async def test_a_qnetd_that_does_not_start_names_its_journal() -> None:
 
 async def test_a_qnetd_with_new_certificates_is_restarted() -> None:
     machine = Machine("running")
-    machine.made = True
+    machine.has_database = True
     await QnetdHost(machine).start()
     assert "systemctl restart corosync-qnetd.service" in machine.ran
 
 
 @pytest.mark.parametrize(
-    ("state", "made", "said"),
+    ("state", "has_database", "message"),
     [
         ("running", False, None),
         ("running", True, "had no usable certificates and got new ones; restart it there"),
         ("off", False, "does not run on 10.0.0.9, and systemd is missing there"),
     ],
 )
-async def test_in_a_container_a_qnetd_that_runs_is_enough(state: str, made: bool, said: str | None) -> None:
+async def test_in_a_container_a_qnetd_that_runs_is_enough(
+    state: str, has_database: bool, message: str | None
+) -> None:
     machine = Machine(state)
-    machine.systemd, machine.made = False, made
-    if said is None:
+    machine.systemd, machine.has_database = False, has_database
+    if message is None:
         await QnetdHost(machine).start()
     else:
-        with pytest.raises(KvorumError, match=said):
+        with pytest.raises(KvorumError, match=message):
             await QnetdHost(machine).start()
     assert not [words for words in machine.ran if words.startswith("systemctl")]
     assert await QnetdHost(machine).count_connected_nodes("home") == (2 if state == "running" else 0)

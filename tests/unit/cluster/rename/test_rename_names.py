@@ -88,9 +88,14 @@ def test_a_former_name_leads_to_the_present_one_until_it_is_reused() -> None:
     text = with_former(text, FormerName("hp", "server", 2, "root@pam"))
     assert present_name(text, "n3") == present_name(text, "hp") == "server"
     assert present_name(text, "n1") == "n1"
-    back = with_former(text, FormerName("server", "n3", 3, "root@pam"))
-    assert [row.old for row in read_former(back)] == ["hp", "server"]
-    assert present_name(back, "server") == present_name(back, "hp") == present_name(back, "n3") == "n3"
+    renamed_back = with_former(text, FormerName("server", "n3", 3, "root@pam"))
+    assert [row.old for row in read_former(renamed_back)] == ["hp", "server"]
+    assert (
+        present_name(renamed_back, "server")
+        == present_name(renamed_back, "hp")
+        == present_name(renamed_back, "n3")
+        == "n3"
+    )
     assert read_former("nonsense") == () and present_name("nonsense", "n3") == "n3"
 
 
@@ -110,17 +115,17 @@ TWO = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).with_node
 
 
 def facts(**changed: object) -> Facts:
-    given: dict[str, object] = {
+    values: dict[str, object] = {
         "node": "n3",
         "hostname": "n3",
         "folders": ["n1", "n3"],
         "online": ["n1", "n3"],
     }
-    return Facts(**{**given, **changed})  # type: ignore[arg-type]
+    return Facts(**{**values, **changed})  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("seen", "new", "sentence"),
+    ("seen", "new", "message"),
     [
         (facts(), "n3", "already has this name"),
         (facts(), "n1", "the cluster already has a node 'n1'"),
@@ -131,8 +136,8 @@ def facts(**changed: object) -> Facts:
         (facts(running=["qmstart 100"]), "hp", "tasks are running on node 'n3'"),
     ],
 )
-def test_obstacles_to_a_rename_are_reported(seen: Facts, new: str, sentence: str) -> None:
-    assert sentence in "\n".join(rename_refusals(TWO, seen, new))
+def test_obstacles_to_a_rename_are_reported(seen: Facts, new: str, message: str) -> None:
+    assert message in "\n".join(rename_refusals(TWO, seen, new))
 
 
 def test_all_obstacles_are_reported_at_once_and_a_free_name_is_accepted() -> None:

@@ -78,7 +78,7 @@ class Disk(MemoryStore):
         return done
 
 
-class PlayedHost(Host):
+class FakeHost(Host):
     """A host with real files and simulated systemd units."""
 
     world: World
@@ -96,8 +96,8 @@ class PlayedHost(Host):
         self.world.name_in_ha = self.world.store.node
 
 
-class PlayedName(LocalName):
-    """Keeps the kernel's host name in the simulated world."""
+class FakeLocalName(LocalName):
+    """A ``LocalName`` that stores the kernel's host name in ``world`` instead of setting it."""
 
     world: World
 
@@ -136,8 +136,8 @@ class World(Peers):
             raise PowerCut
         self.moments += 1
 
-    async def begin(self) -> None:
-        host = self.what().cluster.host
+    async def set_up(self) -> None:
+        host = self.renaming().cluster.host
         host.write_configuration(BEFORE)
         await self.store.write("corosync.conf", BEFORE)
         await self.store.write("storage.cfg", "dir: b\n\tpath /b\n\tnodes n3\n")
@@ -147,28 +147,28 @@ class World(Peers):
         await ensure_node_files(self.store, self.paths, addresses=["10.0.0.3"])
         self.moments = 0
 
-    def what(self) -> Renaming:
+    def renaming(self) -> Renaming:
         """Returns a new ``Renaming``, like the one that a daemon creates after a power cut."""
-        host = PlayedHost(self.store, self.paths)
+        host = FakeHost(self.store, self.paths)
         host.world = self
-        local = PlayedName(self.paths, host, self.etc)
+        local = FakeLocalName(self.paths, host, self.etc)
         local.world = self
         return Renaming(cluster_on(self.store, self.paths, host), local, self)
 
     def start_store(self) -> None:
-        """Start the store under the node name that the local corosync.conf lists.
+        """Starts the store under the node name that the local corosync.conf lists.
 
         The store has quorum only if the local file has the same version as the cluster's file.
         """
-        here = Configuration.read((self.paths.corosync / "corosync.conf").read_text())
+        local_config = Configuration.read((self.paths.corosync / "corosync.conf").read_text())
         file = MemoryStore.read(self.store, "corosync.conf")
         assert file is not None
         marker = self.paths.database.with_name(RENAMING)
-        name = listed_name(self.hostname, [node.name for node in here.nodes], marker)
-        assert here.node(name) is not None, f"the store does not start: {name} is not listed"
+        name = listed_name(self.hostname, [node.name for node in local_config.nodes], marker)
+        assert local_config.node(name) is not None, f"the store does not start: {name} is not listed"
         self.store._node = name
-        members = tuple(Member(n.name, n.nodeid, n.addresses[0], True) for n in here.nodes)
-        in_step = here.config_version == Configuration.read(file.text).config_version
+        members = tuple(Member(n.name, n.nodeid, n.addresses[0], True) for n in local_config.nodes)
+        in_step = local_config.config_version == Configuration.read(file.text).config_version
         self.store.set_membership(Membership("home", members, quorate=in_step, version=1))
 
     def reboot(self) -> None:
@@ -188,9 +188,9 @@ class World(Peers):
 
 @pytest.fixture
 async def world(tmp_path: Path) -> World:
-    it = World(tmp_path)
-    await it.begin()
-    return it
+    world = World(tmp_path)
+    await world.set_up()
+    return world
 
 
 def is_called(world: World, name: str) -> bool:
@@ -209,7 +209,7 @@ def is_called(world: World, name: str) -> bool:
     assert (world.etc / "hostname").read_text() == f"{name}\n" and world.hostname == name
     assert (world.etc / "hosts").read_text() == f"10.0.0.3 {name}.example.org {name}\n"
     assert not world.paths.database.with_name(RENAMING).exists()
-    assert world.what().cluster.journal.load() is None
+    assert world.renaming().cluster.journal.load() is None
     return True
 
 
@@ -217,13 +217,13 @@ def is_called(world: World, name: str) -> bool:
 async def test_the_record_of_a_failover_gets_the_new_name(world: World, role: str) -> None:
     record = Failover(vmid=100, job="100-0", source="n1", target="n1", at=1.5, lost_s=2.0)
     await world.store.write(failover.path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
-    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert failover.read(world.store, 100) == replace(record, **{role: "hp"})
 
 
 async def test_the_fencing_record_gets_the_new_name(world: World) -> None:
     await world.store.write("ha/fence/n3", '{"boot":1}')
-    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert world.store.names("ha/fence") == ("hp",)
 
 
@@ -257,60 +257,65 @@ async def test_a_node_is_not_renamed_while_ha_is_armed(
 
 async def test_a_node_is_renamed_with_all_its_files(world: World) -> None:
     certificate = world.store.read("nodes/n3/pve-ssl.pem")
-    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert world.log == list(RENAME.steps)
     assert is_called(world, "hp")
-    description, anew = world.store.read("nodes/hp/config"), world.store.read("nodes/hp/pve-ssl.pem")
+    description, new_certificate = (
+        world.store.read("nodes/hp/config"),
+        world.store.read("nodes/hp/pve-ssl.pem"),
+    )
     assert description is not None and description.text == "description: mine\n"
-    assert certificate is not None and anew is not None and anew.data != certificate.data
+    assert (
+        certificate is not None and new_certificate is not None and new_certificate.data != certificate.data
+    )
     former = world.store.read(FORMER)
     assert former is not None and present_name(former.text, "n3") == "hp"
-    await rename_node(world.what(), "n3", "root@pam", world.log.append)
+    await rename_node(world.renaming(), "n3", "root@pam", world.log.append)
     assert is_called(world, "n3")
 
 
 async def test_power_cut_at_any_moment_the_node_has_one_name_afterwards(tmp_path: Path) -> None:
-    cut, kept = 0, 0
+    cut, renamed_count = 0, 0
     while True:
         world = World(tmp_path / str(cut))
-        await world.begin()
+        await world.set_up()
         world.cut_at = cut
         try:
-            await rename_node(world.what(), "hp", "root@pam", world.log.append)
+            await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
             break
         except PowerCut:
             world.reboot()
         try:
-            finished = await recover_rename(world.what(), world.log.append)
+            finished = await recover_rename(world.renaming(), world.log.append)
         except SequenceFailed:
             assert is_called(world, "n3")
-            kept += 1
-            await rename_node(world.what(), "hp", "root@pam", world.log.append)  # a second try works
+            renamed_count += 1
+            await rename_node(world.renaming(), "hp", "root@pam", world.log.append)  # a second try works
         else:
             assert finished
         assert is_called(world, "hp"), f"cut at moment {cut}"
-        assert not await recover_rename(world.what(), world.log.append)
+        assert not await recover_rename(world.renaming(), world.log.append)
         cut += 1
-    assert cut >= 8 and kept == 1, "before the transaction nothing has happened, after it all does"
+    assert cut >= 8 and renamed_count == 1, "only a cut after the transaction renames"
 
 
 async def test_an_answer_that_is_lost_is_looked_for(world: World) -> None:
     world.lose_answers = 1
-    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+    await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert is_called(world, "hp")
 
 
 async def test_a_node_that_was_removed_meanwhile_keeps_its_name(world: World) -> None:
     await world.store.write("corosync.conf", Configuration.read(BEFORE).without_node("n3").bumped().text)
     with pytest.raises(SequenceFailed, match="no longer has a node 'n3'"):
-        await rename_node(world.what(), "hp", "root@pam", world.log.append)
+        await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert world.hostname == "n3"
 
 
 async def test_a_file_that_comes_meanwhile_is_not_left_behind(world: World) -> None:
-    made = draft(world.store, "n3", "hp", "root@pam", 0, ["10.0.0.3"], "hp")
+    plan = draft(world.store, "n3", "hp", "root@pam", 0, ["10.0.0.3"], "hp")
     await world.store.write("nodes/n3/qemu-server/101.conf", "memory: 64\n")
     with pytest.raises(Conflict):
-        await world.store.transact(made.operations, made.expect)
-    await rename_node(world.what(), "hp", "root@pam", world.log.append)
+        await world.store.transact(plan.operations, plan.expect)
+    await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert world.store.read("nodes/hp/qemu-server/101.conf") is not None

@@ -32,7 +32,7 @@ async def test_the_restart_waits_for_a_change_that_began_meanwhile(monkeypatch: 
         assert not restarted.is_set()
     async with asyncio.timeout(10):
         await restarted.wait()
-    assert changing.locked(), "nothing begins that the daemon's end would break off"
+    assert changing.locked(), "no change may start just before the restart"
     (task,) = restart_daemon._restart_tasks
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

@@ -23,8 +23,8 @@ def test_no_offset_is_reported_without_an_answer_or_after_a_clock_change() -> No
 def test_of_three_clocks_every_node_finds_the_one_that_differs() -> None:
     assert wrong("n1", offsets(n2=0.0, n3=300.0), frozenset()) == {"n3"}
     assert wrong("n3", offsets(n1=-300.0, n2=-300.0), frozenset()) == {"n3"}
-    for here, seen in (("n1", offsets(n2=0.0, n3=300.0)), ("n3", offsets(n1=-300.0, n2=-300.0))):
-        assert sentence("n3", here, seen).startswith("The clock of n3 is 300 s ahead of the others, so")
+    for node, seen in (("n1", offsets(n2=0.0, n3=300.0)), ("n3", offsets(n1=-300.0, n2=-300.0))):
+        assert sentence("n3", node, seen).startswith("The clock of n3 is 300 s ahead of the others, so")
     assert "behind" in sentence("n2", "n1", offsets(n2=-3.25, n3=0.0))
 
 

@@ -47,7 +47,7 @@ def test_counters_that_were_reset_are_not_subtracted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("now", "had", "found"),
+    ("state", "previous", "expected"),
     [
         (state(), (), set()),
         (state(5.0), (), {LOSS}),
@@ -61,9 +61,9 @@ def test_counters_that_were_reset_are_not_subtracted() -> None:
     ],
 )
 def test_a_trouble_begins_at_one_limit_and_ends_at_another(
-    now: LinkState, had: tuple[Trouble, ...], found: set[Trouble]
+    state: LinkState, previous: tuple[Trouble, ...], expected: set[Trouble]
 ) -> None:
-    assert troubles([now], {2}, had) == found
+    assert troubles([state], {2}, previous) == expected
 
 
 def test_an_offline_node_gives_no_link_warning() -> None:
@@ -82,10 +82,10 @@ def test_the_warning_names_the_link_and_its_consequence() -> None:
 def test_pings_to_a_peer_that_was_away_are_not_lost_frames() -> None:
     """The peer lost power at 10 s and was back at 50 s. Meanwhile, 4 pings a second went unanswered."""
     pings = [(0, 0, 0), (10, 40, 40), (20, 80, 50), (50, 200, 50), (60, 240, 90), (70, 280, 130)]
-    away = {20: frozenset({2})}
+    offline = {20: frozenset({2})}
     samples = tuple(
-        Sample(at, {(2, 0): LinkStats(True, 400, sent, got, at >= 20)}, away.get(at, frozenset()))
-        for at, sent, got in pings
+        Sample(at, {(2, 0): LinkStats(True, 400, sent, answered, at >= 20)}, offline.get(at, frozenset()))
+        for at, sent, answered in pings
     )
     assert measured(samples)[0].loss_percent == 0.0
     restarted = (sample(0, 0, 0), sample(10, 40, 20, downs=1), sample(20, 80, 60, downs=1))

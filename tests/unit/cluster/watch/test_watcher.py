@@ -44,7 +44,7 @@ class Clock:
     """The state of n2's fake clock endpoint."""
 
     def __init__(self) -> None:
-        self.ahead, self.asked, self.port = 0.0, 0, 0
+        self.ahead, self.requests, self.port = 0.0, 0, 0
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ async def two(ctx: Context, tmp_path: Path) -> AsyncIterator[tuple[Context, Cloc
     clock = Clock()
 
     async def answer(request: web.Request) -> web.Response:
-        clock.asked += 1
+        clock.requests += 1
         return web.json_response({"data": time.time() + clock.ahead})
 
     app = web.Application()
@@ -79,45 +79,45 @@ async def two(ctx: Context, tmp_path: Path) -> AsyncIterator[tuple[Context, Cloc
     await runner.cleanup()
 
 
-async def told(ctx: Context) -> LinksRow:
+async def published_row(ctx: Context) -> LinksRow:
     return await link_status(ctx, NoParameters())
 
 
 async def test_links_and_clocks_are_published_to_all_nodes(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
-    it = Watcher(ctx.store, read_stats=counters, port=clock.port)
-    assert (await told(ctx))["silent"] == ["n1", "n2"]
-    await it.check_once(0)
+    watcher = Watcher(ctx.store, read_stats=counters, port=clock.port)
+    assert (await published_row(ctx))["silent"] == ["n1", "n2"]
+    await watcher.check_once(0)
     counters.pings = 40
-    await it.check_once(10)
-    row = await told(ctx)
+    await watcher.check_once(10)
+    row = await published_row(ctx)
     (link,) = row["links"]
     assert link["node"] == "n1" and link["to"] == "n2" and link["connected"] and link["loss_percent"] == 0.0
     assert link["address"] == "10.0.0.1" and link["latency_us"] == 300
-    (one,) = row["clocks"]
-    assert one["to"] == "n2" and abs(one["ahead_ms"]) <= one["unsure_ms"] + 1
+    (peer_clock,) = row["clocks"]
+    assert peer_clock["to"] == "n2" and abs(peer_clock["ahead_ms"]) <= peer_clock["unsure_ms"] + 1
     assert row["warnings"] == [] and row["silent"] == ["n2"]
-    assert clock.asked == 3  # once a minute, however often the links are checked
+    assert clock.requests == 3  # once a minute, however often the links are checked
 
 
 async def test_a_problem_and_its_end_are_each_reported_once(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters, notes = Counters(), []
     clock.ahead = 300
-    it = Watcher(ctx.store, notes.append, read_stats=counters, port=clock.port)
+    watcher = Watcher(ctx.store, notes.append, read_stats=counters, port=clock.port)
     counters.connected = False
     for at in (0, 10, 20):
-        await it.check_once(at)
+        await watcher.check_once(at)
     assert len(notes) == 2
     assert any(note.startswith("Link 0 between n1 and n2 is down") for note in notes)
     assert any(note.startswith("The clocks of n1 and n2 differ by 300 s") for note in notes)
-    assert [w["kind"] for w in (await told(ctx))["warnings"]] == ["clock-apart", "link-down"]
+    assert [w["kind"] for w in (await published_row(ctx))["warnings"]] == ["clock-apart", "link-down"]
     counters.connected, clock.ahead = True, 0.0
-    await it.check_once(60)
-    await it.check_once(70)
+    await watcher.check_once(60)
+    await watcher.check_once(70)
     assert notes[2:] == ["resolved: n1, n2 (clock-apart)", "resolved: link 0 between n1 and n2 (link-down)"]
-    assert (await told(ctx))["warnings"] == []
+    assert (await published_row(ctx))["warnings"] == []
 
 
 async def test_an_unlisted_peer_is_not_trusted(
@@ -128,18 +128,18 @@ async def test_an_unlisted_peer_is_not_trusted(
     assert listed is not None
     await ctx.store.write("nodes/n2/pve-ssl.pem", listed.text)  # n2's certificate is signed but not listed
     report = await Watcher(ctx.store, read_stats=Counters(), port=clock.port).check_once(0)
-    assert report.clocks == () and clock.asked == 0
+    assert report.clocks == () and clock.requests == 0
 
 
 async def test_without_corosync_no_links_are_reported(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
-    it = Watcher(ctx.store, read_stats=counters, port=clock.port)
-    await it.check_once(0)
+    watcher = Watcher(ctx.store, read_stats=counters, port=clock.port)
+    await watcher.check_once(0)
     counters.gone = True
-    assert (await it.check_once(10)).links == ()
+    assert (await watcher.check_once(10)).links == ()
     counters.gone = False
-    assert len((await it.check_once(20)).links) == 1
+    assert len((await watcher.check_once(20)).links) == 1
 
 
 async def test_both_ends_of_a_link_make_one_warning(two: tuple[Context, Clock]) -> None:
