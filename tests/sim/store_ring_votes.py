@@ -1,7 +1,7 @@
 """Extends the store's simulation with QNetd's ffsplit algorithm, whose votes are valid for one ring.
 
-A ring is one Corosync membership. ``store_world.py`` defines the times D and T. Corosync and QNetd behave as
-follows (docs/design/cluster.md has an example):
+A ring is one Corosync membership. ``store_corosync.py`` defines the times D and T. Corosync and QNetd behave
+as follows (docs/design/cluster.md has an example):
 
 - Corosync completes a new ring only after the QDevice has answered for that ring, or after ``sync_timeout``
   has removed the QDevice's vote.
@@ -20,9 +20,11 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from store_world import D_SECONDS, SETTLE_SECONDS, Node, World
+from store_corosync import D_SECONDS, SETTLE_SECONDS, QDevice
+from store_nodes import Node
+from store_world import World
 
-from kvorum.store.protocol import Ballot, BallotChanged, Clock, Event, MembersChanged
+from kvorum.store.protocol import Ballot, BallotChanged, MembersChanged
 
 Ring = tuple[int, int]
 
@@ -41,8 +43,8 @@ class Word:
     """The last ring that was reported to the store."""
 
 
-class RingVotes(World):
-    """A simulated cluster whose QNetd uses ffsplit.
+class Ffsplit(QDevice):
+    """A QDevice whose QNetd uses ffsplit.
 
     If ``nacks_first`` is false, QNetd behaves as with the algorithm lms. It then grants the vote to one
     partition before the other nodes know that they have lost it.
@@ -50,45 +52,15 @@ class RingVotes(World):
 
     nacks_first = True
 
-    def __init__(self, seed: int, *, size: int | None = None, qdevice: bool | None = True) -> None:
-        super().__init__(seed, size=size, qdevice=qdevice)
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.answered_for: dict[int, Ring] = {}
+        """The last ring for which QNetd has answered each node."""
         self.words = {node: Word() for node in self.nodes}
         self.away = self.random.choice((0.0, 0.1, 0.4))
         """The probability that a node can't reach QNetd."""
         self.fickle = self.random.choice((0.0, 0.4))
         """The probability that QNetd reassigns the vote again within 1.5 s of a decision."""
-
-    def step(self) -> None:
-        """Takes one random step, and favours the events that depend on the vote."""
-        self.advance(self.random.uniform(0.1, 1.5) if self.random.random() < 0.05 else 0.01)
-        roll = self.random.random()
-        alive = self.alive()
-        if roll < 0.02:
-            self.split()
-        elif roll < 0.03:
-            self.decide()
-        elif roll < 0.036 and alive:
-            self.crash(self.random.choice(alive), power=self.random.random() < 0.6)
-        elif roll < 0.05:
-            for node in self.nodes.values():
-                if node.replica is None:
-                    self.start(node)
-        elif roll < 0.056 and alive:
-            self.freeze(self.random.choice(alive))
-        for node in self.alive():
-            for _ in range(3):
-                self.random.choice((self.deliver, self.order, self.sync_some))(node)
-            if self.random.random() < 0.1 and not node.frozen:
-                self.request(node, "own")
-
-    def split(self) -> None:
-        """Splits the network into two halves, or heals it."""
-        ids = sorted(node.id for node in self.nodes.values() if node.powered)
-        if len(self.sides) > 1 and self.random.random() < 0.5:
-            self.reform([frozenset(ids)])
-            return
-        self.random.shuffle(ids)
-        self.reform([frozenset(ids[: len(ids) // 2]), frozenset(ids[len(ids) // 2 :])])
 
     # QNetd
 
@@ -102,10 +74,10 @@ class RingVotes(World):
             elif node.id not in chosen and self.nacks_first:
                 self.say(node, 0)
             elif node.id not in chosen:
-                self.later(self.random.uniform(0, 3 * D_SECONDS), lambda node=node: self.refused(node))
-        self.later(self.random.uniform(0, 0.3), lambda: self.grant(grant, chosen, reaching))
+                self.world.later(self.random.uniform(0, 3 * D_SECONDS), lambda node=node: self.refused(node))
+        self.world.later(self.random.uniform(0, 0.3), lambda: self.grant(grant, chosen, reaching))
         if self.random.random() < self.fickle:
-            self.later(self.random.uniform(0.2, 1.5), self.decide)
+            self.world.later(self.random.uniform(0.2, 1.5), self.decide)
 
     def refused(self, node: Node) -> None:
         if node.id not in self.holder:
@@ -116,11 +88,11 @@ class RingVotes(World):
 
         ffsplit waits for a stable membership.
         """
-        if grant != self.grants or chosen not in self.sides:
+        if grant != self.grants or chosen not in self.world.corosync.sides:
             return
         there = [self.nodes[n] for n in sorted(chosen) if self.nodes[n].powered]
         if any(node.stalled for node in there):
-            self.later(0.1, lambda: self.grant(grant, chosen, reaching))
+            self.world.later(0.1, lambda: self.grant(grant, chosen, reaching))
             return
         for node in there:
             if node.id in reaching:
@@ -135,24 +107,19 @@ class RingVotes(World):
             if self.words[node.id].losing:
                 self.say(node, 0)
 
-        self.later(self.random.uniform(0, D_SECONDS), noticed)
+        self.world.later(self.random.uniform(0, D_SECONDS), noticed)
 
     # Corosync
 
-    def configure(self, group: frozenset[int], ring: Ring) -> None:
+    def on_configure(self, group: frozenset[int], ring: Ring) -> None:
         for node in (self.nodes[n] for n in group):
             if node.ring == ring and ring != self.words[node.id].ring:
-                self.later(D_SECONDS, lambda node=node: self.without_answer(node, ring))
-        super().configure(group, ring)
+                self.world.later(D_SECONDS, lambda node=node: self.without_answer(node, ring))
 
     def without_answer(self, node: Node, ring: Ring) -> None:
         """Removes the vote after ``sync_timeout`` if QNetd has not answered for this ring."""
         if node.ring == ring and self.answered_for.get(node.id) != ring:
             self.say(node, 0)
-
-    @property
-    def answered_for(self) -> dict[int, Ring]:
-        return self.__dict__.setdefault("_answered_for", {})
 
     def say(self, node: Node, vote: int) -> None:
         """Reports a vote to Corosync's clients, which receive it in order and with a delay."""
@@ -162,7 +129,7 @@ class RingVotes(World):
         self.answered_for[node.id] = node.ring
         word.said.append((vote, node.ring))
         life = node.life
-        self.later(self.random.choice((0.0, 0.01, 0.3)), lambda: self.hear(node, life))
+        self.world.later(self.random.choice((0.0, 0.01, 0.3)), lambda: self.hear(node, life))
 
     # How the store learns of the vote (like CorosyncGroup)
 
@@ -177,14 +144,14 @@ class RingVotes(World):
 
     def tell(self, node: Node, vote: int) -> None:
         word = self.words[node.id]
-        ballot = Ballot(node.votes, self.total, vote, bool(vote) and word.heard == word.ring)
+        ballot = Ballot(node.votes, self.world.total, vote, bool(vote) and word.heard == word.ring)
         if ballot != node.ballot:
             if vote and not ballot.settled:
-                node.settle_at = self.now + SETTLE_SECONDS
+                node.settle_at = self.world.now + SETTLE_SECONDS
             elif not vote or ballot.settled:
                 node.settle_at = None
             node.ballot = ballot
-            self.feed(node, BallotChanged(ballot))
+            self.world.drivers.feed(node, BallotChanged(ballot))
 
     def set_vote(self, node: Node, vote: int) -> None:
         raise AssertionError("votes come by ``say``")
@@ -192,9 +159,8 @@ class RingVotes(World):
     def tell_vote(self, node: Node) -> None:
         self.hear(node, node.life)
 
-    def feed(self, node: Node, event: Event) -> None:
-        super().feed(node, event)
-        if isinstance(event, MembersChanged) and node.joined and node.replica is not None:
+    def on_members_changed(self, node: Node, event: MembersChanged) -> None:
+        if node.joined and node.replica is not None:
             word = self.words[node.id]
             if event.ring == word.ring and word.heard == event.ring:
                 word.heard = None  # the group changed within the ring, so the store must wait again
@@ -202,19 +168,50 @@ class RingVotes(World):
             if node.ballot.qdevice and word.heard == event.ring:
                 self.tell(node, 1)
 
-    def thaw(self, node: Node, life: int) -> None:
-        if node.replica is not None and node.life == life and node.frozen:
-            node.frozen = False
-            self.feed(node, Clock(self.now * node.rate))
-            self.later(self.random.uniform(0, 0.3), lambda: self.hear(node, life))
-
-    def start(self, node: Node) -> None:
+    def on_start(self, node: Node) -> None:
         self.words[node.id] = Word()
-        super().start(node)
         if node.qdevice and self.answered_for.get(node.id) == node.ring:
             self.words[node.id].heard = node.ring
 
-    def crash(self, node: Node, *, power: bool) -> None:
-        super().crash(node, power=power)
-        if power:
-            self.answered_for.pop(node.id, None)
+    def on_power_cut(self, node: Node) -> None:
+        self.answered_for.pop(node.id, None)
+
+
+class RingVotes(World):
+    """A simulated cluster whose QNetd uses ffsplit."""
+
+    def __init__(self, seed: int, *, size: int | None = None, qdevice: bool | None = True) -> None:
+        super().__init__(seed, size=size, qdevice=qdevice)
+        self.qdevice = Ffsplit(self)
+
+    def step(self) -> None:
+        """Takes one random step, and favours the events that depend on the vote."""
+        self.advance(self.random.uniform(0.1, 1.5) if self.random.random() < 0.05 else 0.01)
+        roll = self.random.random()
+        alive = self.alive()
+        if roll < 0.02:
+            self.split()
+        elif roll < 0.03:
+            self.qdevice.decide()
+        elif roll < 0.036 and alive:
+            self.faults.crash(self.random.choice(alive), power=self.random.random() < 0.6)
+        elif roll < 0.05:
+            for node in self.nodes.values():
+                if node.replica is None:
+                    self.drivers.start(node)
+        elif roll < 0.056 and alive:
+            self.faults.freeze(self.random.choice(alive))
+        for node in self.alive():
+            for _ in range(3):
+                self.random.choice((self.drivers.deliver, self.corosync.order, self.drivers.sync_some))(node)
+            if self.random.random() < 0.1 and not node.frozen:
+                self.clients.request(node, "own")
+
+    def split(self) -> None:
+        """Splits the network into two halves, or heals it."""
+        ids = sorted(node.id for node in self.nodes.values() if node.powered)
+        if len(self.corosync.sides) > 1 and self.random.random() < 0.5:
+            self.corosync.reform([frozenset(ids)])
+            return
+        self.random.shuffle(ids)
+        self.corosync.reform([frozenset(ids[: len(ids) // 2]), frozenset(ids[len(ids) // 2 :])])

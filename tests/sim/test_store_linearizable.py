@@ -2,19 +2,9 @@
 
 from __future__ import annotations
 
-import importlib.util
-import sys
-from pathlib import Path
-
 import pytest
+import store_linearizable as checker
 
-_spec = importlib.util.spec_from_file_location(
-    "store_linearizable", Path(__file__).with_name("store_linearizable.py")
-)
-assert _spec is not None and _spec.loader is not None
-checker = sys.modules.setdefault("store_linearizable", importlib.util.module_from_spec(_spec))
-if not hasattr(checker, "linearizable"):
-    _spec.loader.exec_module(checker)
 Op = checker.Operation
 
 

@@ -36,7 +36,7 @@ def test_the_simulation_catches_a_qnetd_that_reassigns_the_vote_too_early(
 
     This shows why the store must wait longer with lms before it counts the vote.
     """
-    monkeypatch.setattr(votes.RingVotes, "nacks_first", False)
+    monkeypatch.setattr(votes.Ffsplit, "nacks_first", False)
     with pytest.raises(AssertionError, match="was acknowledged and is lost"):
         for seed in range(400):
             walk(seed)

@@ -9,7 +9,8 @@ from __future__ import annotations
 import itertools
 
 import pytest
-import store_world as world
+from store_nodes import Node
+from store_world import World
 
 from kvorum.store.protocol import Outcome, Wire, messages
 from kvorum.store.protocol.wire import FORMATS, Format
@@ -32,24 +33,24 @@ def turned(version: int) -> Format:
 ALL = {3: FORMATS[3], 4: turned(4), 5: turned(5), 6: turned(6)}
 
 
-class Upgrades(world.World):
+class Upgrades(World):
     """A world whose nodes run different packages."""
 
     def __init__(self, seed: int, package: Package = OLD, **shape: object) -> None:
         super().__init__(seed, **shape)
         self.packages = dict.fromkeys(self.nodes, package)
 
-    def wire_of(self, node: object) -> Wire:
+    def wire_of(self, node: Node) -> Wire:
         oldest, newest = package = self.packages[node.id]
         name = "" if package == OLD else f"0.{newest}.0"  # the first package does not report its version
         return Wire(name, {version: ALL[version] for version in range(oldest, newest + 1)})
 
-    def install(self, node: object, package: Package) -> None:
+    def install(self, node: Node, package: Package) -> None:
         """Restarts the node's store with another package."""
         if node.replica is not None:
-            self.crash(node, power=False)
+            self.faults.crash(node, power=False)
         self.packages[node.id] = package
-        self.start(node)
+        self.drivers.start(node)
 
     @property
     def spoken(self) -> set[int]:
@@ -58,7 +59,7 @@ class Upgrades(world.World):
 
     def check_all_write(self) -> None:
         self.calm(2)
-        self.check_writes_succeed(list(self.nodes.values()))
+        self.checks.check_writes_succeed(list(self.nodes.values()))
         self.calm(1)
         assert len({node.replica.root for node in self.nodes.values()}) == 1
 
@@ -77,17 +78,17 @@ def test_all_nodes_write_after_each_step_of_an_upgrade_and_of_its_way_back(order
             it.install(it.nodes[number], package)
             it.check_all_write()
             assert it.spoken == {at_end if number == order[-1] else along}
-    it.check_history(it.nodes[1].replica.tree)
+    it.checks.check_history(it.nodes[1].replica.tree)
 
 
 def test_the_others_keep_writing_while_a_node_is_upgraded() -> None:
     it = three(1)
     for number in it.nodes:
-        it.crash(it.nodes[number], power=True)
+        it.faults.crash(it.nodes[number], power=True)
         it.calm(2)
-        it.check_writes_succeed([node for node in it.nodes.values() if node.id != number])
+        it.checks.check_writes_succeed([node for node in it.nodes.values() if node.id != number])
         it.install(it.nodes[number], NEW)
-        it.reform([frozenset(it.nodes)])
+        it.corosync.reform([frozenset(it.nodes)])
         it.check_all_write()
     assert it.spoken == {4}
 
@@ -100,15 +101,15 @@ def test_nothing_is_lost_while_packages_change_at_any_moment(seed: int) -> None:
     """
     it = Upgrades(seed, NEW)
     for node in it.nodes.values():
-        it.start(node)
+        it.drivers.start(node)
     steps = it.random.choice(((OLD, NEW), (NEW, NEWER)))
     for _ in range(12):
         for _ in range(40):
             it.step()
         it.install(it.random.choice(list(it.nodes.values())), it.random.choice(steps))
     if it.random.random() < 0.5:
-        it.check_stable_partition()
-    it.heal_and_check()
+        it.checks.check_stable_partition()
+    it.checks.heal_and_check()
     assert it.spoken == {min(newest for _, newest in it.packages.values())}
 
 
@@ -124,11 +125,11 @@ def test_packages_without_a_common_version_say_which_node_needs_which(behind: tu
         assert not replica.status.writable
         assert f"upgrade the package 'kvorum' on {named} to the version of n" in replica.status.reason
         assert replica.status.reason.endswith(", 0.6.0")
-    refused = [it.request(node, "own") for node in it.nodes.values()]
+    refused = [it.clients.request(node, "own") for node in it.nodes.values()]
     it.calm(12)
-    assert {it.asked[number].outcome for number in refused} == {Outcome.NO_QUORUM}
+    assert {it.clients.asked[number].outcome for number in refused} == {Outcome.NO_QUORUM}
     for number in behind:
         it.install(it.nodes[number], NEWER)
     it.check_all_write()
     assert it.spoken == {5}, "the others need no restart"
-    it.check_history(it.nodes[1].replica.tree)
+    it.checks.check_history(it.nodes[1].replica.tree)
