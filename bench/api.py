@@ -79,7 +79,7 @@ async def serve_ours(port: int, root: Path) -> None:
     from kvorum.store.memory import MemoryStore
 
     addresses = {f"n{i:02}": f"127.0.0.{i}" for i in range(1, NODES + 1)}
-    members = tuple(Member(name, i, at, True) for i, (name, at) in enumerate(addresses.items(), 1))
+    members = tuple(Member(name, i, address, True) for i, (name, address) in enumerate(addresses.items(), 1))
     stores: list[MemoryStore] = []
     async with AsyncExitStack() as stack:
         for name in ("n01", "n02"):
@@ -90,15 +90,15 @@ async def serve_ours(port: int, root: Path) -> None:
             paths = Paths.under(root / name)
             await ensure_node_files(store, paths, addresses=[addresses[name]])
             await populate(store, list(addresses))
-            news = asyncio.create_task(_publish_at_pace(store, list(addresses)))
-            stack.callback(news.cancel)
+            publisher = asyncio.create_task(_publish_at_pace(store, list(addresses)))
+            stack.callback(publisher.cancel)
             stores.append(store)
             realms = [GeneratedPassword(PASSWORD)]
             await stack.enter_async_context(pvedaemon.running(store, paths, realms, port))
             await stack.enter_async_context(pveproxy.running(store, paths, realms, port, addresses[name]))
-        for own, other in (stores, stores[::-1]):  # each node needs the other node's certificate
-            path = f"nodes/{own.node}/pve-ssl.pem"
-            await other.write(path, own.read(path).data)
+        for local, other in (stores, stores[::-1]):  # each node needs the other node's certificate
+            path = f"nodes/{local.node}/pve-ssl.pem"
+            await other.write(path, local.read(path).data)
         parts = [stores[0].read(f"nodes/n01/pve-ssl.{end}") for end in ("pem", "key")]
         (root / "certificate").write_bytes(b"\n".join(part.data for part in parts if part))
         (root / "authkey").write_bytes(stores[0].read("priv/authkey.key").data)
@@ -147,11 +147,11 @@ async def _publish(store: Any, node: str, nodes: list[str]) -> None:
         )
         for index in range(nodes.index(node), GUESTS, len(nodes))
     ]  # fmt: skip
-    own, store._node = store.node, node  # publish as that node; no await below yields to another task
-    about = record.NodeRecord(now % 997 / 1000, 16, 1 << 34, 1 << 36, 1 << 33, 1 << 38, 1000, "1")
+    real_node, store._node = store.node, node  # publish as that node; no await below yields to another task
+    node_record = record.NodeRecord(now % 997 / 1000, 16, 1 << 34, 1 << 36, 1 << 33, 1 << 38, 1000, "1")
     await store.publish(KEY, msgspec.msgpack.encode(guests), 86400)
-    await store.publish(record.KEY, record.encode(about), 86400)
-    store._node = own
+    await store.publish(record.KEY, record.encode(node_record), 86400)
+    store._node = real_node
 
 
 async def _publish_at_pace(store: Any, nodes: list[str]) -> None:
@@ -191,98 +191,98 @@ async def load(pid: int, port: int, headers: str, path: str, seconds: float) -> 
     then measured on several connections at once.
     """
     connections = [Connection(port, headers) for _ in range(CONNECTIONS)]
-    for one in connections:
-        await one.open()
-        await one.get(path)
-    took: list[float] = []
+    for connection in connections:
+        await connection.open()
+        await connection.get(path)
+    times_ms: list[float] = []
     end = time.perf_counter() + seconds
     while time.perf_counter() < end:
         begin = time.perf_counter()
         await connections[0].get(path)
-        took.append((time.perf_counter() - begin) * 1000)
+        times_ms.append((time.perf_counter() - begin) * 1000)
     count, cpu_s = 0, _cpu_s(pid)
     begin = time.perf_counter()
 
-    async def ask(one: Connection) -> None:
+    async def send_requests(connection: Connection) -> None:
         nonlocal count
         while time.perf_counter() < begin + seconds:
-            await one.get(path)
+            await connection.get(path)
             count += 1
 
-    await asyncio.gather(*(ask(one) for one in connections))
+    await asyncio.gather(*(send_requests(connection) for connection in connections))
     rate = count / (time.perf_counter() - begin)
     cpu_s = _cpu_s(pid) - cpu_s
-    for one in connections:
-        one.writer.transport.abort()
+    for connection in connections:
+        connection.writer.transport.abort()
     return {
         "per_s": round(rate, 1),
         "cpu_us": round(cpu_s / count * 1e6, 1),
-        "p50_ms": median(took),
-        "p99_ms": p99(took),
+        "p50_ms": median(times_ms),
+        "p99_ms": p99(times_ms),
     }
 
 
-async def load_after_news(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
+async def load_after_publish(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
     """Measures the latency of /cluster/resources when every node has published since the last request."""
     assert ours.stdin and ours.stdout
     connection = Connection(port, headers)
     await connection.open()
-    took: list[float] = []
+    times_ms: list[float] = []
     for _ in range(60):
         ours.stdin.write("news\n")
         ours.stdin.flush()
         await asyncio.to_thread(ours.stdout.readline)
         begin = time.perf_counter()
         await connection.get(RESOURCES)
-        took.append((time.perf_counter() - begin) * 1000)
+        times_ms.append((time.perf_counter() - begin) * 1000)
     connection.writer.transport.abort()
-    return {"p50_ms": median(took), "p99_ms": p99(took)}
+    return {"p50_ms": median(times_ms), "p99_ms": p99(times_ms)}
 
 
 async def listen(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
     """Measures how late ``LISTENERS`` clients receive events, in seconds, and how many they receive."""
-    behind: list[float] = []
-    heard = [0] * LISTENERS
+    lags: list[float] = []
+    received = [0] * LISTENERS
     ready = asyncio.Event()
-    present = 0
+    connected = 0
 
-    async def one(index: int) -> None:
-        nonlocal present
+    async def listener(index: int) -> None:
+        nonlocal connected
         connection = Connection(port, headers)
         await connection.open()
         connection.writer.write(f"GET /api2/events HTTP/1.1\r\nHost: x\r\n{headers}\r\n".encode())
         while True:
-            piece = await connection.reader.read(1 << 20)
+            chunk = await connection.reader.read(1 << 20)
             now = time.monotonic_ns()
-            assert piece and b"event: cut" not in piece, piece[-300:]
-            if b"event: hello" in piece:
-                present += 1
-                ready.set() if present == LISTENERS else None
-            heard[index] += piece.count(b'"path":"bench/')
-            _, found, rest = piece.partition(b'"path":"bench/')
+            assert chunk and b"event: cut" not in chunk, chunk[-300:]
+            if b"event: hello" in chunk:
+                connected += 1
+                ready.set() if connected == LISTENERS else None
+            received[index] += chunk.count(b'"path":"bench/')
+            _, found, rest = chunk.partition(b'"path":"bench/')
             number = rest.partition(b'"')
             if found and number[1] and number[0].isdigit():
-                behind.append((now - int(number[0])) / 1e9)
+                lags.append((now - int(number[0])) / 1e9)
 
-    tasks = [asyncio.create_task(one(index)) for index in range(LISTENERS)]
+    tasks = [asyncio.create_task(listener(index)) for index in range(LISTENERS)]
     await asyncio.wait_for(ready.wait(), 60)
     assert ours.stdin and ours.stdout
     ours.stdin.write("changes\n")
     ours.stdin.flush()
-    made = int(await asyncio.to_thread(ours.stdout.readline))
+    changes = int(await asyncio.to_thread(ours.stdout.readline))
     await asyncio.sleep(2)
     broken = [task.exception() for task in tasks if task.done()]
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
-    behind.sort()
+    lags.sort()
     return {
-        "changes": made,
-        "heard_by_the_least": min(heard),
+        "changes": changes,
+        "heard_by_the_least": min(received),
         "cut_off": len(broken),
-        "behind_p50_s": round(behind[len(behind) // 2], 3),
-        "behind_p99_s": round(behind[int(len(behind) * 0.99)], 3),
-        "behind_most_s": round(behind[-1], 3),
+        "behind_p50_s": round(lags[len(lags) // 2], 3),
+        "behind_p99_s": round(lags[int(len(lags) * 0.99)], 3),
+        "behind_most_s": round(lags[-1], 3),
     }
 
 
@@ -319,9 +319,9 @@ async def measure(seconds: float, root: Path) -> None:
         for name, path in PATHS.items():
             if name not in figures:
                 figures[name] = await load(ours.pid, port, headers, path, seconds)
-        figures["/cluster/resources, all new"] = await load_after_news(port, headers, ours)
-        few = _ticket(FEW_RIGHTS, root)
-        figures["/cluster/resources, few rights"] = await load(ours.pid, port, few, RESOURCES, seconds)
+        figures["/cluster/resources, all new"] = await load_after_publish(port, headers, ours)
+        few_rights = _ticket(FEW_RIGHTS, root)
+        figures["/cluster/resources, few rights"] = await load(ours.pid, port, few_rights, RESOURCES, seconds)
         events = await listen(port, headers, ours)
         pss = Path(f"/proc/{ours.pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]
     finally:

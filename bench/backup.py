@@ -72,14 +72,14 @@ BLOCK_BYTES = 64 << 10
 DATA, LARGE, WRITING, MIXED, RESTORED = 100, 101, 102, 103, 104
 GUESTS = {"writing": WRITING, "mixed": MIXED}
 IONICE = {"with_backup": 7, "without_pauses": 6}
-SETTLE_S, ALONE_S = 3, 8
-DEFAULT, OURS = 3, 1
+SETTLE_S, BASELINE_S = 3, 8
+DEFAULT_LEVEL, OUR_LEVEL = 3, 1
 """Compression levels of zstd."""
 _COPY = f'nbdcopy "$0" - | zstd -q -"$2" -T{THREADS} -o "$1" && sync "$1"'
 _UNPACK = 'zstd -q -dc "$0" > "$1" && sync "$1"'
 
 
-class Written(NamedTuple):
+class WriteStats(NamedTuple):
     """Holds a guest's write rate, the mean duration of a write, and how long the measurement lasted."""
 
     mib_s: float
@@ -112,12 +112,12 @@ class Bench:
         }
         for vmid in vmids:
             size = large_gib << 10 if vmid == LARGE else data_mib
-            kind = self.node.storages.get("local")
-            volume = await kind.allocate(vmid, size * MIB, "raw")
+            storage = self.node.storages.get("local")
+            volume = await storage.allocate(vmid, size * MIB, "raw")
             if vmid != LARGE:
-                _fill(kind.path(volume), size * MIB)
+                _fill(storage.path(volume), size * MIB)
             if vmid in boot:
-                with kind.path(volume).open("r+b") as disk:
+                with storage.path(volume).open("r+b") as disk:
                     disk.write(boot[vmid])
             text = f"boot: order=virtio0\nmemory: 64\nvga: none\nvirtio0: {volume},size={size}M\n"
             await self.world.shared.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
@@ -132,7 +132,7 @@ class Bench:
         """Backs a guest up like ``vzdump``, and returns the archive."""
         merged = {**BUILT_IN, "storage": "shared", "compress": "zstd", "zstd": THREADS, "ionice": ionice}
         log = Lines()
-        with self.watched("backup of an empty disk" if vmid == LARGE else "backup"):
+        with self.track_memory("backup of an empty disk" if vmid == LARGE else "backup"):
             try:
                 await self.jobs.run(BackupJob([vmid], BackupOptions.of(merged, THREADS), ""), log, "root@pam")
             except BackupError as error:
@@ -147,7 +147,7 @@ class Bench:
         prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), str(archive))
         targets = {key: (kind, format) for key, (kind, _) in prepared.targets.items()}
         prepared = dataclasses.replace(prepared, targets=targets)
-        with self.watched("restore"):
+        with self.track_memory("restore"):
             await restores.make(prepared, who="root@pam", log=Lines())
 
     async def copy(self, target: Path, level: int) -> None:
@@ -159,27 +159,29 @@ class Bench:
 
     async def guest(self, vmid: int, rounds: int) -> dict[str, object]:
         """Measures a guest's writes during backups, and without a backup before and after each one."""
-        found: dict[str, list[Written]] = {name: [] for name in IONICE}
+        samples: dict[str, list[WriteStats]] = {name: [] for name in IONICE}
         losses: dict[str, list[float]] = {name: [] for name in IONICE}
         await self.node.manager.start(vmid)
-        alone = [await self._alone(vmid)]
+        baselines = [await self._measure_without_backup(vmid)]
         for _ in range(rounds):
             for name, ionice in IONICE.items():
-                found[name].append(await self._written(vmid, self.back_up(vmid, ionice)))
-                alone.append(await self._alone(vmid))
-                before, during, after = alone[-2].mib_s, found[name][-1].mib_s, alone[-1].mib_s
+                samples[name].append(await self._measure_writes(vmid, self.back_up(vmid, ionice)))
+                baselines.append(await self._measure_without_backup(vmid))
+                before, during, after = baselines[-2].mib_s, samples[name][-1].mib_s, baselines[-1].mib_s
                 losses[name].append(100 * (1 - during / ((before + after) / 2)))
                 print(f"{name}: {before:.2f}, {during:.2f}, {after:.2f} MiB/s", file=sys.stderr)
         await self.node.manager.stop(vmid)
         medians = {
-            name: {field: median([getattr(each, field) for each in all]) for field in Written._fields}
-            for name, all in {"alone": alone, **found}.items()
+            name: {
+                field: median([getattr(sample, field) for sample in values]) for field in WriteStats._fields
+            }
+            for name, values in {"alone": baselines, **samples}.items()
         }
-        drift = [100 * abs(1 - b.mib_s / a.mib_s) for a, b in itertools.pairwise(alone)]
-        loss = {name: median(all) for name, all in losses.items()}
+        drift = [100 * abs(1 - b.mib_s / a.mib_s) for a, b in itertools.pairwise(baselines)]
+        loss = {name: median(values) for name, values in losses.items()}
         return {**medians, "loss_percent": loss, "drift_percent": median(drift)}
 
-    async def _alone(self, vmid: int) -> Written:
+    async def _measure_without_backup(self, vmid: int) -> WriteStats:
         """Measures the guest's writes without a backup.
 
         First deletes the guest's archives and syncs the disk, so that an earlier backup has no effect.
@@ -188,15 +190,15 @@ class Bench:
             archive.unlink()
         await asyncio.to_thread(os.sync)
         await asyncio.sleep(SETTLE_S)
-        return await self._written(vmid, asyncio.sleep(ALONE_S))
+        return await self._measure_writes(vmid, asyncio.sleep(BASELINE_S))
 
-    async def _written(self, vmid: int, work: Awaitable[object]) -> Written:
+    async def _measure_writes(self, vmid: int, work: Awaitable[object]) -> WriteStats:
         """Measures the guest's writes while ``work`` runs."""
         before, began = await self._statistics(vmid), time.monotonic()
         await work
         size, count, spent = (b - a for a, b in zip(before, await self._statistics(vmid), strict=True))
         period = time.monotonic() - began
-        return Written(size / MIB / period, spent / 1e6 / (count or 1), period)
+        return WriteStats(size / MIB / period, spent / 1e6 / (count or 1), period)
 
     async def _statistics(self, vmid: int) -> tuple[int, int, int]:
         rows = await self.node.manager.need_running(vmid).monitor.execute("query-blockstats")
@@ -204,7 +206,7 @@ class Bench:
         return stats["wr_bytes"], stats["wr_operations"], stats["wr_total_time_ns"]
 
     @contextlib.contextmanager
-    def watched(self, what: str) -> Iterator[None]:
+    def track_memory(self, phase: str) -> Iterator[None]:
         """Records the workers' peak memory during the block."""
 
         async def watch() -> None:
@@ -214,7 +216,7 @@ class Bench:
                         if "kvorum.backup.worker" in child.cmdline():
                             status = Path(f"/proc/{child.pid}/status").read_text()
                             peak = int(status.partition("VmHWM:")[2].split()[0]) >> 10
-                            self.memory[what] = max(peak, self.memory.get(what, 0))
+                            self.memory[phase] = max(peak, self.memory.get(phase, 0))
                 await asyncio.sleep(0.1)
 
         task = asyncio.create_task(watch())
@@ -235,7 +237,7 @@ async def first_writes(disk: Path, size: int, rounds: int) -> dict[str, float]:
         "driver": "copy-before-write", "file": plain, "on-cbw-error": "break-snapshot",
         "target": {"driver": "file", "filename": str(scratch), "cache": {"no-flush": True}},
     }  # fmt: skip
-    count, found = size // BLOCK_BYTES, dict[str, list[float]](plain=[], saving=[])
+    count, times_ms = size // BLOCK_BYTES, dict[str, list[float]](plain=[], saving=[])
     for _ in range(rounds):
         for name, node in (("plain", plain), ("saving", saving)):
             scratch.unlink(missing_ok=True)
@@ -245,8 +247,8 @@ async def first_writes(disk: Path, size: int, rounds: int) -> dict[str, float]:
             answer = await asyncio.to_thread(
                 subprocess.check_output, [*command, f"json:{json.dumps(node)}"], text=True
             )
-            found[name].append(float(answer.split(" seconds")[0].split()[-1]) * 1000 / count)
-    return {name: median(all) for name, all in found.items()}
+            times_ms[name].append(float(answer.split(" seconds")[0].split()[-1]) * 1000 / count)
+    return {name: median(values) for name, values in times_ms.items()}
 
 
 async def run(script: str, *words: str) -> None:
@@ -293,7 +295,7 @@ async def measure(
             show("backup", rounds=rounds, data_mib=data_mib, guest=await bench.guest(GUESTS[only], rounds))
             return
         for _ in range(rounds):
-            for name, level in (("nbdcopy", DEFAULT), ("same_level", OURS)):
+            for name, level in (("nbdcopy", DEFAULT_LEVEL), ("same_level", OUR_LEVEL)):
                 times[name].append(await seconds(bench.copy(root / "copy.zst", level)))
                 sizes[name] = (root / "copy.zst").stat().st_size >> 20
             times["backup"].append(await seconds(bench.back_up(DATA)))
@@ -312,17 +314,17 @@ async def measure(
             Scopes(group).close()
     show(
         "backup", rounds=rounds, data_mib=data_mib, threads=THREADS,
-        backup=_beside(times["backup"], times["nbdcopy"]),
-        same_level=_beside(times["backup"], times["same_level"]), archive_mib=sizes,
-        restore={format: _beside(times[format], times["unzstd"]) for format in ("raw", "qcow2")},
+        backup=_compare(times["backup"], times["nbdcopy"]),
+        same_level=_compare(times["backup"], times["same_level"]), archive_mib=sizes,
+        restore={format: _compare(times[format], times["unzstd"]) for format in ("raw", "qcow2")},
         guests=guests, first_write_ms=first,
         memory_mib=bench.memory,
     )  # fmt: skip
 
 
-def _beside(ours: list[float], baseline: list[float]) -> dict[str, float | None]:
-    own, other = median(ours), median(baseline)
-    return {"s": own, "baseline_s": other, "ratio": ratio(own, other)}
+def _compare(ours: list[float], baseline: list[float]) -> dict[str, float | None]:
+    our_s, baseline_s = median(ours), median(baseline)
+    return {"s": our_s, "baseline_s": baseline_s, "ratio": ratio(our_s, baseline_s)}
 
 
 def main() -> None:
@@ -334,13 +336,15 @@ def main() -> None:
     parser.add_argument("--group", type=Path, help="a control group without others, with the controller cpu")
     parser.add_argument("--only", choices=GUESTS, help="measure only this guest's writes")
     parser.add_argument("--slow-disk", action="store_true", help="use a disk with a fixed speed")
-    given = parser.parse_args()
+    options = parser.parse_args()
     if not shutil.which("nbdcopy"):
         sys.exit("nbdcopy is missing: install libnbd-bin")
-    size_bytes = 10 * given.data * MIB
-    disk = slow_disk.mounted(size_bytes) if given.slow_disk else contextlib.nullcontext("/var/tmp")
+    size_bytes = 10 * options.data * MIB
+    disk = slow_disk.mounted(size_bytes) if options.slow_disk else contextlib.nullcontext("/var/tmp")
     with disk as top, tempfile.TemporaryDirectory(dir=top) as folder:
-        asyncio.run(measure(Path(folder), given.rounds, given.data, given.large, given.group, given.only))
+        asyncio.run(
+            measure(Path(folder), options.rounds, options.data, options.large, options.group, options.only)
+        )
 
 
 if __name__ == "__main__":

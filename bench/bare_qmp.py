@@ -39,11 +39,11 @@ def main(path: str, verb: str, *arguments: str) -> None:
             run("object-add", **creds, dir=arguments[1])
             run("migrate-set-parameters", **{"tls-creds": "out"})
         run("migrate", uri=arguments[0])
-        while (told := run("query-migrate"))["status"] not in ("completed", "failed", "cancelled"):
+        while (info := run("query-migrate"))["status"] not in ("completed", "failed", "cancelled"):
             time.sleep(0.01)
-        if told["status"] != "completed":
-            sys.exit(told.get("error-desc", told["status"]))
-        print(json.dumps({"total_ms": told["total-time"], "downtime_ms": told["downtime"]}))
+        if info["status"] != "completed":
+            sys.exit(info.get("error-desc", info["status"]))
+        print(json.dumps({"total_ms": info["total-time"], "downtime_ms": info["downtime"]}))
 
 
 main(*sys.argv[1:])

@@ -5,14 +5,14 @@ import struct
 
 def writing_sector(first: int, end: int) -> bytes:
     """Returns a boot sector that writes the sectors from ``first`` to ``end`` in a loop, using the BIOS."""
-    place = struct.pack("<H", 0x7C48)
+    sector_field = struct.pack("<H", 0x7C48)
     code = b"\x31\xc0\x8e\xd8\x8e\xd0\xbc\x00\x7c"  # ds = ss = 0, sp = 7c00
     begin = len(code)
     code += b"\xb2\x80\xbe\x40\x7c\xb8\x00\x43\xcd\x13"  # the first disk, the request at 7c40: write
-    code += b"\x66\x83\x06" + place + b"\x40"  # advance by 64 sectors
-    code += b"\x66\x81\x3e" + place + struct.pack("<I", end)
+    code += b"\x66\x83\x06" + sector_field + b"\x40"  # advance by 64 sectors
+    code += b"\x66\x81\x3e" + sector_field + struct.pack("<I", end)
     code += b"\x72" + struct.pack("b", begin - len(code) - 2)
-    code += b"\x66\xc7\x06" + place + struct.pack("<I", first)
+    code += b"\x66\xc7\x06" + sector_field + struct.pack("<I", first)
     code += b"\xeb" + struct.pack("b", begin - len(code) - 2)
     request = struct.pack("<BBHHHQ", 16, 0, 64, 0, 0x1000, first)
     return (code.ljust(0x40, b"\0") + request).ljust(510, b"\0") + b"\x55\xaa"

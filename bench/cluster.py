@@ -47,14 +47,14 @@ DEBIAN = {"token": "3000", "token_coefficient": "650"}
 def edits(rounds: int) -> list[float]:
     """Returns the seconds from each edit until all nodes run the new version."""
     took = []
-    with tempfile.TemporaryDirectory() as directory, followed_ring(Path(directory), len(NODES)) as it:
+    with tempfile.TemporaryDirectory() as directory, followed_ring(Path(directory), len(NODES)) as ring:
         for round_ in range(rounds):
-            begun = time.monotonic()
-            done = it.edit(1, "n1", 2 - round_ % 2)
-            if done.returncode:
-                raise SystemExit(f"the edit was refused: {done.stderr}")
-            it.wait_for_version(NODES, round_ + 2)
-            took.append(time.monotonic() - begun)
+            started = time.monotonic()
+            result = ring.edit(1, "n1", 2 - round_ % 2)
+            if result.returncode:
+                raise SystemExit(f"the edit was refused: {result.stderr}")
+            ring.wait_for_version(NODES, round_ + 2)
+            took.append(time.monotonic() - started)
             time.sleep(1.0)  # the next edit is checked against the versions that the nodes publish
     return took
 
@@ -77,22 +77,22 @@ def deaths(rounds: int, totem: dict[str, str]) -> list[float]:
 
 def _death(ring: Ring) -> float:
     survivors = NODES[:2]
-    seen: dict[int, tuple[int, ...]] = {}
+    members: dict[int, tuple[int, ...]] = {}
     with ExitStack() as stack:
-        watching = {}
+        trackers = {}
         for number in survivors:
             with ring.inside(number):
                 quorum = stack.enter_context(
-                    Quorum(on_quorum_change=lambda _q, _ring, nodes, n=number: seen.update({n: nodes}))  # type: ignore[misc]
+                    Quorum(on_quorum_change=lambda _q, _ring, nodes, n=number: members.update({n: nodes}))  # type: ignore[misc]
                 )
             quorum.track()
-            watching[quorum.fileno] = quorum
-        begun = time.monotonic()
+            trackers[quorum.fileno] = quorum
+        started = time.monotonic()
         ring.kill(NODES[-1])
-        while any(NODES[-1] in seen.get(number, NODES) for number in survivors):
-            for ready in select.select(list(watching), [], [], 30)[0]:
-                watching[ready].dispatch()
-        took = time.monotonic() - begun
+        while any(NODES[-1] in members.get(number, NODES) for number in survivors):
+            for ready in select.select(list(trackers), [], [], 30)[0]:
+                trackers[ready].dispatch()
+        took = time.monotonic() - started
     ring.start(NODES[-1])
     for number in NODES:
         ring.wait_members(number, NODES)
@@ -104,12 +104,12 @@ def main() -> None:
     if reason := unavailable():
         raise SystemExit(reason)
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
-    followed, ours, debian = edits(rounds), deaths(rounds, {}), deaths(rounds, DEBIAN)
+    edit_times, ours, debian = edits(rounds), deaths(rounds, {}), deaths(rounds, DEBIAN)
     seen, written = deaths_with_qdevice(rounds)
     show(
         "cluster",
         rounds=rounds,
-        edit_in_force_s={"median": median(followed), "max": round(max(followed), 3)},
+        edit_in_force_s={"median": median(edit_times), "max": round(max(edit_times), 3)},
         node_death_seen_s={"median": median(ours), "max": round(max(ours), 3)},
         node_death_seen_debian_s={"median": median(debian), "max": round(max(debian), 3)},
         node_death_seen_qdevice_s={"median": median(seen), "max": round(max(seen), 3)},

@@ -19,11 +19,11 @@ def follow(path: str) -> None:
         stream.write('{"execute": "qmp_capabilities"}\n')
         stream.flush()
         for line in stream:
-            told = json.loads(line)
-            if told.get("event") in ("STOP", "RESUME"):
-                when = told["timestamp"]
-                at = when["seconds"] + when["microseconds"] / 1e6
-                print(json.dumps({"event": told["event"], "at": at}), flush=True)
+            message = json.loads(line)
+            if message.get("event") in ("STOP", "RESUME"):
+                timestamp = message["timestamp"]
+                at = timestamp["seconds"] + timestamp["microseconds"] / 1e6
+                print(json.dumps({"event": message["event"], "at": at}), flush=True)
 
 
 while True:

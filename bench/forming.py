@@ -60,7 +60,7 @@ for look in (here, page):
         except (OSError, ValueError, KeyError, http.client.HTTPException) as error:
             pass
         if time.monotonic() > end:
-            sys.exit(f"{argv}: not whole within 60 s: {look.__name__}")
+            sys.exit(f"{argv}: not in sync within 60 s: {look.__name__}")
         time.sleep(0.01)
 print(json.dumps([said, time.monotonic() - begun]))
 """
@@ -90,7 +90,7 @@ def forming() -> dict[str, object]:
 
 def _formed(cluster: Cluster) -> dict[str, object]:
     names = [f"n{number}" for number in range(1, NODES + 1)]
-    begun = time.monotonic()
+    started = time.monotonic()
     create = _measured(cluster, "n1", names[:1], "pvecm", "create", "bench", *_links(cluster, "n1"))
     joins = []
     for count, node in enumerate(names[1:], 2):
@@ -98,7 +98,7 @@ def _formed(cluster: Cluster) -> dict[str, object]:
         argv = ["pvecm", "add", address(cluster.lab, "n1", 0), "--token", token, *_links(cluster, node)]
         joins.append(_measured(cluster, node, names[:count], *argv))
         print(f"{node} joined after {joins[-1]:.2f} s", file=sys.stderr)
-    formed = round(time.monotonic() - begun, 3)
+    formed = round(time.monotonic() - started, 3)
     cluster.lab.cut(names[-1])
     cluster.settled(names[:-1])
     removal = _measured(cluster, "n1", names[:-1], "pvecm", "delnode", names[-1])
@@ -107,9 +107,9 @@ def _formed(cluster: Cluster) -> dict[str, object]:
 
 def _measured(cluster: Cluster, node: str, members: list[str], *argv: str) -> float:
     script = ["python3", "-c", _MEASURE, ",".join(sorted(members)), *argv]
-    said, whole = json.loads(cluster.run_ok(node, *script, timeout_s=180).splitlines()[-1])
-    print(f"{' '.join(argv[:2])}: the command {said:.2f} s, whole {whole:.2f} s", file=sys.stderr)
-    return round(float(whole), 3)
+    command_s, total_s = json.loads(cluster.run_ok(node, *script, timeout_s=180).splitlines()[-1])
+    print(f"{' '.join(argv[:2])}: the command {command_s:.2f} s, in sync {total_s:.2f} s", file=sys.stderr)
+    return round(float(total_s), 3)
 
 
 def _links(cluster: Cluster, node: str) -> list[str]:
@@ -119,8 +119,8 @@ def _links(cluster: Cluster, node: str) -> list[str]:
 def _bare() -> float:
     with corosync_ring(2, start=False) as ring:
         ring.start(1)
-        begun = time.monotonic()
+        started = time.monotonic()
         ring.start(2)
         for number in (1, 2):
             ring.wait_members(number, (1, 2))
-        return time.monotonic() - begun
+        return time.monotonic() - started

@@ -31,7 +31,7 @@ from memory import PROBE
 from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab
 
-PARTS = Path(__file__).with_name("guests_node")
+SCRIPTS = Path(__file__).with_name("guests_node")
 FIRST = 9700
 ROUNDS = 9
 START_GOAL_MS = 500
@@ -64,15 +64,15 @@ class Node:
 
     def measure(self, script: str, *words: str) -> Any:
         """Runs a script from ``guests_node`` and returns its JSON result."""
-        return json.loads(self.run("python3", "-", *words, input=(PARTS / script).read_text()))
+        return json.loads(self.run("python3", "-", *words, input=(SCRIPTS / script).read_text()))
 
     @contextmanager
-    def following(self, script: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+    def running_script(self, script: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
         """Runs a script from ``guests_node`` during the block.
 
         The script ends when its standard input closes.
         """
-        argv = ["python3", "-c", (PARTS / script).read_text(), *words]
+        argv = ["python3", "-c", (SCRIPTS / script).read_text(), *words]
         pipe = subprocess.PIPE
         process = self._lab.popen(self.name, argv, stdin=pipe, stdout=pipe)
         try:
@@ -86,16 +86,16 @@ def starts(node: Node) -> dict[str, object]:
     """Measures repeated starts of a guest with a disk, a network card and a serial port."""
     vmid = str(FIRST)
     settings = ("--memory", "128", "--cpu", "qemu64", "--serial0", "socket", "--agent", "1")
-    parts = ("--virtio0", "local:0.1", "--net0", "virtio,bridge=vmbr0", "--scsihw", "virtio-scsi-pci")
-    node.run("qm", "create", vmid, *settings, *parts)
+    devices = ("--virtio0", "local:0.1", "--net0", "virtio,bridge=vmbr0", "--scsihw", "virtio-scsi-pci")
+    node.run("qm", "create", vmid, *settings, *devices)
     try:
-        told = node.measure("starts.py", vmid, str(ROUNDS))
+        samples = node.measure("starts.py", vmid, str(ROUNDS))
     finally:
         node.run("qm", "destroy", vmid, check=False)
-    found = {name: median(values) for name, values in told.items()}
-    more = round(found["ours_command"] - found["bare_running"], 3)
-    return {"unit": "ms", "rounds": ROUNDS, **found, "more": more, "goal_more": START_GOAL_MS,
-            "met": more < START_GOAL_MS}  # fmt: skip
+    medians = {name: median(values) for name, values in samples.items()}
+    overhead = round(medians["ours_command"] - medians["bare_running"], 3)
+    return {"unit": "ms", "rounds": ROUNDS, **medians, "more": overhead, "goal_more": START_GOAL_MS,
+            "met": overhead < START_GOAL_MS}  # fmt: skip
 
 
 def crowd(nodes: Sequence[Node]) -> dict[str, object]:
@@ -103,9 +103,9 @@ def crowd(nodes: Sequence[Node]) -> dict[str, object]:
     node, vmids = nodes[0], [str(FIRST + 1 + number) for number in range(CROWD)]
     with ExitStack() as stack:
         stack.callback(_remove, node, vmids)
-        each = "qm create $0 --memory 16 --vga none --cpu qemu64 --balloon 0 >&2 && qm start $0 >&2"
+        script = "qm create $0 --memory 16 --vga none --cpu qemu64 --balloon 0 >&2 && qm start $0 >&2"
         for vmid in vmids:
-            node.run("sh", "-c", each, vmid)
+            node.run("sh", "-c", script, vmid)
         user = ("root@pam", "bench", "--privsep", "0", "--output-format", "json")
         secret = json.loads(node.run("pveum", "user", "token", "add", *user))["value"]
         stack.callback(node.run, "pveum", "user", "token", "remove", "root@pam", "bench")
@@ -113,44 +113,44 @@ def crowd(nodes: Sequence[Node]) -> dict[str, object]:
         probe = node.run("python3", "-c", PROBE, json.dumps(DAEMONS), str(QUIET_S))
         cpu = {unit: round(used["cpu_percent"], 2) for unit, used in json.loads(probe).items()}
         token = f"PVEAPIToken=root@pam!bench={secret}"
-        seen = _watched(nodes, token, vmids)
-    together = round(sum(cpu.values()), 2)
-    oldest = max(one["oldest_row_s"] for one in seen.values())
-    slowest = max(one["death_seen_s"]["max"] for one in seen.values())
+        staleness = _watch_rows(nodes, token, vmids)
+    total_cpu = round(sum(cpu.values()), 2)
+    oldest = max(result["oldest_row_s"] for result in staleness.values())
+    slowest = max(result["death_seen_s"]["max"] for result in staleness.values())
     return {
         "guests": CROWD,
-        "seen_at": seen,
+        "seen_at": staleness,
         "age_goal_s": AGE_GOAL_S,
-        "cpu_percent": {**cpu, "together": together},
+        "cpu_percent": {**cpu, "together": total_cpu},
         "cpu_goal_percent": CPU_GOAL_PERCENT,
         "met": {
             "age": oldest <= AGE_GOAL_S and slowest <= AGE_GOAL_S,
-            "cpu": together < CPU_GOAL_PERCENT,
+            "cpu": total_cpu < CPU_GOAL_PERCENT,
         },
     }
 
 
-def _watched(nodes: Sequence[Node], token: str, vmids: list[str]) -> dict[str, dict[str, Any]]:
+def _watch_rows(nodes: Sequence[Node], token: str, vmids: list[str]) -> dict[str, dict[str, Any]]:
     """Watches the guests' rows in /cluster/resources on each node, and kills some of the guests.
 
     Returns, for each node, how stale the rows got and how soon they showed a killed guest as stopped.
     """
     with ExitStack() as stack:
         watches = {
-            node.name: stack.enter_context(node.following("watch.py", token, ",".join(vmids)))
+            node.name: stack.enter_context(node.running_script("watch.py", token, ",".join(vmids)))
             for node in nodes
         }
         time.sleep(WATCHED_S)
-        died = nodes[0].measure("disturb.py", "0.7", *vmids[:KILLED])
+        killed_at = nodes[0].measure("disturb.py", "0.7", *vmids[:KILLED])
         time.sleep(AGE_GOAL_S * 2)
-        return {name: _told(watch, died) for name, watch in watches.items()}
+        return {name: _staleness(watch, killed_at) for name, watch in watches.items()}
 
 
-def _told(watch: subprocess.Popen[bytes], died: dict[str, float]) -> dict[str, Any]:
-    said, _ = watch.communicate(timeout=30)
-    *changes, end = (json.loads(line) for line in said.splitlines())
-    gone = {str(one["vmid"]): one["at"] for one in changes if one["status"] == "stopped"}
-    took = [gone[vmid] - at for vmid, at in died.items()]
+def _staleness(watch: subprocess.Popen[bytes], killed_at: dict[str, float]) -> dict[str, Any]:
+    output, _ = watch.communicate(timeout=30)
+    *changes, end = (json.loads(line) for line in output.splitlines())
+    stopped_at = {str(change["vmid"]): change["at"] for change in changes if change["status"] == "stopped"}
+    took = [stopped_at[vmid] - at for vmid, at in killed_at.items()]
     return {
         "oldest_row_s": round(max(end["stood_still_s"].values()), 3),
         "death_seen_s": {"median": median(took), "max": round(max(took), 3)},
@@ -165,44 +165,48 @@ def _remove(node: Node, vmids: list[str]) -> None:
 
 def copies(node: Node, data_mib: int, rounds: int, formats: str) -> dict[str, object]:
     """Measures the import and cloning of an image within the node's local storage."""
-    told = node.measure("copies.py", str(FIRST + CROWD + 1), str(data_mib), str(rounds), formats)
+    samples = node.measure("copies.py", str(FIRST + CROWD + 1), str(data_mib), str(rounds), formats)
     rows: dict[str, dict[str, object]] = {}
-    for name, sides in told.items():
-        found = {side: median(values) for side, values in sides.items()}
-        times = ratio(found["ours"], found["convert"])
-        rows[name] = {**found, "ratio": times, "ratio_synced": ratio(found["ours"], found["synced"])}
+    for name, sides in samples.items():
+        medians = {side: median(values) for side, values in sides.items()}
+        plain_ratio = ratio(medians["ours"], medians["convert"])
+        rows[name] = {
+            **medians,
+            "ratio": plain_ratio,
+            "ratio_synced": ratio(medians["ours"], medians["synced"]),
+        }
         if name != OVERHEAD:
-            like = rows[name]["ratio_synced"]
-            rows[name]["met"] = times is not None and times <= COPY_GOAL
-            rows[name]["met_synced"] = isinstance(like, float) and like <= COPY_GOAL
+            synced_ratio = rows[name]["ratio_synced"]
+            rows[name]["met"] = plain_ratio is not None and plain_ratio <= COPY_GOAL
+            rows[name]["met_synced"] = isinstance(synced_ratio, float) and synced_ratio <= COPY_GOAL
     return {"unit": "s", "data_mib": data_mib, "rounds": rounds, "goal_ratio": COPY_GOAL, "rows": rows}
 
 
 def main() -> None:
     """Run the measurements, and print the figures as one JSON object."""
-    asked = argparse.ArgumentParser()
-    asked.add_argument("--only", choices=("starts", "crowd", "copies"))
-    asked.add_argument("--node", default="n1")
-    asked.add_argument("--data-mib", type=int, default=DATA_MIB)
-    asked.add_argument("--rounds", type=int, default=COPIES)
-    asked.add_argument("--formats", choices=("qcow2,raw", "qcow2", "raw"), default="qcow2,raw")
-    wanted = asked.parse_args()
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--only", choices=("starts", "crowd", "copies"))
+    parser.add_argument("--node", default="n1")
+    parser.add_argument("--data-mib", type=int, default=DATA_MIB)
+    parser.add_argument("--rounds", type=int, default=COPIES)
+    parser.add_argument("--formats", choices=("qcow2,raw", "qcow2", "raw"), default="qcow2,raw")
+    options = parser.parse_args()
     lab = Lab()
     try:
         others = [name for name, state in lab.states().items() if state == "running" and name[0] == "n"]
-        here = Node(lab, wanted.node)
-        beside = [Node(lab, name) for name in others if name != wanted.node and _together(here, name)]
+        node = Node(lab, options.node)
+        peers = [Node(lab, name) for name in others if name != options.node and _in_same_cluster(node, name)]
         parts: dict[str, Callable[[], dict[str, object]]] = {
-            "starts": lambda: starts(here),
-            "crowd": lambda: crowd([here, *beside[:1]]),
-            "copies": lambda: copies(here, wanted.data_mib, wanted.rounds, wanted.formats),
+            "starts": lambda: starts(node),
+            "crowd": lambda: crowd([node, *peers[:1]]),
+            "copies": lambda: copies(node, options.data_mib, options.rounds, options.formats),
         }
-        show("guests", **{name: part() for name, part in parts.items() if wanted.only in (None, name)})
+        show("guests", **{name: part() for name, part in parts.items() if options.only in (None, name)})
     except KvorumError as error:
         sys.exit(str(error))
 
 
-def _together(node: Node, other: str) -> bool:
+def _in_same_cluster(node: Node, other: str) -> bool:
     """Returns whether ``other`` is in the same cluster as ``node``."""
     rows = json.loads(node.run("pvesh", "get", "/cluster/status", "--output-format", "json"))
     return any(row.get("type") == "node" and row.get("name") == other for row in rows)

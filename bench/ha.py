@@ -60,31 +60,31 @@ while True:
 _LOG = ("journalctl", "-u", "pve-ha-crm", "-o", "json", "--output-fields=MESSAGE,_SOURCE_MONOTONIC_TIMESTAMP")
 
 
-def home(stage: DemoCluster, node: str, vmid: int) -> str:
+def assigned_node(cluster: DemoCluster, node: str, vmid: int) -> str:
     """Returns the node to which HA has assigned the guest."""
-    status = json.loads(stage.run(node, "cat", "/etc/pve/ha/manager_status"))
+    status = json.loads(cluster.run(node, "cat", "/etc/pve/ha/manager_status"))
     return str(status["service_status"][f"vm:{vmid}"]["node"])
 
 
-def noted(stage: DemoCluster, nodes: list[str], words: str, since: float) -> float | None:
-    """Returns when an HA manager logged a message that contains ``words``, on CLOCK_MONOTONIC."""
+def logged_at(cluster: DemoCluster, nodes: list[str], text: str, since: float) -> float | None:
+    """Returns when an HA manager logged a message that contains ``text``, on CLOCK_MONOTONIC."""
     for node in nodes:
-        for line in stage.run(node, *_LOG).splitlines():
+        for line in cluster.run(node, *_LOG).splitlines():
             row = json.loads(line)
             at = int(row.get("_SOURCE_MONOTONIC_TIMESTAMP", row["__MONOTONIC_TIMESTAMP"])) / 1e6
-            if words in str(row.get("MESSAGE")) and at > since:
+            if text in str(row.get("MESSAGE")) and at > since:
                 return at
     return None
 
 
-def first_start(stage: DemoCluster, nodes: list[str]) -> Callable[[], float]:
+def first_start(cluster: DemoCluster, nodes: list[str]) -> Callable[[], float]:
     """Start watching for the guest's QEMU on these nodes.
 
     Returns a function that waits until QEMU appears, and then returns QEMU's start time.
     """
     command = ["python3", "-c", _STARTED, "demo"]
-    watches = [stage.lab.popen(node, command, stdout=subprocess.PIPE) for node in nodes]
-    outputs = [each.stdout for each in watches if each.stdout is not None]
+    watches = [cluster.lab.popen(node, command, stdout=subprocess.PIPE) for node in nodes]
+    outputs = [watch.stdout for watch in watches if watch.stdout is not None]
 
     def wait() -> float:
         try:
@@ -92,9 +92,9 @@ def first_start(stage: DemoCluster, nodes: list[str]) -> Callable[[], float]:
             assert ready, "the guest did not start elsewhere"
             return float(ready[0].readline())
         finally:
-            for each in watches:
-                each.kill()
-                each.communicate()
+            for watch in watches:
+                watch.kill()
+                watch.communicate()
 
     return wait
 
@@ -108,63 +108,67 @@ def first_answer(echo: EchoWatch, since: float) -> float:
     return next(at for at in echo.arrivals if at >= since)
 
 
-def one_round(stage: DemoCluster, guest: Demonstration) -> dict[str, float]:
+def one_round(cluster: DemoCluster, guest: Demonstration) -> dict[str, float]:
     """Cut the power of the guest's node, and time the recovery. Then power the node on again."""
-    lost = home(stage, stage.nodes[0], guest.vmid)
-    rest = [node for node in stage.nodes if node != lost]
-    started = first_start(stage, rest)
-    with EchoWatch(stage.lab, guest.address) as echo:
+    lost = assigned_node(cluster, cluster.nodes[0], guest.vmid)
+    survivors = [node for node in cluster.nodes if node != lost]
+    started = first_start(cluster, survivors)
+    with EchoWatch(cluster.lab, guest.address) as echo:
         time.sleep(1)  # let the watchers start
         began = time.monotonic()
-        stage.lab.cut(lost)
+        cluster.lab.cut(lost)
         start = started()
         figures = {"started": start - began, "answered": first_answer(echo, start) - began}
-    figures["led"] = float(lost == stage.nodes[0])
+    figures["led"] = float(lost == cluster.nodes[0])
     for name, kind in STEPS.items():
-        words = sentence(Event(kind, {"node": lost, "device": f"{lost}-power"}))
-        if (at := noted(stage, rest, words, began)) is not None:
+        message = sentence(Event(kind, {"node": lost, "device": f"{lost}-power"}))
+        if (at := logged_at(cluster, survivors, message, began)) is not None:
             figures[name] = at - began
-    if stage.lab.states()[lost] == "cut":  # a fence agent may have switched it on again
+    if cluster.lab.states()[lost] == "cut":  # a fence agent may have switched it on again
         with contextlib.suppress(KvorumError):
-            stage.lab.power(lost)
+            cluster.lab.power(lost)
     return figures
 
 
-def settled(stage: DemoCluster, guest: Demonstration) -> None:
+def wait_until_settled(cluster: DemoCluster, guest: Demonstration) -> None:
     """Wait until every node has its HA agent, and the guest runs."""
     end = time.monotonic() + DEADLINE_S
-    while any(stage.lab.states()[node] != "running" for node in stage.nodes):  # one may still be booting
+    while any(cluster.lab.states()[node] != "running" for node in cluster.nodes):  # one may still be booting
         assert time.monotonic() < end, "a node does not start"
         time.sleep(0.5)
-    while (told := stage.run(stage.nodes[0], "ha-manager", "status")).count("watchdog") < len(stage.nodes):
-        assert time.monotonic() < end, f"HA did not come back on all nodes: {told}"
+    while (status := cluster.run(cluster.nodes[0], "ha-manager", "status")).count("watchdog") < len(
+        cluster.nodes
+    ):
+        assert time.monotonic() < end, f"HA did not come back on all nodes: {status}"
         time.sleep(0.5)
-    node = home(stage, stage.nodes[0], guest.vmid)
-    while "running" not in stage.run(node, "qm", "status", str(guest.vmid)):
+    node = assigned_node(cluster, cluster.nodes[0], guest.vmid)
+    while "running" not in cluster.run(node, "qm", "status", str(guest.vmid)):
         assert time.monotonic() < end, "the guest does not run"
         time.sleep(0.5)
 
 
-def short_times(stage: DemoCluster) -> None:
+def wait_for_fast_timing(cluster: DemoCluster) -> None:
     """Wait until every node uses the short lease and watchdog timeout.
 
     This takes minutes, because each node first measures the delay of its heartbeats.
     """
     end = time.monotonic() + MEASURED_S
-    while "normal times" in (told := stage.run(stage.nodes[0], "pvesh", "get", "/cluster/ha/status/current")):
-        assert time.monotonic() < end, f"short times are refused: {told}"
+    while "normal times" in (
+        status := cluster.run(cluster.nodes[0], "pvesh", "get", "/cluster/ha/status/current")
+    ):
+        assert time.monotonic() < end, f"short times are refused: {status}"
         time.sleep(1)
     time.sleep(Timing().fenced + 1)  # until the last heartbeat with normal timing has expired
 
 
-def fence_agents(stage: DemoCluster, *, on: bool) -> None:
+def fence_agents(cluster: DemoCluster, *, on: bool) -> None:
     """Adds a fence device for each node, or removes them."""
-    for node in stage.nodes:
+    for node in cluster.nodes:
         if on:
-            told = ("--node", node, "--agent", "fence_lab", "--options", f"plug={node}")
-            stage.run(stage.nodes[0], "ha-manager", "fence-set", f"{node}-power", *told)
+            options = ("--node", node, "--agent", "fence_lab", "--options", f"plug={node}")
+            cluster.run(cluster.nodes[0], "ha-manager", "fence-set", f"{node}-power", *options)
         else:
-            stage.run(stage.nodes[0], "ha-manager", "fence-remove", f"{node}-power")
+            cluster.run(cluster.nodes[0], "ha-manager", "fence-remove", f"{node}-power")
 
 
 def main() -> None:
@@ -173,45 +177,50 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--shape", choices=("three", "fast", "qdevice", "fence"), default="three")
     parser.add_argument("--dir", type=Path, help="the lab's directory, as for 'kvorum lab --dir'")
-    given = parser.parse_args()
-    rounds, shape = given.rounds, given.shape
-    stage, guest = prepare(Lab(given.dir), sys.stderr)
+    options = parser.parse_args()
+    rounds, shape = options.rounds, options.shape
+    cluster, guest = prepare(Lab(options.dir), sys.stderr)
     if shape == "qdevice":
-        add_quorum_device(stage.lab, stage.nodes)
+        add_quorum_device(cluster.lab, cluster.nodes)
     if shape == "fence":
-        fence_agents(stage, on=True)
+        fence_agents(cluster, on=True)
     if shape == "fast":
-        stage.run(stage.nodes[0], "pvesh", "set", "/cluster/options", "--ha", "timing=fast")
-    for node in stage.nodes:
-        stage.run(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
-    stage.run(stage.nodes[0], "ha-manager", "add", f"vm:{guest.vmid}")
-    found = []
+        cluster.run(cluster.nodes[0], "pvesh", "set", "/cluster/options", "--ha", "timing=fast")
+    for node in cluster.nodes:
+        cluster.run(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
+    cluster.run(cluster.nodes[0], "ha-manager", "add", f"vm:{guest.vmid}")
+    results = []
     try:
         for number in range(rounds):
-            settled(stage, guest)
+            wait_until_settled(cluster, guest)
             if shape == "fast":
-                short_times(stage)
-            found.append(one_round(stage, guest))
-            print(f"round {number + 1}: {found[-1]}", file=sys.stderr)
-        settled(stage, guest)
+                wait_for_fast_timing(cluster)
+            results.append(one_round(cluster, guest))
+            print(f"round {number + 1}: {results[-1]}", file=sys.stderr)
+        wait_until_settled(cluster, guest)
     finally:
-        stage.run(stage.nodes[0], "ha-manager", "remove", f"vm:{guest.vmid}")
-        guest.remove(stage.nodes[0])
+        cluster.run(cluster.nodes[0], "ha-manager", "remove", f"vm:{guest.vmid}")
+        guest.remove(cluster.nodes[0])
         if shape == "fence":
-            fence_agents(stage, on=False)
+            fence_agents(cluster, on=False)
         if shape == "fast":
-            stage.run(stage.nodes[0], "pvesh", "set", "/cluster/options", "--delete", "ha")
-    told = {"seconds": summary(found), "manager": summary([each for each in found if each["led"]])}
-    show("ha", shape=shape, rounds=rounds, **told)
+            cluster.run(cluster.nodes[0], "pvesh", "set", "/cluster/options", "--delete", "ha")
+    summaries = {
+        "seconds": summary(results),
+        "manager": summary([result for result in results if result["led"]]),
+    }
+    show("ha", shape=shape, rounds=rounds, **summaries)
 
 
-def summary(found: list[dict[str, float]]) -> dict[str, dict[str, float]]:
+def summary(results: list[dict[str, float]]) -> dict[str, dict[str, float]]:
     """Returns the median and the worst value of each figure."""
     values = {
-        name: [each[name] for each in found if name in each] for name in (*STEPS, "started", "answered")
+        name: [entry[name] for entry in results if name in entry] for name in (*STEPS, "started", "answered")
     }
     return {
-        name: {"median": median(each), "worst": round(max(each), 3)} for name, each in values.items() if each
+        name: {"median": median(entry), "worst": round(max(entry), 3)}
+        for name, entry in values.items()
+        if entry
     }
 
 

@@ -29,7 +29,7 @@ GIB = 1 << 30
 
 def files() -> tuple[str, str]:
     """Returns the texts of resources.cfg and rules.cfg. Each rule applies to three guests."""
-    guests = "".join(f"vm: {100 + n}\n\tstate started\n\n" for n in range(GUESTS))
+    resources_text = "".join(f"vm: {100 + n}\n\tstate started\n\n" for n in range(GUESTS))
     sections = []
     for n in range(RULE_COUNT):
         members = ",".join(f"vm:{100 + n * 10 + k}" for k in range(3))
@@ -40,31 +40,31 @@ def files() -> tuple[str, str]:
         else:
             affinity = "positive" if n % 3 == 1 else "negative"
             sections.append(f"resource-affinity: r{n}\n\tresources {members}\n\taffinity {affinity}\n")
-    return guests, "\n".join(sections)
+    return resources_text, "\n".join(sections)
 
 
 def timed(work: Callable[[], object]) -> dict[str, float]:
     """Returns the processor time that ``work`` takes, in seconds: the median and the 99th percentile."""
-    taken = []
+    times = []
     for _ in range(ROUNDS):
         start = time.process_time()
         work()
-        taken.append(time.process_time() - start)
-    return spread(taken)
+        times.append(time.process_time() - start)
+    return spread(times)
 
 
 def main() -> None:
     """Measure and print."""
-    guests, written = files()
+    resources_text, rules_text = files()
     names = [f"n{n}" for n in range(NODES)]
 
     def parse() -> Facts:
-        found = resources(HaFile.parse(RESOURCES, guests)).entries
-        constraints = compile_rules(rules(HaFile.parse(RULES, written)).entries.values(), names)
+        entries = resources(HaFile.parse(RESOURCES, resources_text)).entries
+        constraints = compile_rules(rules(HaFile.parse(RULES, rules_text)).entries.values(), names)
         size = Usage(2, 4 * GIB)
         sized = {
-            sid: replace(each, node=names[n % NODES], size=size)
-            for n, (sid, each) in enumerate(found.items())
+            sid: replace(resource, node=names[n % NODES], size=size)
+            for n, (sid, resource) in enumerate(entries.items())
         }
         nodes = {name: Node(name, capacity=Usage(64, 1024 * GIB)) for name in names}
         return Facts(nodes, sized, constraints, Scheduler(by_load=True, auto_rebalance=True))
@@ -74,16 +74,18 @@ def main() -> None:
     for _ in range(50):
         decided = decide(status, facts)
         results = {name: dict[str, Result]() for name in names}
-        for each in decided.status.resources.values():
-            results[each.node][each.uid] = Result.OK
-        homes = {
-            sid: each.target if each.state in (State.MIGRATE, State.RELOCATE) else each.node
-            for sid, each in decided.status.resources.items()
+        for resource in decided.status.resources.values():
+            results[resource.node][resource.uid] = Result.OK
+        locations = {
+            sid: resource.target if resource.state in (State.MIGRATE, State.RELOCATE) else resource.node
+            for sid, resource in decided.status.resources.items()
         }
         facts = replace(
             facts,
             nodes={name: replace(node, results=results[name]) for name, node in facts.nodes.items()},
-            resources={sid: replace(each, node=homes[sid]) for sid, each in facts.resources.items()},
+            resources={
+                sid: replace(resource, node=locations[sid]) for sid, resource in facts.resources.items()
+            },
         )
         if decided.status == status:
             break
@@ -94,7 +96,7 @@ def main() -> None:
     death = replace(facts, nodes={**facts.nodes, "n5": dead})
     moved = decide(status, death).takeovers
     assert len(moved) > GUESTS // NODES // 2, len(moved)
-    assert all(isinstance(each, Status) for each in status.resources.values())
+    assert all(isinstance(resource, Status) for resource in status.resources.values())
     even = replace(facts, scheduler=replace(facts.scheduler, threshold=0.0, margin=0.0))
     uneven, even = replace(status, uneven_since=1.0), replace(even, now=1000.0)
     assert any(event.kind == "auto_rebalance" for event in decide(uneven, even).events)

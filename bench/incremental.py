@@ -33,49 +33,51 @@ from kvorum.storage.restic.storage import ResticStorage
 WRITES = 20
 
 
-async def change(bench: Bench, data_mib: int, dice: random.Random) -> None:
+async def change(bench: Bench, data_mib: int, rng: random.Random) -> None:
     """Have the guest write new data."""
     monitor, source = bench.node.manager.need_running(DATA).monitor, bench.world.root / "new"
     for _ in range(WRITES):
-        source.write_bytes(dice.randbytes(MIB))
-        write = f"write -q -s {source} {dice.randrange(data_mib)}M 1M"
+        source.write_bytes(rng.randbytes(MIB))
+        write = f"write -q -s {source} {rng.randrange(data_mib)}M 1M"
         command = f'qemu-io -d /machine/peripheral/virtio0/virtio-backend "{write}"'
         await monitor.execute("human-monitor-command", {"command-line": command})
 
 
-async def one_round(bench: Bench, kind: ResticStorage, data_mib: int, seed: int) -> dict[str, float]:
+async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: int) -> dict[str, float]:
     """Returns the figures of two backups and a restore."""
-    root, node, found = bench.world.root, bench.node, {}
-    await kind.connect(create=True)
+    root, node, figures = bench.world.root, bench.node, {}
+    await storage.connect(create=True)
     shutil.copytree(root / "vault", root / "plain")
-    plain = msgspec.structs.replace(kind.repository, address=str(root / "plain"), folder=str(root / "plain"))
-    job = BackupJob([DATA], BackupOptions.of({**BUILT_IN, "storage": kind.id}, THREADS), "")
+    plain = msgspec.structs.replace(
+        storage.repository, address=str(root / "plain"), folder=str(root / "plain")
+    )
+    job = BackupJob([DATA], BackupOptions.of({**BUILT_IN, "storage": storage.id}, THREADS), "")
     for name in ("first", "next"):
         await change(bench, data_mib, random.Random(f"{seed} {name}"))
-        with bench.watched("backup"):
-            found[f"{name}_s"] = await seconds(bench.jobs.run(job, Lines(), "root@pam"))
-        alone = asyncio.to_thread(plain.run, "backup", str(bench.disk(DATA)), deadline_s=3600)
-        found[f"{name}_baseline_s"] = await seconds(alone)
-        backup = (await node.storages.content(kind.id))[-1]
-        found[f"{name}_added_mib"] = backup.used / MIB
+        with bench.track_memory("backup"):
+            figures[f"{name}_s"] = await seconds(bench.jobs.run(job, Lines(), "root@pam"))
+        baseline = asyncio.to_thread(plain.run, "backup", str(bench.disk(DATA)), deadline_s=3600)
+        figures[f"{name}_baseline_s"] = await seconds(baseline)
+        backup = (await node.storages.content(storage.id))[-1]
+        figures[f"{name}_added_mib"] = backup.used / MIB
 
     async def restore() -> None:
         restores = Restores(node.manager, node.storages, node.unfinished, root / "scratch")
-        snapshot = await kind.snapshot_of(VolumeId.parse(backup.volid))
+        snapshot = await storage.snapshot_of(VolumeId.parse(backup.volid))
         prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), snapshot)
         await restores.make(prepared, who="root@pam", log=Lines())
 
-    def restore_alone() -> None:
+    def restore_baseline() -> None:
         plain.run("restore", "latest", "--target", str(root / "copy"), deadline_s=3600)
         subprocess.run(["sync", f"{root}/copy{bench.disk(DATA)}"], check=True)
 
-    with bench.watched("restore"):
-        found["restore_s"] = await seconds(restore())
-    found["restore_baseline_s"] = await seconds(asyncio.to_thread(restore_alone))
+    with bench.track_memory("restore"):
+        figures["restore_s"] = await seconds(restore())
+    figures["restore_baseline_s"] = await seconds(asyncio.to_thread(restore_baseline))
     await asyncio.to_thread(subprocess.run, ["cmp", bench.disk(DATA), bench.disk(RESTORED)], check=True)
     for name in ("vault", "plain", "copy"):
         shutil.rmtree(root / name)
-    return found
+    return figures
 
 
 async def measure(root: Path, rounds: int, data_mib: int) -> None:
@@ -88,11 +90,11 @@ async def measure(root: Path, rounds: int, data_mib: int) -> None:
         section = f"\nrestic: vault\n\trepository {root}/vault\n"
         await world.shared.write("storage.cfg", bench.node.storages.config().render() + section)
         await world.shared.write("priv/storage/vault.pw", "bench")
-        kind = bench.node.storages.get("vault")
-        assert isinstance(kind, ResticStorage)
+        storage = bench.node.storages.get("vault")
+        assert isinstance(storage, ResticStorage)
         await bench.node.manager.start(DATA)
         for seed in range(rounds):
-            for name, value in (await one_round(bench, kind, data_mib, seed)).items():
+            for name, value in (await one_round(bench, storage, data_mib, seed)).items():
                 figures[name].append(value)
     finally:
         await world.close()
@@ -105,9 +107,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--data", type=int, default=1024, help="MiB of data on the disk")
-    given = parser.parse_args()
+    options = parser.parse_args()
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        asyncio.run(measure(Path(folder), given.rounds, given.data))
+        asyncio.run(measure(Path(folder), options.rounds, options.data))
 
 
 if __name__ == "__main__":

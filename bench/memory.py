@@ -59,8 +59,8 @@ print(json.dumps({
 def main(node: str = "n1") -> None:
     """Samples the running daemons twice, half a minute apart."""
     probe = ["python3", "-c", PROBE, json.dumps(list(BUDGETS_MIB)), str(IDLE_S)]
-    seen = json.loads(Lab().exec(node, probe, timeout_s=IDLE_S + 60, check=True).stdout)
-    memory = {unit: round(figures["pss_mib"], 1) for unit, figures in seen.items()}
+    usage = json.loads(Lab().exec(node, probe, timeout_s=IDLE_S + 60, check=True).stdout)
+    memory = {unit: round(figures["pss_mib"], 1) for unit, figures in usage.items()}
     together = round(sum(memory.values()), 1)
     show(
         "memory",
@@ -68,9 +68,9 @@ def main(node: str = "n1") -> None:
         ours={**memory, "together": together},
         baseline={**BUDGETS_MIB, "together": TOGETHER_MIB},
         ratio=ratio(together, TOGETHER_MIB),
-        idle_cpu_percent={unit: round(figures["cpu_percent"], 2) for unit, figures in seen.items()},
+        idle_cpu_percent={unit: round(figures["cpu_percent"], 2) for unit, figures in usage.items()},
         idle_cpu_goal_percent=IDLE_CPU_PERCENT,
-        not_running=sorted(set(BUDGETS_MIB) - set(seen)),
+        not_running=sorted(set(BUDGETS_MIB) - set(usage)),
     )
 
 

@@ -50,7 +50,7 @@ MAC = "52:54:00:6b:fe:01"
 CPU = "qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,+aes"
 """The CPU model that our guests get without KVM."""
 GENERATION = "38569783-d6e5-4c61-be2d-7a34cc8619f1"
-AROUND_S = 1.0
+MARGIN_S = 1.0
 ROUNDS = 4
 
 
@@ -66,7 +66,7 @@ class Figures:
 
     def quartiles(self, name: str) -> list[float]:
         """Returns the three quartiles of a series."""
-        return [round(each, 1) for each in statistics.quantiles(self._series[name])]
+        return [round(value, 1) for value in statistics.quantiles(self._series[name])]
 
     def medians(self) -> dict[str, float]:
         """Returns the median of each series."""
@@ -74,11 +74,11 @@ class Figures:
 
 
 class Readers:
-    """Runs a script on several nodes during the block, and passes each JSON line it prints to ``take``."""
+    """Runs a script on several nodes during the block, and passes each line of JSON to ``on_report``."""
 
-    def __init__(self, stage: DemoCluster, script: Path, arguments: Mapping[str, str]) -> None:
+    def __init__(self, cluster: DemoCluster, script: Path, arguments: Mapping[str, str]) -> None:
         self._readers = {
-            node: stage.lab.popen(
+            node: cluster.lab.popen(
                 node,
                 ["python3", "-u", f"{SHARED_MOUNT}/{script.name}", argument],
                 stdin=subprocess.DEVNULL,
@@ -87,7 +87,7 @@ class Readers:
             for node, argument in arguments.items()
         }
 
-    def take(self, node: str, told: dict[str, Any]) -> None:
+    def on_report(self, node: str, report: dict[str, Any]) -> None:
         """Record what a node's script has printed."""
         raise NotImplementedError
 
@@ -106,46 +106,46 @@ class Readers:
     def _read(self, node: str, reader: subprocess.Popen[bytes]) -> None:
         assert reader.stdout is not None
         for line in reader.stdout:
-            self.take(node, json.loads(line))
+            self.on_report(node, json.loads(line))
 
 
 class Standstill(Readers):
     """Measures the guest's pause in each migration, from QEMU's events on both nodes."""
 
-    def __init__(self, stage: DemoCluster, sockets: Mapping[str, str]) -> None:
-        super().__init__(stage, EVENTS, sockets)
-        self._told: list[tuple[float, str]] = []
+    def __init__(self, cluster: DemoCluster, sockets: Mapping[str, str]) -> None:
+        super().__init__(cluster, EVENTS, sockets)
+        self._events: list[tuple[float, str]] = []
         self._resumed = threading.Event()
 
-    def take(self, node: str, told: dict[str, Any]) -> None:
+    def on_report(self, node: str, report: dict[str, Any]) -> None:
         """Record a STOP or RESUME event."""
-        self._told.append((told["at"], told["event"]))
-        if told["event"] == "RESUME":
+        self._events.append((report["at"], report["event"]))
+        if report["event"] == "RESUME":
             self._resumed.set()
 
     def begin(self) -> None:
         """Discards the events of earlier migrations."""
-        self._told.clear()
+        self._events.clear()
         self._resumed.clear()
 
     def end_ms(self) -> float:
         """Waits for RESUME, and returns the milliseconds between the first STOP and the next RESUME."""
         if not self._resumed.wait(10):
             sys.exit("the guest did not resume within 10 s of its move")
-        stop = min(at for at, event in self._told if event == "STOP")
-        return (min(at for at, event in self._told if event == "RESUME" and at > stop) - stop) * 1000
+        stop = min(at for at, event in self._events if event == "STOP")
+        return (min(at for at, event in self._events if event == "RESUME" and at > stop) - stop) * 1000
 
 
 class Frames(Readers):
     """Records when echo requests reach each of two nodes over the guests' network."""
 
-    def __init__(self, stage: DemoCluster, nodes: Sequence[str]) -> None:
-        super().__init__(stage, FRAMES, dict.fromkeys(nodes, f"eth{plan.GUEST_NETWORK}"))
-        self._seen: list[tuple[float, str, str]] = []
+    def __init__(self, cluster: DemoCluster, nodes: Sequence[str]) -> None:
+        super().__init__(cluster, FRAMES, dict.fromkeys(nodes, f"eth{plan.GUEST_NETWORK}"))
+        self._requests: list[tuple[float, str, str]] = []
 
-    def take(self, node: str, told: dict[str, Any]) -> None:
+    def on_report(self, node: str, report: dict[str, Any]) -> None:
         """Record a request."""
-        self._seen.append((told["at"], node, told["address"]))
+        self._requests.append((report["at"], node, report["address"]))
 
     def gap(self, echo: EchoWatch, address: str, target: str, since: float) -> dict[str, float]:
         """Returns the longest gap in the guest's answers after ``since``, in ms.
@@ -154,23 +154,23 @@ class Frames(Readers):
         """
         answers = [at for at in list(echo.arrivals) if at >= since]
         begin, end = max(itertools.pairwise(answers), key=lambda pair: pair[1] - pair[0])
-        seen = [at for at, node, to in list(self._seen) if at > begin and (node, to) == (target, address)]
+        seen = [at for at, node, to in list(self._requests) if at > begin and (node, to) == (target, address)]
         return {"longest_echo_gap_ms": (end - begin) * 1000, "frames_ms": (min(seen) - begin) * 1000}
 
 
 class Bare:
     """A test guest that runs under plain QEMU, without Kvorum. It uses the same bridge as Kvorum's guest."""
 
-    def __init__(self, stage: DemoCluster) -> None:
-        self._stage = stage
-        shutil.copyfile(build(), stage.lab.places.shared / IMAGE)
+    def __init__(self, cluster: DemoCluster) -> None:
+        self._stage = cluster
+        shutil.copyfile(build(), cluster.lab.places.shared / IMAGE)
         for script in (SCRIPT, EVENTS, FRAMES):
-            shutil.copyfile(script, stage.lab.places.shared / script.name)
-        keys = stage.lab.places.shared / KEYS
+            shutil.copyfile(script, cluster.lab.places.shared / script.name)
+        keys = cluster.lab.places.shared / KEYS
         keys.mkdir(exist_ok=True)
         (keys / "keys.psk").write_text(f"qemu:{secrets.token_hex(32)}\n")
 
-    def launch(self, node: str, *more: str) -> None:
+    def launch(self, node: str, *options: str) -> None:
         """Start QEMU on a node, in the background. Returns as soon as QEMU's sockets are open."""
         self._stage.run(node, "ip", "tuntap", "add", TAP, "mode", "tap")
         self._stage.run(node, "ip", "link", "set", TAP, "master", "vmbr0", "up")
@@ -187,7 +187,7 @@ class Bare:
             "-chardev", f"socket,id=serial,path={self.socket(node)}.serial,server=on,wait=off",
             "-serial", "chardev:serial", "-device", f"vmgenid,guid={GENERATION}",
             "-qmp", f"unix:{self.socket(node)},server=on,wait=off",
-            "-qmp", f"unix:{self.socket(node)}.mon,server=on,wait=off", *more,
+            "-qmp", f"unix:{self.socket(node)}.mon,server=on,wait=off", *options,
         )  # fmt: skip
 
     def migrate(self, source: str, target: str, *, tls: bool) -> dict[str, float]:
@@ -197,17 +197,17 @@ class Bare:
         """
         began = time.monotonic()
         keys = f"{SHARED_MOUNT}/{KEYS}"
-        secured = ["-object", f"tls-creds-psk,id=in,endpoint=server,dir={keys}",
+        tls_options = ["-object", f"tls-creds-psk,id=in,endpoint=server,dir={keys}",
                    "-global", "migration.tls-creds=in"] if tls else []  # fmt: skip
-        self.launch(target, *secured, "-incoming", f"tcp:0.0.0.0:{PORT}")
+        self.launch(target, *tls_options, "-incoming", f"tcp:0.0.0.0:{PORT}")
         number = int(target.lstrip("n"))
         uri = f"tcp:{plan.address(plan.LINKS[0], number)}:{PORT}"
         words = [uri, keys] if tls else [uri]
-        told: dict[str, float] = json.loads(self._qmp(source, "migrate", *words))
+        report: dict[str, float] = json.loads(self._qmp(source, "migrate", *words))
         wall_ms = (time.monotonic() - began) * 1000
         self._qmp(source, "quit")
         self._stage.run(source, "ip", "link", "delete", TAP)
-        return {"total_ms": wall_ms, "qemu_downtime_ms": told["downtime_ms"]}
+        return {"total_ms": wall_ms, "qemu_downtime_ms": report["downtime_ms"]}
 
     def quit(self, node: str) -> None:
         """Ends QEMU and removes the files."""
@@ -227,63 +227,63 @@ class Bare:
 
 def main(rounds: str = str(ROUNDS)) -> None:
     """Move both guests back and forth ``rounds`` times and print the medians."""
-    stage = DemoCluster(Lab())
-    stage.form_cluster()
-    stage.add_shared_storage()
-    stage.add_guest_route()
-    here, there = stage.nodes[:2]
+    cluster = DemoCluster(Lab())
+    cluster.form_cluster()
+    cluster.add_shared_storage()
+    cluster.add_guest_route()
+    first, second = cluster.nodes[:2]
     measured = {kind: {"ours": Figures(), "baseline": Figures()} for kind in ("secure", "insecure")}
     with ExitStack() as stack:
-        guest = Demonstration.create(stage)
-        place = {"ours": here, "baseline": here}
-        stack.callback(lambda: guest.remove(place["ours"]))
-        baseline = Bare(stage)
-        baseline.launch(here)
-        stack.callback(lambda: baseline.quit(place["baseline"]))
-        stage.run(here, "qm", "start", str(guest.vmid))
-        pair = (here, there)
-        of_bare = stack.enter_context(
-            Standstill(stage, {node: f"{baseline.socket(node)}.mon" for node in pair})
+        guest = Demonstration.create(cluster)
+        location = {"ours": first, "baseline": first}
+        stack.callback(lambda: guest.remove(location["ours"]))
+        baseline = Bare(cluster)
+        baseline.launch(first)
+        stack.callback(lambda: baseline.quit(location["baseline"]))
+        cluster.run(first, "qm", "start", str(guest.vmid))
+        pair = (first, second)
+        bare_standstill = stack.enter_context(
+            Standstill(cluster, {node: f"{baseline.socket(node)}.mon" for node in pair})
         )
-        of_ours = stack.enter_context(Standstill(stage, dict.fromkeys(pair, guest.monitor)))
-        frames = stack.enter_context(Frames(stage, pair))
+        our_standstill = stack.enter_context(Standstill(cluster, dict.fromkeys(pair, guest.monitor)))
+        frames = stack.enter_context(Frames(cluster, pair))
 
         def move_ours(source: str, target: str, *, tls: bool) -> dict[str, float]:
             began, kind = time.monotonic(), "secure" if tls else "insecure"
-            stage.run(
+            cluster.run(
                 source, "qm", "migrate", str(guest.vmid), target, "--online", "1", "--migration_type", kind
             )
             return {"total_ms": (time.monotonic() - began) * 1000}
 
         movers = {
-            "baseline": (baseline.migrate, address_of(MAC), of_bare),
-            "ours": (move_ours, guest.address, of_ours),
+            "baseline": (baseline.migrate, address_of(MAC), bare_standstill),
+            "ours": (move_ours, guest.address, our_standstill),
         }
         for kind in (*measured,) * int(rounds):
-            for source, target in ((here, there), (there, here)):
+            for source, target in ((first, second), (second, first)):
                 for side, (move, address, standstill) in movers.items():
                     # The other guest gets no requests meanwhile: answering them takes a third of a processor.
-                    with EchoWatch(stage.lab, address) as echo:
+                    with EchoWatch(cluster.lab, address) as echo:
                         if not echo.first_answer.wait(BOOT_TIMEOUT_S):
                             sys.exit(f"the guest at {address} did not answer within {BOOT_TIMEOUT_S:g} s")
-                        time.sleep(AROUND_S)
+                        time.sleep(MARGIN_S)
                         standstill.begin()
                         since = time.monotonic()
-                        found = move(source, target, tls=kind == "secure")
-                        place[side] = target
-                        found["standstill_ms"] = standstill.end_ms()
-                        time.sleep(AROUND_S)
-                        for name, value in (found | frames.gap(echo, address, target, since)).items():
+                        result = move(source, target, tls=kind == "secure")
+                        location[side] = target
+                        result["standstill_ms"] = standstill.end_ms()
+                        time.sleep(MARGIN_S)
+                        for name, value in (result | frames.gap(echo, address, target, since)).items():
                             measured[kind][side].add(name, value)
-    shown = {}
+    summary = {}
     for kind, sides in measured.items():
         ours, bare = sides["ours"].medians(), sides["baseline"].medians()
-        more = {name: ratio(ours[name], bare[name]) for name in bare if name in ours}
-        shown[kind] = {"ours": ours, "baseline": bare, "ratio": more}
-        shown[kind]["gap_quartiles"] = {
+        ratios = {name: ratio(ours[name], bare[name]) for name in bare if name in ours}
+        summary[kind] = {"ours": ours, "baseline": bare, "ratio": ratios}
+        summary[kind]["gap_quartiles"] = {
             side: figures.quartiles("longest_echo_gap_ms") for side, figures in sides.items()
         }
-    show("migration", unit="ms", rounds=int(rounds) * 2, **shown)
+    show("migration", unit="ms", rounds=int(rounds) * 2, **summary)
 
 
 if __name__ == "__main__":

@@ -54,9 +54,9 @@ class Client:
         self._session.cookies.set("PVEAuthCookie", login["ticket"])
         self._session.headers["CSRFPreventionToken"] = login["CSRFPreventionToken"]
 
-    def call(self, verb: str, path: str, **more: object) -> dict[str, str]:
+    def call(self, verb: str, path: str, **options: object) -> dict[str, str]:
         """Returns the answer's data. Raises for an error status."""
-        answer = self._session.request(verb, self._base + path, timeout=120, **more)
+        answer = self._session.request(verb, self._base + path, timeout=120, **options)
         answer.raise_for_status()
         data: dict[str, str] = answer.json()["data"]
         return data
@@ -65,23 +65,23 @@ class Client:
 def memory(lab: Lab, node: str) -> dict[str, float]:
     """Returns each daemon's memory (PSS) in MiB."""
     probe = ["python3", "-c", PROBE, json.dumps(DAEMONS), "1"]
-    seen = json.loads(lab.exec(node, probe, timeout_s=60, check=True).stdout)
-    return {unit: round(figures["pss_mib"], 1) for unit, figures in seen.items()}
+    usage = json.loads(lab.exec(node, probe, timeout_s=60, check=True).stdout)
+    return {unit: round(figures["pss_mib"], 1) for unit, figures in usage.items()}
 
 
-def one_round(stage: DemoCluster, client: Client, node: str, other: str, image: bytes) -> None:
+def one_round(cluster: DemoCluster, client: Client, node: str, other: str, image: bytes) -> None:
     """Simulates a few minutes of client activity."""
     for path in LISTS * 5:
         client.call("GET", path.format(node=node))
     upload = {"content": (None, "iso"), "filename": ("bench.iso", image)}
     client.call("POST", f"/nodes/{node}/storage/local/upload", files=upload)
     iso = "/var/lib/vz/template/iso/bench.iso"
-    stage.run(node, "qm", "create", str(TARGET), "--memory", "64")
-    stage.run(node, "qm", "disk", "import", str(TARGET), iso, "local", "--format", "raw")
-    stage.run(node, "qm", "destroy", str(TARGET))
+    cluster.run(node, "qm", "create", str(TARGET), "--memory", "64")
+    cluster.run(node, "qm", "disk", "import", str(TARGET), iso, "local", "--format", "raw")
+    cluster.run(node, "qm", "destroy", str(TARGET))
     client.call("DELETE", f"/nodes/{node}/storage/local/content/local:iso/bench.iso")
-    stage.run(node, "qm", "migrate", str(GUEST), other, "--online")
-    stage.run(other, "qm", "migrate", str(GUEST), node, "--online")
+    cluster.run(node, "qm", "migrate", str(GUEST), other, "--online")
+    cluster.run(other, "qm", "migrate", str(GUEST), node, "--online")
 
 
 def main() -> int:
@@ -91,24 +91,24 @@ def main() -> int:
     parser.add_argument("--node", default="n1")
     options = parser.parse_args()
     lab = Lab()
-    stage = DemoCluster(lab)
-    stage.form_cluster()
+    cluster = DemoCluster(lab)
+    cluster.form_cluster()
     node = options.node
-    other = next(name for name in stage.nodes if name != node)
+    other = next(name for name in cluster.nodes if name != node)
     status = lab.status()
     client = Client(str(status["page"]), lab.password)
-    stage.run(node, "systemctl", "restart", "pvedaemon", "pveproxy", "pve-cluster")
-    stage.run(node, "sh", "-c", "until pvesh get /version >/dev/null 2>&1; do sleep 0.2; done")
+    cluster.run(node, "systemctl", "restart", "pvedaemon", "pveproxy", "pve-cluster")
+    cluster.run(node, "sh", "-c", "until pvesh get /version >/dev/null 2>&1; do sleep 0.2; done")
     time.sleep(SETTLED_S)
     before = memory(lab, node)
     # Random data with a boot signature, so that the import accepts it as a disk.
     image = b"\0" * 510 + b"\x55\xaa" + secrets.token_bytes((IMAGE_MIB << 20) - 512)
-    stage.run(node, "qm", "create", str(GUEST), "--memory", "64", "--vga", "none")
-    stage.run(node, "qm", "start", str(GUEST))
+    cluster.run(node, "qm", "create", str(GUEST), "--memory", "64", "--vga", "none")
+    cluster.run(node, "qm", "start", str(GUEST))
     began = time.monotonic()
     try:
         for _ in range(options.rounds):
-            one_round(stage, client, node, other, image)
+            one_round(cluster, client, node, other, image)
     finally:
         for name in (node, other):
             for verb in ("stop", "destroy"):

@@ -64,12 +64,12 @@ async def measure(root: Path) -> None:
                 figures["baseline"].append(await paused_ms(events))
             await write(monitor, number)
             async with monitor.listen("STOP", "RESUME") as events:
-                begun = time.monotonic()
+                started = time.monotonic()
                 async with points.take(100, "bench", Lines(), tracker="bench"):
                     taken = time.monotonic()
                 ended = time.monotonic()
                 figures["pause"].append(await paused_ms(events))
-            figures["take"].append((taken - begun) * 1000)
+            figures["take"].append((taken - started) * 1000)
             figures["end"].append((ended - taken) * 1000)
     finally:
         await world.close()

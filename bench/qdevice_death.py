@@ -95,15 +95,15 @@ def _death(cluster: Cluster) -> tuple[float, float]:
     for node in NODES:
         cluster.until(node, _VOTES, 60)
         cluster.until(node, _STORE_VOTES, 60)
-    watching = cluster.lab.popen(
+    watcher = cluster.lab.popen(
         "n2", [_PYTHON, "-c", _WATCH], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
     )
-    assert watching.stdout is not None
-    with watching, watching.stdout as said:
-        assert said.readline() == b"ready\n"
-        begun = time.monotonic()
+    assert watcher.stdout is not None
+    with watcher, watcher.stdout as output:
+        assert output.readline() == b"ready\n"
+        started = time.monotonic()
         cluster.lab.cut("n1")
-        seen, written = (json.loads(said.readline()) - begun for _ in range(2))
+        seen, written = (json.loads(output.readline()) - started for _ in range(2))
     cluster.lab.power("n1")
     cluster.settled(NODES)
     return seen, written

@@ -36,9 +36,9 @@ DATA_MIB, FIRST, NEXT = 256, 5, 10
 
 async def seconds(work: Callable[[], Awaitable[object]]) -> float:
     """Returns how many seconds the work takes."""
-    begun = time.monotonic()
+    started = time.monotonic()
     await work()
-    return time.monotonic() - begun
+    return time.monotonic() - started
 
 
 async def measure(root: Path) -> None:
@@ -57,9 +57,9 @@ async def measure(root: Path) -> None:
             changes.append(await seconds(job.run))
             await job.idle()
         await job.source.manager.stop(100)
-        kind = job.source.storages.get("local")
-        volume = await kind.allocate(100, (DATA_MIB + 1) * MIB, "qcow2")
-        disk, copy = str(kind.path(volume)), str(root / "copy")
+        storage = job.source.storages.get("local")
+        volume = await storage.allocate(100, (DATA_MIB + 1) * MIB, "qcow2")
+        disk, copy = str(storage.path(volume)), str(root / "copy")
         subprocess.run(
             ["qemu-io", "-f", "qcow2", "-c", f"write -P 5 0 {DATA_MIB}M", disk],
             check=True,
@@ -95,10 +95,10 @@ async def measure(root: Path) -> None:
     finally:
         await job.close()
         await world.close()
-    ours, here, there = median(first), median(local), median(remote)
+    ours, local_s, remote_s = median(first), median(local), median(remote)
     show(
-        "replication", first_s=ours, local_s=here, ratio_local=ratio(ours, here), remote_s=there,
-        ratio_remote=ratio(ours, there), next_s=median(changes),
+        "replication", first_s=ours, local_s=local_s, ratio_local=ratio(ours, local_s), remote_s=remote_s,
+        ratio_remote=ratio(ours, remote_s), next_s=median(changes),
     )  # fmt: skip
 
 

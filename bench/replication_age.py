@@ -32,86 +32,90 @@ DAEMON = ["/usr/lib/kvorum/bin/python", "-I", "-m"]
 FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
 
 
-def measured(stage: DemoCluster, node: str, script: str, *arguments: int) -> float:
+def run_script(cluster: DemoCluster, node: str, script: str, *arguments: int) -> float:
     """Runs a script from ``replication_node`` on a node, and returns the number that it prints."""
-    return float(stage.run(node, "python3", "-", *map(str, arguments), input=(SCRIPTS / script).read_text()))
+    return float(
+        cluster.run(node, "python3", "-", *map(str, arguments), input=(SCRIPTS / script).read_text())
+    )
 
 
 @contextlib.contextmanager
-def replicated(stage: DemoCluster, number: int, data_mib: int, requests: int) -> Iterator[str]:
+def replicated(cluster: DemoCluster, number: int, data_mib: int, requests: int) -> Iterator[str]:
     """Run a guest during the block, and replicate it once to the next node.
 
     Yields the id of the replication job.
     """
-    node, target = (stage.nodes[each % 3] for each in (number, number + 1))
-    vmid, job, image = str(FIRST + number), f"{FIRST + number}-0", stage.lab.places.shared / "bench.raw"
+    node, target = (cluster.nodes[index % 3] for index in (number, number + 1))
+    vmid, job, image = str(FIRST + number), f"{FIRST + number}-0", cluster.lab.places.shared / "bench.raw"
     image.write_bytes(mixed_sector(data_mib * MIB // 512, requests) + os.urandom(data_mib * MIB - 512))
     disk = f"local:0,import-from={SHARED_MOUNT}/{image.name},format=raw"
-    stage.run(
+    cluster.run(
         node, "qm", "create", vmid, "--memory", "32", "--vga", "none", "--tablet", "0", "--virtio0", disk
     )
     image.unlink()
     try:
-        stage.run(node, "qm", "start", vmid)
-        stage.run(node, "pvesr", "create-local-job", job, target, "--schedule", "yearly")
-        stage.run(node, "pvesr", "run", "--id", job)
+        cluster.run(node, "qm", "start", vmid)
+        cluster.run(node, "pvesr", "create-local-job", job, target, "--schedule", "yearly")
+        cluster.run(node, "pvesr", "run", "--id", job)
         yield job
     finally:
-        stage.run(node, "qm", "stop", vmid)
-        stage.run(node, "qm", "destroy", vmid, "--purge", "1")
+        cluster.run(node, "qm", "stop", vmid)
+        cluster.run(node, "qm", "destroy", vmid, "--purge", "1")
         deadline = time.monotonic() + PERIOD_S
-        while job in stage.run(node, "cat", "/etc/pve/replication.cfg") and time.monotonic() < deadline:
+        while job in cluster.run(node, "cat", "/etc/pve/replication.cfg") and time.monotonic() < deadline:
             time.sleep(0.1)  # the target first removes the replica, then the job
 
 
 def daemons_s() -> float:
     """Returns the processor time that Kvorum's daemons have used on all nodes."""
-    found = psutil.process_iter(["cmdline", "cpu_times"])
-    ours = [each.info["cpu_times"] for each in found if (each.info["cmdline"] or [])[:3] == DAEMON]
+    processes = psutil.process_iter(["cmdline", "cpu_times"])
+    ours = [
+        process.info["cpu_times"] for process in processes if (process.info["cmdline"] or [])[:3] == DAEMON
+    ]
     return sum(times.user + times.system for times in ours)
 
 
-def on_schedule(stage: DemoCluster, guests: int, every_s: int) -> dict[str, float]:
+def on_schedule(cluster: DemoCluster, guests: int, every_s: int) -> dict[str, float]:
     """Replicates ``guests`` guests every ``every_s`` seconds.
 
     Returns the greatest age that any guest's newest restore point reaches, and the daemons' CPU usage.
     """
     with contextlib.ExitStack() as stack:
-        for job in [stack.enter_context(replicated(stage, number, 1, 1)) for number in range(guests)]:
-            stage.run(stage.nodes[0], "pvesr", "update", job, "--schedule", f"*:*:0/{every_s}")
+        for job in [stack.enter_context(replicated(cluster, number, 1, 1)) for number in range(guests)]:
+            cluster.run(cluster.nodes[0], "pvesr", "update", job, "--schedule", f"*:*:0/{every_s}")
         time.sleep(2 * every_s + 2)
         before, began = daemons_s(), time.monotonic()
         with ThreadPoolExecutor() as threads:
             oldest = max(
-                threads.map(lambda node: measured(stage, node, "ages.py", 2 * PERIOD_S), stage.nodes)
+                threads.map(lambda node: run_script(cluster, node, "ages.py", 2 * PERIOD_S), cluster.nodes)
             )
         share = (daemons_s() - before) / (time.monotonic() - began)
         return {"oldest_s": round(oldest, 2), "daemons_percent": round(share * 100, 1)}
 
 
-def write_p99_ms(stage: DemoCluster) -> dict[str, float | None]:
+def write_p99_ms(cluster: DemoCluster) -> dict[str, float | None]:
     """Returns a guest's write latency (p99) without replication, and during replication at 2 MB/s."""
-    node, alone, beside = stage.nodes[0], [], []
-    with replicated(stage, 0, 64, 8) as job:
+    node, baseline, replicating = cluster.nodes[0], [], []
+    with replicated(cluster, 0, 64, 8) as job:
         for _ in range(ROUNDS):
-            alone.append(measured(stage, node, "latency.py", FIRST, PERIOD_S))
-            stage.run(node, "pvesr", "update", job, "--schedule", "*:*:0/1", "--rate", "2")
-            beside.append(measured(stage, node, "latency.py", FIRST, PERIOD_S))
-            stage.run(node, "pvesr", "update", job, "--schedule", "yearly", "--delete", "rate")
-            stage.run(node, "pvesr", "run", "--id", job)  # waits for the run that is under way
+            baseline.append(run_script(cluster, node, "latency.py", FIRST, PERIOD_S))
+            cluster.run(node, "pvesr", "update", job, "--schedule", "*:*:0/1", "--rate", "2")
+            replicating.append(run_script(cluster, node, "latency.py", FIRST, PERIOD_S))
+            cluster.run(node, "pvesr", "update", job, "--schedule", "yearly", "--delete", "rate")
+            cluster.run(node, "pvesr", "run", "--id", job)  # waits for the run that is under way
     return {
-        "alone": median(alone),
-        "replicated": median(beside),
-        "ratio": ratio(median(beside), median(alone)),
+        "alone": median(baseline),
+        "replicated": median(replicating),
+        "ratio": ratio(median(replicating), median(baseline)),
     }
 
 
 def main() -> None:
     """Print the figures."""
-    stage = DemoCluster(Lab())
-    stage.form_cluster()
-    one, twenty = on_schedule(stage, 1, 1), on_schedule(stage, 20, 5)
-    show("replication_age", one_every_second=one, twenty_every_5_s=twenty, write_p99_ms=write_p99_ms(stage))
+    cluster = DemoCluster(Lab())
+    cluster.form_cluster()
+    one, twenty = on_schedule(cluster, 1, 1), on_schedule(cluster, 20, 5)
+    show("replication_age", one_every_second=one, twenty_every_5_s=twenty, write_p99_ms=write_p99_ms(cluster))
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ async def measure() -> None:
     store = MemoryStore("n1")
     await store.write("user.cfg", user_cfg())
 
-    def each_us(user: str) -> tuple[float, float]:
+    def check_us(user: str) -> tuple[float, float]:
         """Returns the microseconds for one check with an empty cache, and for one with a filled cache."""
         authority, identity = AccessAuthority(store), Identity(user)
         authority.allowed(identity, "/", "VM.Audit")  # parses the file
@@ -51,7 +51,7 @@ async def measure() -> None:
             took.append((time.perf_counter() - began) / len(GUESTS) * 1e6)
         return took[0], took[1]
 
-    users, roots = zip(*((each_us("u7@pve"), each_us("root@pam")) for _ in range(ROUNDS)), strict=True)
+    users, roots = zip(*((check_us("u7@pve"), check_us("root@pam")) for _ in range(ROUNDS)), strict=True)
     ours = {"first": median([first for first, _ in users]), "again": median([again for _, again in users])}
     baseline = median([again for _, again in roots])
     show(

@@ -42,14 +42,14 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=2000)
     parser.add_argument("--seconds", type=float, default=600, help="simulated time of a walk")
     parser.add_argument("--log", type=Path)
-    given = parser.parse_args()
+    options = parser.parse_args()
     began, counts, failures = time.monotonic(), Counter[str](), dict[int, str]()
-    end = given.first + given.seeds
-    for first in range(given.first, end, PART):
-        part = range(first, min(first + PART, end))
-        for seed in part:
+    end = options.first + options.seeds
+    for first in range(options.first, end, PART):
+        batch = range(first, min(first + PART, end))
+        for seed in batch:
             try:
-                counts += walk(seed, given.seconds, SHAPES[seed % len(SHAPES)]).counts
+                counts += walk(seed, options.seconds, SHAPES[seed % len(SHAPES)]).counts
             except Exception as error:
                 failures[seed] = f"{type(error).__name__}: {error}"
                 print(
@@ -57,13 +57,13 @@ def main() -> int:
                     file=sys.stderr,
                     flush=True,
                 )
-        if given.log is not None:
-            failed = [seed for seed in part if seed in failures]
-            with given.log.open("a") as file:
-                file.write(f"{part.start}-{part.stop - 1} failed: {failed}\n")
+        if options.log is not None:
+            failed = [seed for seed in batch if seed in failures]
+            with options.log.open("a") as file:
+                file.write(f"{batch.start}-{batch.stop - 1} failed: {failed}\n")
     seconds = round(time.monotonic() - began, 1)
-    shown = {"first": given.first, "seeds": given.seeds, "seconds": seconds, "failures": failures}
-    print(json.dumps({**shown, "counts": dict(sorted(counts.items()))}, indent=1))
+    summary = {"first": options.first, "seeds": options.seeds, "seconds": seconds, "failures": failures}
+    print(json.dumps({**summary, "counts": dict(sorted(counts.items()))}, indent=1))
     return 1 if failures else 0
 
 

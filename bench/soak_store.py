@@ -49,12 +49,12 @@ def main() -> int:
     started, counts, failures = time.monotonic(), Counter[str](), {}
     seeds = range(options.first, options.first + options.seeds)
     with multiprocessing.Pool(options.processes) as pool:
-        for seed, seen, failure in pool.imap_unordered(walk, seeds, chunksize=20):
-            counts += seen
+        for seed, seed_counts, failure in pool.imap_unordered(walk, seeds, chunksize=20):
+            counts += seed_counts
             if failure:
                 failures[seed] = failure
                 print(f"seed {seed} (shape {SHAPES[seed % len(SHAPES)]}): {failure}", file=sys.stderr)
-    shown = {
+    summary = {
         "seeds": options.seeds,
         "first": options.first,
         "seconds": round(time.monotonic() - started, 1),
@@ -63,7 +63,7 @@ def main() -> int:
         "failing_seeds": dict(sorted(failures.items())[:FAILURES_SHOWN]),
         "counts": dict(sorted(counts.items())),
     }
-    print(json.dumps(shown, indent=1))
+    print(json.dumps(summary, indent=1))
     return 1 if failures else 0
 
 

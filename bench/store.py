@@ -45,9 +45,9 @@ SAMPLES, QUICK_SAMPLES = 300, 60
 IDLE_S, QUICK_IDLE_S = 60, 10
 JOINS, QUICK_JOINS = 3, 1
 PROBE_S = 1200.0
-PARTS = Path(__file__).with_name("store_node")
+SCRIPTS = Path(__file__).with_name("store_node")
 LISTENING = ("pveproxy", "pvedaemon")
-INSIDE = "/run/kvorum-bench"
+NODE_FOLDER = "/run/kvorum-bench"
 PYTHON = "/usr/lib/kvorum/bin/python"
 UNPACK = """
 import json, pathlib, sys
@@ -103,34 +103,34 @@ CHANGES = {
 class Nodes:
     """Runs probes on the lab's nodes. The probe scripts are installed for the ``with`` block."""
 
-    def __init__(self, stage: DemoCluster) -> None:
-        self._stage = stage
-        self.names = stage.nodes[:NODES]
+    def __init__(self, cluster: DemoCluster) -> None:
+        self._stage = cluster
+        self.names = cluster.nodes[:NODES]
 
     def __enter__(self) -> Nodes:
-        parts = json.dumps({file.name: file.read_text() for file in PARTS.glob("*.py")})
+        parts = json.dumps({file.name: file.read_text() for file in SCRIPTS.glob("*.py")})
         for node in self.names:
-            self._stage.run(node, "python3", "-c", UNPACK, INSIDE, input=parts)
+            self._stage.run(node, "python3", "-c", UNPACK, NODE_FOLDER, input=parts)
         return self
 
     def __exit__(self, *_: object) -> None:
         for node in self.names:
-            self._stage.run(node, "rm", "-rf", INSIDE)
+            self._stage.run(node, "rm", "-rf", NODE_FOLDER)
 
     def probe(self, node: str, *words: str | int) -> Figures:
         """Runs a probe on a node and returns its result. Raises ``LabError`` if it fails."""
-        argv = [PYTHON, INSIDE, *map(str, words)]
-        told: Figures = json.loads(self._stage.lab.exec(node, argv, timeout_s=PROBE_S, check=True).stdout)
-        return told
+        argv = [PYTHON, NODE_FOLDER, *map(str, words)]
+        result: Figures = json.loads(self._stage.lab.exec(node, argv, timeout_s=PROBE_S, check=True).stdout)
+        return result
 
     def probe_all(self, *words: str | int) -> dict[str, Figures]:
         """Runs a probe on all nodes at once."""
         with ThreadPoolExecutor(len(self.names)) as pool:
-            told = pool.map(lambda node: self.probe(node, *words), self.names)
-            return dict(zip(self.names, told, strict=True))
+            result = pool.map(lambda node: self.probe(node, *words), self.names)
+            return dict(zip(self.names, result, strict=True))
 
     @contextmanager
-    def nobody_listening(self) -> Iterator[None]:
+    def without_listeners(self) -> Iterator[None]:
         """Stops pveproxy and pvedaemon during the block, so that nobody listens for store changes."""
         for node in self.names:
             self._stage.run(node, "systemctl", "stop", *LISTENING)
@@ -144,7 +144,7 @@ class Nodes:
     def elsewhere(self, node: str) -> Iterator[str]:
         """Runs elsewhere.py on a node during the block. Yields its ADDRESS:PORT."""
         address = plan.address(plan.LINKS[0], int(node.lstrip("n")))
-        argv = [PYTHON, f"{INSIDE}/elsewhere.py", address]
+        argv = [PYTHON, f"{NODE_FOLDER}/elsewhere.py", address]
         with self._stage.lab.popen(node, argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             assert process.stdin is not None and process.stdout is not None
             try:
@@ -156,35 +156,35 @@ class Nodes:
                 process.wait(30)
 
 
-def shown(rows: dict[str, Figures]) -> dict[str, Figures]:
+def summarize(rows: dict[str, Figures]) -> dict[str, Figures]:
     """Summarizes the raw rows, each with its floors and its goal."""
     return {name: _figures(name, row) for name, row in rows.items()}
 
 
 def _figures(name: str, row: Figures) -> Figures:
-    told: Figures = {**spread(row["ms"]), "samples": len(row["ms"])}
+    figures: Figures = {**spread(row["ms"]), "samples": len(row["ms"])}
     goal = GOALS_MS.get(name)
     if "per_second" in row:
-        told["per_second"] = round(row["per_second"], 1)
+        figures["per_second"] = round(row["per_second"], 1)
         goal = GOALS_PER_SECOND[name]
-        told |= {"goal_per_second": goal, "met": _met(row["per_second"] > goal, row)}
+        figures |= {"goal_per_second": goal, "met": _met(row["per_second"] > goal, row)}
     elif goal is not None:
-        told |= {"goal": goal, "met": _met(told["median"] <= goal, row)}
-    told["fdatasync"], told["message"] = spread(row["fdatasync_ms"]), spread(row["message_ms"])
+        figures |= {"goal": goal, "met": _met(figures["median"] <= goal, row)}
+    figures["fdatasync"], figures["message"] = spread(row["fdatasync_ms"]), spread(row["message_ms"])
     if name in CHANGES:
         floor = CHANGES[name] * (median(row["fdatasync_ms"]) + median(row["message_ms"]))
-        each = 1000 / row["per_second"] if "per_second" in row else told["median"]
-        told["ratio"] = ratio(each, floor)
+        ms_per_sample = 1000 / row["per_second"] if "per_second" in row else figures["median"]
+        figures["ratio"] = ratio(ms_per_sample, floor)
     if name in PMXCFS_MS:
-        told[PMXCFS] = PMXCFS_MS[name]
+        figures[PMXCFS] = PMXCFS_MS[name]
     if "stale" in row:
-        told["first_read_was_stale"] = row["stale"]
+        figures["first_read_was_stale"] = row["stale"]
     if "of_each" in row:
-        told["of_each"] = {
-            unit: {what: round(value, 3) for what, value in used.items()}
+        figures["of_each"] = {
+            unit: {counter: round(value, 3) for counter, value in used.items()}
             for unit, used in row["of_each"].items()
         }
-    return told
+    return figures
 
 
 def _met(reached: bool, row: Figures) -> bool | None:
@@ -198,8 +198,8 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
     count = QUICK_SAMPLES if quick else SAMPLES
     first, last = nodes.names[0], nodes.names[-1]
     at_rest = nodes.probe(first, "ready", NODES)["pss_mib"]
-    with ExitStack() as cleaning:
-        cleaning.callback(nodes.probe, first, "clean", first)
+    with ExitStack() as cleanup:
+        cleanup.callback(nodes.probe, first, "clean", first)
         with nodes.elsewhere(last) as address:
             rows = nodes.probe(first, "files", count, address)
         guests = nodes.probe(first, "guests", first, count)
@@ -210,7 +210,7 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
     idle = nodes.probe_all("idle", QUICK_IDLE_S if quick else IDLE_S)
     in_sync = spread([join["in_sync_ms"] for join in joins])
     return {
-        "rows": shown(rows | guests["rows"]),
+        "rows": summarize(rows | guests["rows"]),
         "two_thousand_guests": {
             "written_in_ms": round(guests["made_ms"], 1),
             "fresh_node_started_ms": median([join["started_ms"] for join in joins]),
@@ -220,18 +220,18 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
         "memory_pss_mib": {
             "at_rest": round(at_rest, 1),
             "with_two_thousand_guests": round(guests["pss_mib"], 1),
-            "afterwards": {node: round(told["pss_mib"], 1) for node, told in idle.items()},
+            "afterwards": {node: round(result["pss_mib"], 1) for node, result in idle.items()},
             "goal": GOAL_PSS_MIB,
             "met": max(at_rest, guests["pss_mib"]) < GOAL_PSS_MIB,
             "pmxcfs, C, measured earlier, MB": PMXCFS_MB,
         },
         "idle_disk_writes": {
             "bytes_per_hour": {
-                node: round(told["written_bytes"] * 3600 / told["seconds"]) for node, told in idle.items()
+                node: round(usage["written_bytes"] * 3600 / usage["seconds"]) for node, usage in idle.items()
             },
             "how": f"write_bytes of /proc/PID/io over {next(iter(idle.values()))['seconds']:g} s, scaled",
             "goal": 0,
-            "met": not any(told["written_bytes"] for told in idle.values()),
+            "met": not any(result["written_bytes"] for result in idle.values()),
         },
     }  # fmt: skip
 
@@ -239,11 +239,11 @@ def measure(nodes: Nodes, options: argparse.Namespace) -> Figures:
 def floors(nodes: Nodes, options: argparse.Namespace) -> Figures:
     """Measures the two floors on one node after the other."""
     count = QUICK_SAMPLES if options.quick else SAMPLES
-    told = {}
+    result = {}
     for node in nodes.names:
         raw = nodes.probe(node, "floor", count)
-        told[node] = {"fdatasync": spread(raw["fdatasync_ms"]), "message": spread(raw["message_ms"])}
-    return {"floors": told, "samples": count}
+        result[node] = {"fdatasync": spread(raw["fdatasync_ms"]), "message": spread(raw["message_ms"])}
+    return {"floors": result, "samples": count}
 
 
 def main() -> None:
@@ -255,18 +255,18 @@ def main() -> None:
     options = parser.parse_args()
     run: Callable[[Nodes, argparse.Namespace], Figures] = floors if options.floor_only else measure
     try:
-        stage = DemoCluster(Lab())
-        if len(stage.nodes) < NODES:
+        cluster = DemoCluster(Lab())
+        if len(cluster.nodes) < NODES:
             sys.exit(f"the store is measured on {NODES} running nodes: kvorum lab up --nodes {NODES}")
-        stage.form_cluster()
+        cluster.form_cluster()
         load = [os.getloadavg()[0]]
-        with Nodes(stage) as nodes, nodes.nobody_listening() if options.alone else nullcontext():
+        with Nodes(cluster) as nodes, nodes.without_listeners() if options.alone else nullcontext():
             figures = run(nodes, options)
         load.append(os.getloadavg()[0])
     except KvorumError as error:
         sys.exit(str(error))
-    about = {"quick": options.quick, "alone": options.alone, "load_before_and_after": load}
-    show("store", unit="ms", nodes=NODES, **about, **figures)
+    conditions = {"quick": options.quick, "alone": options.alone, "load_before_and_after": load}
+    show("store", unit="ms", nodes=NODES, **conditions, **figures)
 
 
 if __name__ == "__main__":

@@ -42,51 +42,51 @@ LANES = {"no-nodes": "", "shared-lab": "shared_lab", "own-labs": "not shared_lab
 
 def main(folders: Sequence[str], build: Path) -> int:
     """Runs the tests below ``folders`` and returns the exit status. Writes the reports to ``build``."""
-    begun = time.monotonic()
+    started = time.monotonic()
     running: list[subprocess.Popen[bytes]] = []
-    told = False
+    terminated = False
 
-    def end(number: int, frame: FrameType | None) -> None:
-        nonlocal told
-        told = True
+    def terminate(number: int, frame: FrameType | None) -> None:
+        nonlocal terminated
+        terminated = True
         for lane in running:
             lane.send_signal(signal.SIGTERM)
 
-    signal.signal(signal.SIGTERM, end)
+    signal.signal(signal.SIGTERM, terminate)
     signal.signal(signal.SIGINT, lambda number, frame: None)  # a terminal sends it to the lanes too
     build.mkdir(exist_ok=True)
-    runs = [second_chance.Run(build, name) for name in LANES if _chosen(name, folders)]
-    again = second_chance.Run(build, "again")
-    for each in (*runs, again):
-        each.clear()
+    runs = [second_chance.Run(build, name) for name in LANES if _selection(name, folders)]
+    rerun = second_chance.Run(build, "again")
+    for run in (*runs, rerun):
+        run.clear()
     statuses: list[int] = []
     with ExitStack() as files:
         reports = [None, *(files.enter_context((build / f"{run.name}.log").open("w+b")) for run in runs[1:])]
         for run, report in zip(runs, reports, strict=True):
-            running.append(_start([*run.options, *_chosen(run.name, folders)], report))
-            if told:  # the signal arrived while this lane was starting
-                end(signal.SIGTERM, None)
+            running.append(_start([*run.options, *_selection(run.name, folders)], report))
+            if terminated:  # the signal arrived while this lane was starting
+                terminate(signal.SIGTERM, None)
         for run, lane, report in zip(runs, running, reports, strict=True):
             if report:
                 print(f"\n--- lane {run.name}:\n", flush=True)
             statuses.append(_show(report, lane) if report else lane.wait())
-    failed = [] if told else second_chance.worth_it(runs, statuses)
+    failed = [] if terminated else second_chance.tests_to_repeat(runs, statuses)
     if failed:
         print(f"\n--- {len(failed)} failed; once more, alone:\n", flush=True)
-        last = _start([*again.options, *failed], None)
-        running.append(last)
-        if last.wait() == 0 and _counts(again.result)["passed"] == len(failed):
+        process = _start([*rerun.options, *failed], None)
+        running.append(process)
+        if process.wait() == 0 and _counts(rerun.result)["passed"] == len(failed):
             print(second_chance.report(runs, failed), flush=True)
         else:
             failed = []
-    took_s = time.monotonic() - begun
-    ends = ", ".join(f"{run.name} with {status}" for run, status in zip(runs, statuses, strict=True))
-    print(f"--- the lanes ended: {ends}; together:", flush=True)
+    took_s = time.monotonic() - started
+    endings = ", ".join(f"{run.name} with {status}" for run, status in zip(runs, statuses, strict=True))
+    print(f"--- the lanes ended: {endings}; together:", flush=True)
     print(_summary([_counts(run.result) for run in runs], took_s, len(failed)), flush=True)
     return 0 if failed else next((status for status in statuses if status), 0)
 
 
-def _chosen(lane: str, folders: Sequence[str]) -> list[str]:
+def _selection(lane: str, folders: Sequence[str]) -> list[str]:
     """Returns the pytest arguments that select a lane's tests in ``folders``, or an empty list."""
     if marker := LANES[lane]:
         return [f"-m={marker}", NODES] if NODES in folders else []
@@ -99,8 +99,10 @@ def _counts(result: Path) -> Counter[str]:
         suites = list(ElementTree.parse(result).iter("testsuite"))
     except (OSError, ElementTree.ParseError):
         return Counter()
-    told = {"failed": "failures", "error": "errors", "skipped": "skipped", "tests": "tests"}
-    counts = Counter({each: sum(int(s.get(name, "0")) for s in suites) for each, name in told.items()})
+    attributes = {"failed": "failures", "error": "errors", "skipped": "skipped", "tests": "tests"}
+    counts = Counter(
+        {outcome: sum(int(s.get(name, "0")) for s in suites) for outcome, name in attributes.items()}
+    )
     counts["passed"] = counts["tests"] - counts["failed"] - counts["error"] - counts["skipped"]
     return counts
 
@@ -115,7 +117,7 @@ def _summary(lanes: Sequence[Counter[str]], took_s: float, unstable: int) -> str
         counts.update(passed=counts["failed"] + counts["error"], rerun=unstable)
         del counts["failed"], counts["error"]
     kinds = ("failed", "passed", "skipped", "error", "rerun")
-    parts = [f"{counts[each]} {each}" for each in kinds if counts[each]]
+    parts = [f"{counts[kind]} {kind}" for kind in kinds if counts[kind]]
     parts += ["a lane did not come to its end"] if not all(lanes) else []
     minutes, seconds = divmod(int(took_s), 60)
     clock = f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
@@ -126,19 +128,19 @@ def _start(arguments: Sequence[str], report: IO[bytes] | None) -> subprocess.Pop
     """Start pytest with bytecode caching enabled, because the tests start Python hundreds of times."""
     pytest = str(Path(sys.executable).with_name("pytest"))
     argv = [pytest, "--durations=40", "--durations-min=8", *arguments]
-    said = subprocess.STDOUT if report else None
-    plain = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=report, stderr=said, env=plain)
+    stderr = subprocess.STDOUT if report else None
+    env = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=report, stderr=stderr, env=env)
 
 
 def _show(report: IO[bytes], lane: subprocess.Popen[bytes]) -> int:
     """Prints a lane's report until the lane ends, and returns its exit status."""
-    shown = 0
+    offset = 0
     while True:
         status = lane.poll()
-        if more := os.pread(report.fileno(), 1 << 20, shown):
-            shown += len(more)
-            sys.stdout.buffer.write(more)
+        if chunk := os.pread(report.fileno(), 1 << 20, offset):
+            offset += len(chunk)
+            sys.stdout.buffer.write(chunk)
             sys.stdout.buffer.flush()
         elif status is not None:
             return status

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-AT_MOST = 5
+MAX_FAILURES = 5
 """The most failures that are still repeated. Failures with the same message in one file count as one."""
 REPEATED = ("tests/lab/", "tests/ui/")
 """The folders whose tests may run once more."""
@@ -58,8 +58,8 @@ class Run:
 
     def cause(self, test: str) -> str:
         """Returns the message of a test's first failure as one line."""
-        plain, bracket, parameters = test.partition("[")
-        path, *classes, name = plain.split("::")
+        base, bracket, parameters = test.partition("[")
+        path, *classes, name = base.split("::")
         module = ".".join([path.removesuffix(".py").replace("/", "."), *classes])
         try:
             cases = list(ElementTree.parse(self.result).iter("testcase"))
@@ -67,12 +67,12 @@ class Run:
             return ""
         for case in cases:
             if (case.get("classname"), case.get("name")) == (module, name + bracket + parameters):
-                for found in (*case.iter("failure"), *case.iter("error")):
-                    return " ".join(found.get("message", "").split())[:_CAUSE_CHARACTERS]
+                for failure in (*case.iter("failure"), *case.iter("error")):
+                    return " ".join(failure.get("message", "").split())[:_CAUSE_CHARACTERS]
         return ""
 
 
-def worth_it(lanes: Sequence[Run], statuses: Sequence[int]) -> list[str]:
+def tests_to_repeat(lanes: Sequence[Run], statuses: Sequence[int]) -> list[str]:
     """Returns the failed tests to run again.
 
     The list is empty if the run must fail anyway, for example because a unit test has failed.
@@ -86,11 +86,11 @@ def worth_it(lanes: Sequence[Run], statuses: Sequence[int]) -> list[str]:
     if not all(test.startswith(REPEATED) and "::" in test for test in failed):
         return []
     causes = {(test.partition("::")[0], _cause(lanes, test)) for test in failed}
-    return failed if len(causes) <= AT_MOST else []
+    return failed if len(causes) <= MAX_FAILURES else []
 
 
 def _cause(lanes: Sequence[Run], test: str) -> str:
-    return next((found for lane in lanes if (found := lane.cause(test))), "no message")
+    return next((message for lane in lanes if (message := lane.cause(test))), "no message")
 
 
 def report(lanes: Sequence[Run], unstable: Sequence[str]) -> str:

@@ -28,22 +28,22 @@ SPARE = 1.5
 def run(*argv: str) -> float:
     """Runs a command that must succeed, and returns its duration in seconds."""
     os.sync()
-    begun = time.monotonic()
-    done = subprocess.run(argv, capture_output=True, text=True)
-    if done.returncode:
-        sys.exit(f"{argv}: {done.stdout}{done.stderr}")
-    return time.monotonic() - begun
+    started = time.monotonic()
+    result = subprocess.run(argv, capture_output=True, text=True)
+    if result.returncode:
+        sys.exit(f"{argv}: {result.stdout}{result.stderr}")
+    return time.monotonic() - started
 
 
 def convert(source: str, format: str, into: str) -> tuple[float, float]:
     """Returns qemu-img's duration in seconds, without and with an fsync of the copy."""
     target = FOLDER / "copy"
     took = run("qemu-img", "convert", "-f", format, "-O", into, source, str(target))
-    begun = time.monotonic()
+    started = time.monotonic()
     descriptor = os.open(target, os.O_RDONLY)
     os.fsync(descriptor)
     os.close(descriptor)
-    synced = took + time.monotonic() - begun
+    synced = took + time.monotonic() - started
     target.unlink()
     return took, synced
 
@@ -66,13 +66,13 @@ def make(data_mib: int, formats: list[str]) -> None:
         )
 
 
-def main(first: str, data_mib: str, rounds: str, asked: str) -> None:
-    vmid, clone, formats = first, str(int(first) + 1), asked.split(",")
+def main(first: str, data_mib: str, rounds: str, format_list: str) -> None:
+    vmid, clone, formats = first, str(int(first) + 1), format_list.split(",")
     make(int(data_mib), formats)
-    told: dict[str, dict[str, list[float]]] = {}
+    samples: dict[str, dict[str, list[float]]] = {}
 
-    def note(row: str, ours: float, bare: tuple[float, float]) -> None:
-        sides = told.setdefault(row, {"ours": [], "convert": [], "synced": []})
+    def record(row: str, ours: float, bare: tuple[float, float]) -> None:
+        sides = samples.setdefault(row, {"ours": [], "convert": [], "synced": []})
         for side, value in zip(sides, (ours, *bare), strict=True):
             sides[side].append(value)
 
@@ -84,21 +84,21 @@ def main(first: str, data_mib: str, rounds: str, asked: str) -> None:
                 run("qm", "create", vmid, "--memory", "16")
                 into = ("--format", "qcow2", "--target-disk", "scsi0")
                 ours = run("qm", "disk", "import", vmid, source, "local", *into)
-                note(f"import {format} to qcow2", ours, bare)
+                record(f"import {format} to qcow2", ours, bare)
                 if format == "qcow2":
                     volume = next((STORE / vmid).glob("*.qcow2"))
                     bare = convert(str(volume), "qcow2", "qcow2")
-                    note("full clone", run("qm", "clone", vmid, clone, "--full", "1"), bare)
+                    record("full clone", run("qm", "clone", vmid, clone, "--full", "1"), bare)
                     run("qm", "destroy", clone)
                 small = str(FOLDER / "small.raw")
                 bare = convert(small, "raw", "qcow2")
-                note("small", run("qm", "disk", "import", vmid, small, "local", "--format", "qcow2"), bare)
+                record("small", run("qm", "disk", "import", vmid, small, "local", "--format", "qcow2"), bare)
                 run("qm", "destroy", vmid)
     finally:
         for name in ("disk.raw", "disk.qcow2", "small.raw", "copy"):
             (FOLDER / name).unlink(missing_ok=True)
         FOLDER.rmdir()
-    print(json.dumps(told))
+    print(json.dumps(samples))
 
 
 main(*sys.argv[1:])

@@ -15,13 +15,13 @@ from pathlib import Path
 
 
 def main(pause_s: str, *vmids: str) -> None:
-    told = {}
+    killed_at = {}
     for vmid in vmids:
         pid = int(Path(f"/run/qemu-server/{vmid}.pid").read_text())
-        told[vmid] = time.monotonic()
+        killed_at[vmid] = time.monotonic()
         os.kill(pid, signal.SIGKILL)
         time.sleep(float(pause_s))
-    print(json.dumps(told))
+    print(json.dumps(killed_at))
 
 
 main(*sys.argv[1:])

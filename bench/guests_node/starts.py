@@ -72,12 +72,12 @@ def bare(vmid: str) -> list[str]:
 
 def start_bare(words: list[str]) -> float:
     """Returns the seconds from starting QEMU until the guest runs."""
-    begun = time.monotonic()
+    started = time.monotonic()
     with subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         qmp = Qmp(f"{BARE}.qmp")
         qmp.run("cont")
         qmp.until_running()
-        took = time.monotonic() - begun
+        took = time.monotonic() - started
         qmp.run("quit")
         process.wait(DEADLINE_S)
     for path in Path(BARE).parent.glob(Path(BARE).name + ".*"):
@@ -95,23 +95,23 @@ def start_ours(vmid: str) -> tuple[float, float]:
 
     watcher = threading.Thread(target=watch, daemon=True)
     watcher.start()
-    begun = time.monotonic()
+    started = time.monotonic()
     subprocess.run(["qm", "start", vmid], check=True, stdout=subprocess.DEVNULL)
     ended = time.monotonic()
     watcher.join(DEADLINE_S)
     subprocess.run(["qm", "stop", vmid], check=True, stdout=subprocess.DEVNULL)
-    return running[0] - begun, ended - begun
+    return running[0] - started, ended - started
 
 
 def main(vmid: str, rounds: str) -> None:
     words = bare(vmid)
-    told: dict[str, list[float]] = {"ours_running": [], "ours_command": [], "bare_running": []}
+    samples: dict[str, list[float]] = {"ours_running": [], "ours_command": [], "bare_running": []}
     for _ in range(int(rounds)):
-        told["bare_running"].append(start_bare(words) * 1000)
+        samples["bare_running"].append(start_bare(words) * 1000)
         running, command = start_ours(vmid)
-        told["ours_running"].append(running * 1000)
-        told["ours_command"].append(command * 1000)
-    print(json.dumps(told))
+        samples["ours_running"].append(running * 1000)
+        samples["ours_command"].append(command * 1000)
+    print(json.dumps(samples))
 
 
 main(*sys.argv[1:])

@@ -22,30 +22,30 @@ EVERY_S = 0.02
 
 def main(token: str, vmids: str) -> None:
     watched = {int(word) for word in vmids.split(",")}
-    trust = ssl._create_unverified_context()
-    page = http.client.HTTPSConnection("127.0.0.1", 8006, timeout=10, context=trust)
+    context = ssl._create_unverified_context()
+    connection = http.client.HTTPSConnection("127.0.0.1", 8006, timeout=10, context=context)
     rows: dict[int, dict] = {}
-    since: dict[int, float] = {}
-    still: dict[int, float] = {}
-    asked = 0
+    changed_at: dict[int, float] = {}
+    unchanged_s: dict[int, float] = {}
+    requests = 0
     while not select.select([sys.stdin], [], [], EVERY_S)[0]:
-        page.request("GET", "/api2/json/cluster/resources?type=vm", headers={"Authorization": token})
-        told = json.loads(page.getresponse().read())["data"]
-        at, asked = time.monotonic(), asked + 1
-        for row in told:
+        connection.request("GET", "/api2/json/cluster/resources?type=vm", headers={"Authorization": token})
+        resources = json.loads(connection.getresponse().read())["data"]
+        at, requests = time.monotonic(), requests + 1
+        for row in resources:
             vmid = row["vmid"]
             if vmid not in watched or row == rows.get(vmid):
                 continue
             before = rows.get(vmid)
             if before is None or before["status"] != row["status"]:
                 print(json.dumps({"vmid": vmid, "status": row["status"], "at": at}), flush=True)
-            elif row["status"] == "running" and vmid in since:
-                still[vmid] = max(still.get(vmid, 0.0), at - since[vmid])
-            rows[vmid], since[vmid] = row, at
+            elif row["status"] == "running" and vmid in changed_at:
+                unchanged_s[vmid] = max(unchanged_s.get(vmid, 0.0), at - changed_at[vmid])
+            rows[vmid], changed_at[vmid] = row, at
     for vmid, row in rows.items():  # a row that froze for good has no later change that would count it
         if row["status"] == "running":
-            still[vmid] = max(still.get(vmid, 0.0), at - since[vmid])
-    print(json.dumps({"stood_still_s": still, "asked": asked}), flush=True)
+            unchanged_s[vmid] = max(unchanged_s.get(vmid, 0.0), at - changed_at[vmid])
+    print(json.dumps({"stood_still_s": unchanged_s, "asked": requests}), flush=True)
 
 
 main(*sys.argv[1:])

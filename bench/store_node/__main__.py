@@ -35,17 +35,17 @@ SETTLE_S = 3.0
 
 async def ready(nodes: int) -> dict[str, object]:
     """Waits for a quorum with this many nodes online."""
-    seen = ""
+    reason = ""
     try:
         async with StoreClient(PATHS.store_socket) as store, asyncio.timeout(READY_S):
             async for membership in store.watch_membership():
                 online = sum(member.online for member in membership.members)
                 if membership.quorate and online == nodes:
                     return {"pss_mib": pss_mib()}
-                seen = membership.reason or f"{online} are online"
+                reason = membership.reason or f"{online} are online"
     except TimeoutError:
         pass
-    sys.exit(f"{nodes} nodes did not become writable together within {READY_S:g} s: {seen}")
+    sys.exit(f"{nodes} nodes did not become writable together within {READY_S:g} s: {reason}")
 
 
 def floor(count: int) -> dict[str, object]:
@@ -71,34 +71,34 @@ def idle(seconds: float) -> dict[str, object]:
 async def clean(node: str) -> dict[str, object]:
     """Delete what the bench has made in the store."""
     async with StoreClient(PATHS.store_socket) as store:
-        found = [f"{files.FOLDER}/{name}" for name in store.names(files.FOLDER)]
-        found += [path for vmid in guests.IDS if store.read(path := guests.place(node, vmid))]
-        found += [path for path in (files.FOLDER, files.LOCK) if store.is_directory(path)]
-        for start in range(0, len(found), AT_ONCE):
-            await store.transact([Delete(path) for path in found[start : start + AT_ONCE]])
-    return {"deleted": len(found)}
+        paths = [f"{files.FOLDER}/{name}" for name in store.names(files.FOLDER)]
+        paths += [path for vmid in guests.IDS if store.read(path := guests.config_path(node, vmid))]
+        paths += [path for path in (files.FOLDER, files.LOCK) if store.is_directory(path)]
+        for start in range(0, len(paths), AT_ONCE):
+            await store.transact([Delete(path) for path in paths[start : start + AT_ONCE]])
+    return {"deleted": len(paths)}
 
 
 def main(*words: str) -> None:
     """Runs one command and prints its result."""
     match words:
         case "ready", nodes:
-            told = asyncio.run(ready(int(nodes)))
+            result = asyncio.run(ready(int(nodes)))
         case "floor", count:
-            told = floor(int(count))
+            result = floor(int(count))
         case "files", count, address:
-            told = files.measure(int(count), address)
+            result = files.measure(int(count), address)
         case "guests", node, count:
-            told = guests.measure(node, int(count))
+            result = guests.measure(node, int(count))
         case ("fresh",):
-            told = guests.fresh()
+            result = guests.fresh()
         case "idle", seconds:
-            told = idle(float(seconds))
+            result = idle(float(seconds))
         case "clean", node:
-            told = asyncio.run(clean(node))
+            result = asyncio.run(clean(node))
         case _:
             sys.exit(__doc__)
-    print(json.dumps(told))
+    print(json.dumps(result))
 
 
 if __name__ == "__main__":

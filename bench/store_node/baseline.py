@@ -21,14 +21,14 @@ BLOCKS = 256
 ANSWER_S = 10.0
 
 
-def timed_ms(act: Callable[[int], object], count: int) -> list[float]:
-    """Calls ``act`` with the numbers below ``count``, and returns each call's duration in ms."""
-    took = []
+def timed_ms(operation: Callable[[int], object], count: int) -> list[float]:
+    """Calls ``operation`` with the numbers below ``count``, and returns each call's duration in ms."""
+    times_ms = []
     for number in range(count):
         begin = time.perf_counter()
-        act(number)
-        took.append((time.perf_counter() - begin) * 1000)
-    return took
+        operation(number)
+        times_ms.append((time.perf_counter() - begin) * 1000)
+    return times_ms
 
 
 class Floor:

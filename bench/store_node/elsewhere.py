@@ -39,13 +39,13 @@ async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
     try:
         while line := await reader.readline():
-            asked = json.loads(line)
-            if "write" in asked:
-                Path(asked["write"]).write_bytes(bytes.fromhex(asked["hex"]))
+            request = json.loads(line)
+            if "write" in request:
+                Path(request["write"]).write_bytes(bytes.fromhex(request["hex"]))
                 answer("written")
                 continue
             async with StoreClient(Paths.system().store_socket) as store:
-                ages = asyncio.create_task(watch(store, asked["watch"], asked["count"]))
+                ages = asyncio.create_task(watch(store, request["watch"], request["count"]))
                 await asyncio.sleep(0)  # let the task subscribe
                 answer("watching")
                 answer(await asyncio.wait_for(ages, WATCH_S))
@@ -57,9 +57,9 @@ async def watch(store: StoreClient, prefix: str, count: int) -> list[float]:
     """Returns the age in ms of the next ``count`` changes, from the timestamps in their content."""
     ages: list[float] = []
     async for change in store.watch(prefix):
-        seen = time.monotonic_ns()
+        now = time.monotonic_ns()
         if change.file is not None:
-            ages.append((seen - int(change.file.data.split()[0])) / 1e6)
+            ages.append((now - int(change.file.data.split()[0])) / 1e6)
         if len(ages) == count:
             break
     return ages

@@ -30,7 +30,7 @@ LARGE = b"a line of some configuration, 40 bytes.\n" * 10_000
 ANSWER_S = 120.0
 FRESH_S = 1.0
 """How long the kernel may cache content that another node has replaced."""
-APART_S = 0.05
+PAUSE_S = 0.05
 """The pause between writes that lets a watcher receive each change on its own.
 
 Without a pause, watchers get the changes in batches.
@@ -45,8 +45,10 @@ def measure(count: int, elsewhere: str) -> dict[str, object]:
         through_the_kernel(rows, folder)
         after_another_node(rows, folder, ask)
         asyncio.run(through_the_socket(rows, ask))
-        rows.crowd("write_16_at_once", lambda each: crowd_of_files(folder, each))
-        rows.crowd("socket_write_16_at_once", lambda each: asyncio.run(crowd_of_requests(each)))
+        rows.measure_concurrent("write_16_at_once", lambda writes: concurrent_file_writes(folder, writes))
+        rows.measure_concurrent(
+            "socket_write_16_at_once", lambda writes: asyncio.run(concurrent_socket_writes(writes))
+        )
     return dict(rows.rows)
 
 
@@ -65,9 +67,9 @@ def through_the_kernel(rows: Rows, folder: Path) -> None:
         os.rmdir(locked)  # noqa: PTH106
 
     def forget_pages(_: int) -> None:
-        opened = os.open(existing, os.O_RDONLY)
-        os.posix_fadvise(opened, 0, 0, os.POSIX_FADV_DONTNEED)
-        os.close(opened)
+        fd = os.open(existing, os.O_RDONLY)
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        os.close(fd)
 
     rows.measure("create_write_600", lambda n: put(small[n], SMALL, os.O_EXCL))
     rows.measure("replace_by_rename", replace)
@@ -93,13 +95,13 @@ def after_another_node(rows: Rows, folder: Path, ask: Callable[..., object]) -> 
 
     def read(number: int) -> None:
         nonlocal stale
-        found = get(path)
-        stale += found != contents[number]
+        content = get(path)
+        stale += content != contents[number]
         until = time.monotonic() + FRESH_S
-        while found != contents[number]:
-            if found != contents[number - 1] or time.monotonic() > until:
-                sys.exit(f"'{path}' was read as {found[:20]!r} after another node had written {number}")
-            found = get(path)
+        while content != contents[number]:
+            if content != contents[number - 1] or time.monotonic() > until:
+                sys.exit(f"'{path}' was read as {content[:20]!r} after another node had written {number}")
+            content = get(path)
 
     name = "read_changed_elsewhere"
     rows.measure(name, read, before_each=lambda n: ask(write=str(path), hex=contents[n].hex()))
@@ -114,13 +116,13 @@ async def through_the_socket(rows: Rows, ask: Callable[..., object]) -> None:
 
     async with StoreClient(PATHS.store_socket) as store:
         await rows.measure_async("socket_write_600", lambda _: store.write(f"{FOLDER}/socket", SMALL))
-        for name, apart_s in (
-            ("write_to_watch_elsewhere", APART_S),
+        for name, pause_s in (
+            ("write_to_watch_elsewhere", PAUSE_S),
             ("steady_writes_to_watch_elsewhere", 0.0),
         ):
 
-            async def write(_: int, apart_s: float = apart_s) -> None:
-                await asyncio.sleep(apart_s)
+            async def write(_: int, pause_s: float = pause_s) -> None:
+                await asyncio.sleep(pause_s)
                 await store.write(f"{FOLDER}/stamped", stamped())
 
             ask(watch=f"{FOLDER}/stamped", count=rows.count)
@@ -128,12 +130,12 @@ async def through_the_socket(rows: Rows, ask: Callable[..., object]) -> None:
             rows.rows[name]["ms"] = ask()
 
 
-def crowd_of_files(folder: Path, each: int) -> list[float]:
-    """Times 16 threads that write through /etc/pve. Each thread writes its own file ``each`` times."""
+def concurrent_file_writes(folder: Path, writes: int) -> list[float]:
+    """Times 16 threads that write through /etc/pve. Each thread writes its own file ``writes`` times."""
     took: list[float] = []
 
     def write(number: int) -> None:
-        took.extend(timed_ms(lambda _: put(folder / f"crowd-{number}", SMALL), each))
+        took.extend(timed_ms(lambda _: put(folder / f"crowd-{number}", SMALL), writes))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(WRITERS)]
     for thread in threads:
@@ -143,12 +145,12 @@ def crowd_of_files(folder: Path, each: int) -> list[float]:
     return took
 
 
-async def crowd_of_requests(each: int) -> list[float]:
-    """Times 16 tasks that share one connection to the store. Each task writes its own file ``each`` times."""
+async def concurrent_socket_writes(writes: int) -> list[float]:
+    """Times 16 tasks that share one store connection. Each task writes its own file ``writes`` times."""
     took: list[float] = []
 
     async def write(number: int) -> None:
-        for _ in range(each):
+        for _ in range(writes):
             begin = time.perf_counter()
             await store.write(f"{FOLDER}/crowd-{number}", SMALL)
             took.append((time.perf_counter() - begin) * 1000)
@@ -159,25 +161,25 @@ async def crowd_of_requests(each: int) -> list[float]:
     return took
 
 
-def put(path: str | Path, data: bytes, more: int = os.O_TRUNC) -> None:
+def put(path: str | Path, data: bytes, flags: int = os.O_TRUNC) -> None:
     """Write a whole file: open, write, close."""
-    opened = os.open(path, os.O_WRONLY | os.O_CREAT | more, 0o640)
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o640)
     try:
-        os.write(opened, data)
+        os.write(fd, data)
     finally:
-        os.close(opened)
+        os.close(fd)
 
 
 def get(path: str | Path) -> bytes:
     """Read a whole file: open, read to the end, close."""
-    opened = os.open(path, os.O_RDONLY)
+    fd = os.open(path, os.O_RDONLY)
     try:
         parts = []
-        while part := os.read(opened, 1 << 20):
+        while part := os.read(fd, 1 << 20):
             parts.append(part)
         return b"".join(parts)
     finally:
-        os.close(opened)
+        os.close(fd)
 
 
 @contextmanager
@@ -192,9 +194,9 @@ def other_node(address: str) -> Iterator[Callable[..., object]]:
         connection.makefile("rw") as stream,
     ):
 
-        def ask(**words: object) -> object:
-            if words:
-                stream.write(json.dumps(words) + "\n")
+        def ask(**request: object) -> object:
+            if request:
+                stream.write(json.dumps(request) + "\n")
                 stream.flush()
             if not (line := stream.readline()):
                 sys.exit("the benchmark on the other node exited; see its output above")

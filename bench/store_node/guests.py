@@ -51,7 +51,7 @@ def measure(node: str, count: int) -> dict[str, object]:
             sys.exit(f"'{listing}' does not list all guests")
 
     def change(number: int) -> None:
-        put(PATHS.etc_pve / place(node, IDS[number]), config(IDS[number]) + b"onboot: 0\n")
+        put(PATHS.etc_pve / config_path(node, IDS[number]), config(IDS[number]) + b"onboot: 0\n")
 
     if len(json.loads(get(vmlist))["ids"]) < len(IDS):
         sys.exit(f"'{vmlist}' does not list all guests")
@@ -71,7 +71,7 @@ async def make(node: str) -> float:
         begin = time.perf_counter()
         for start in range(0, len(IDS), AT_ONCE):
             part = IDS[start : start + AT_ONCE]
-            await store.transact([Write(place(node, vmid), config(vmid)) for vmid in part])
+            await store.transact([Write(config_path(node, vmid), config(vmid)) for vmid in part])
         return (time.perf_counter() - begin) * 1000
 
 
@@ -104,7 +104,7 @@ async def in_sync() -> None:
                 return
 
 
-def place(node: str, vmid: int) -> str:
+def config_path(node: str, vmid: int) -> str:
     """Returns the path of a guest's configuration in the store."""
     return f"nodes/{node}/qemu-server/{vmid}.conf"
 

@@ -32,12 +32,12 @@ class Rows:
     def measure(
         self,
         name: str,
-        act: Callable[[int], object],
+        operation: Callable[[int], object],
         *,
         count: int = 0,
         before_each: Callable[[int], object] | None = None,
     ) -> None:
-        """Times ``count`` calls of ``act``.
+        """Times ``count`` calls of ``operation``.
 
         ``before_each`` runs before each call, and is not timed. If it is given, the row leaves out the
         daemons' CPU time, which would include the work for ``before_each``.
@@ -45,29 +45,29 @@ class Rows:
         samples = count or self.count
         with self._row(name, samples) as row:
             if before_each is None:
-                row["ms"] = timed_ms(act, samples)
+                row["ms"] = timed_ms(operation, samples)
             else:
-                row["ms"] = _timed_between_ms(before_each, act, samples)
+                row["ms"] = _timed_between_ms(before_each, operation, samples)
         if before_each is not None:
             del self.rows[name]["of_each"]
 
-    async def measure_async(self, name: str, act: Callable[[int], Awaitable[object]]) -> None:
+    async def measure_async(self, name: str, operation: Callable[[int], Awaitable[object]]) -> None:
         """Like ``measure``, for a coroutine function."""
-        took = []
+        times_ms = []
         with self._row(name, self.count) as row:
             for number in range(self.count):
                 begin = time.perf_counter()
-                await act(number)
-                took.append((time.perf_counter() - begin) * 1000)
-            row["ms"] = took
+                await operation(number)
+                times_ms.append((time.perf_counter() - begin) * 1000)
+            row["ms"] = times_ms
 
-    def crowd(self, name: str, run: Callable[[int], list[float]]) -> None:
+    def measure_concurrent(self, name: str, run: Callable[[int], list[float]]) -> None:
         """Measures 16 concurrent writers. ``run`` gets the number of writes per writer."""
-        each = max(1, self.count // 2)
-        with self._row(name, each * WRITERS) as row:
+        writes = max(1, self.count // 2)
+        with self._row(name, writes * WRITERS) as row:
             begin = time.perf_counter()
-            row["ms"] = run(each)
-            row["per_second"] = each * WRITERS / (time.perf_counter() - begin)
+            row["ms"] = run(writes)
+            row["per_second"] = writes * WRITERS / (time.perf_counter() - begin)
 
     @contextmanager
     def _row(self, name: str, samples: int) -> Iterator[dict[str, object]]:
@@ -97,15 +97,15 @@ class Rows:
 
 
 def _timed_between_ms(
-    before_each: Callable[[int], object], act: Callable[[int], object], count: int
+    before_each: Callable[[int], object], operation: Callable[[int], object], count: int
 ) -> list[float]:
-    took = []
+    times_ms = []
     for number in range(count):
         before_each(number)
         begin = time.perf_counter()
-        act(number)
-        took.append((time.perf_counter() - begin) * 1000)
-    return took
+        operation(number)
+        times_ms.append((time.perf_counter() - begin) * 1000)
+    return times_ms
 
 
 def _schedstat(pid: int) -> list[int]:
@@ -129,8 +129,8 @@ def measuring(count: int) -> Iterator[Rows]:
 
 def main_pid(unit: str) -> int:
     """Returns the pid of a unit's main process."""
-    asked = ["systemctl", "show", "--property=MainPID", "--value", unit]
-    return int(subprocess.run(asked, check=True, capture_output=True, text=True, timeout=10).stdout)
+    command = ["systemctl", "show", "--property=MainPID", "--value", unit]
+    return int(subprocess.run(command, check=True, capture_output=True, text=True, timeout=10).stdout)
 
 
 def pss_mib() -> float:

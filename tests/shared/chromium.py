@@ -30,7 +30,7 @@ def start(
     playwright: Playwright, *arguments: str, env: dict[str, str | float | bool] | None = None
 ) -> Browser:
     """Starts a browser with the additional ``arguments``. Skips the test if none is installed."""
-    browser = next((each for each in BROWSERS if each.exists()), None)
+    browser = next((path for path in BROWSERS if path.exists()), None)
     if browser is None:
         pytest.skip("Chromium is missing: apt install chromium-headless-shell")
     expect.set_options(timeout=DEADLINE_MS)

@@ -12,7 +12,7 @@ from kvorum.guests.qemu.nic.arguments import Link
 FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0", "q35": "pc-q35-10.0"})
 
 
-def build(text: str, **more: object) -> list[str]:
+def build(text: str, **options: object) -> list[str]:
     """Returns the QEMU command line for the configuration ``text``."""
     config = GuestConfig.parse(100, text)
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
@@ -25,4 +25,4 @@ def build(text: str, **more: object) -> list[str]:
         key: Link((30 + i,)) if nic.bridge else Link() for i, (key, nic) in enumerate(config.nics.items())
     }
     facts = replace(FACTS, accelerator="kvm") if config.flag("kvm") else FACTS
-    return command_line(config, facts, Wiring(sockets, drives, links, tpm_fd=50), **more)
+    return command_line(config, facts, Wiring(sockets, drives, links, tpm_fd=50), **options)

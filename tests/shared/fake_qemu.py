@@ -34,7 +34,7 @@ class Qemu:
         self.trouble = ""
         self.responsive = asyncio.Event()
         self.responsive.set()
-        self.obeys = True
+        self.obeys_power_button = True
         """Whether the guest shuts down when its power button is pressed."""
         self.migration = "none"
         self.snapshots: dict[str, set[str]] = {f"drive-{key}": set() for key in config.disks}
@@ -42,11 +42,11 @@ class Qemu:
         self.tls_creds = ""
         """The TLS credentials that a guest still has from its incoming migration."""
         self.commands: list[str] = []
-        self.still: list[str] = []
+        self.commands_while_paused: list[str] = []
         """The commands received while the guest was not running."""
         self.fails: Callable[[str], None] = lambda command: None
-        self._ends = ends
-        self._listening: set[Subscription] = set()
+        self._final_status = ends
+        self._subscriptions: set[Subscription] = set()
 
     # The interface of Monitor
 
@@ -57,19 +57,21 @@ class Qemu:
             raise QmpLost("QEMU is gone")
         self.commands.append(command)
         if self.status != "running":
-            self.still.append(command)
+            self.commands_while_paused.append(command)
         self.fails(command)
         values = arguments or {}
         match command:
             case "query-status":
                 return {"status": self.status}
             case "cont":
-                assert self.migration not in ("setup", "active", "pre-switchover"), "it would be torn"
+                assert self.migration not in ("setup", "active", "pre-switchover"), (
+                    "resumed during a migration"
+                )
                 self.status = "running"
             case "stop":
                 self.status = "paused"
             case "migrate-set-capabilities":
-                self.capabilities |= {each["capability"]: each["state"] for each in values["capabilities"]}
+                self.capabilities |= {item["capability"]: item["state"] for item in values["capabilities"]}
             case "migrate-set-parameters" if self.capabilities.get("mapped-ram") and self.tls_creds:
                 raise QmpRefused("Mapped-ram only available for non-compressed non-TLS migration")
             case "migrate-set-parameters":
@@ -79,23 +81,23 @@ class Qemu:
             case "migrate":
                 assert self.capabilities["mapped-ram"] and self.capabilities["pause-before-switchover"]
                 Path(values["uri"].removeprefix("file:")).write_bytes(b"memory")
-                self._tell("active")
+                self._set_migration("active")
                 self.status = "paused"
-                self._tell("pre-switchover")
+                self._set_migration("pre-switchover")
             case "migrate-continue":
                 assert self.migration == "pre-switchover"
-                self._tell(self._ends)
-                self.status = "postmigrate" if self._ends == "completed" else "paused"
-            case "system_powerdown" if self.obeys:
+                self._set_migration(self._final_status)
+                self.status = "postmigrate" if self._final_status == "completed" else "paused"
+            case "system_powerdown" if self.obeys_power_button:
                 self.end_reason = "guest-shutdown"
                 self.closed.set()
                 self.ended.set()
             case "migrate-incoming":
                 assert self.status == "inmigrate"
-                self._tell(self._ends)
-                self.status = "paused" if self._ends == "completed" else "inmigrate"
+                self._set_migration(self._final_status)
+                self.status = "paused" if self._final_status == "completed" else "inmigrate"
             case "migrate_cancel":
-                self._tell("cancelled")
+                self._set_migration("cancelled")
             case "query-migrate":
                 return {"status": self.migration, "error-desc": "No space left on device"}
             case "transaction":
@@ -108,8 +110,8 @@ class Qemu:
                 ]
             case "query-named-block-nodes":
                 return [
-                    {"node-name": name, "image": {"snapshots": [{"name": each} for each in inside]}}
-                    for name, inside in self.snapshots.items()
+                    {"node-name": name, "image": {"snapshots": [{"name": item} for item in snapshots]}}
+                    for name, snapshots in self.snapshots.items()
                 ]
             case "blockdev-snapshot-delete-internal-sync":
                 self.snapshots[values["device"]].remove(values["name"])
@@ -118,19 +120,19 @@ class Qemu:
     @contextlib.asynccontextmanager
     async def listen(self, *names: str) -> AsyncIterator[Subscription]:
         events = Subscription(frozenset(names))
-        self._listening.add(events)
+        self._subscriptions.add(events)
         try:
             yield events
         finally:
-            self._listening.discard(events)
+            self._subscriptions.discard(events)
 
-    def _tell(self, status: str) -> None:
+    def _set_migration(self, status: str) -> None:
         self.migration = status
-        self.tell("MIGRATION", status=status)
+        self.emit("MIGRATION", status=status)
 
-    def tell(self, name: str, **data: object) -> None:
+    def emit(self, name: str, **data: object) -> None:
         """Sends an event to all subscribers."""
-        for events in self._listening:
+        for events in self._subscriptions:
             if not events.names or name in events.names:
                 events.queue.put_nowait(Event(name, data, time.monotonic()))
 

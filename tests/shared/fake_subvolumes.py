@@ -34,11 +34,11 @@ def delete(path: Path) -> None:
     shutil.rmtree(path)
 
 
-def exchange(one: Path, other: Path) -> None:
-    between = one.with_name(f"{one.name}.between")
-    one.rename(between)
-    other.rename(one)
-    between.rename(other)
+def exchange(first: Path, second: Path) -> None:
+    temporary = first.with_name(f"{first.name}.between")
+    first.rename(temporary)
+    second.rename(first)
+    temporary.rename(second)
 
 
 def set_nocow(folder: Path) -> None:

@@ -45,48 +45,48 @@ class _Pools:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.all: dict[str, dict[str, Any]] = json.loads((folder / "state.json").read_text())
+        self.datasets: dict[str, dict[str, Any]] = json.loads((folder / "state.json").read_text())
 
     def save(self) -> None:
-        (self.folder / "state.json").write_text(json.dumps(self.all))
+        (self.folder / "state.json").write_text(json.dumps(self.datasets))
 
-    def need(self, name: str) -> dict[str, Any]:
-        if name not in self.all:
+    def require(self, name: str) -> dict[str, Any]:
+        if name not in self.datasets:
             raise _Refused(f"cannot open '{name}': dataset does not exist")
-        return self.all[name]
+        return self.datasets[name]
 
-    def refuse_taken(self, verb: str, name: str) -> None:
-        if name in self.all:
+    def check_name_free(self, verb: str, name: str) -> None:
+        if name in self.datasets:
             raise _Refused(f"cannot {verb} '{name}': dataset already exists")
-        self.need(name.rpartition("/")[0] if "@" not in name else name.partition("@")[0])
+        self.require(name.rpartition("/")[0] if "@" not in name else name.partition("@")[0])
 
-    def place(self, name: str) -> Path:
+    def directory(self, name: str) -> Path:
         """Returns the directory with a dataset's content. Snapshots and unmounted datasets are hidden."""
-        dataset = self.all[name]
+        dataset = self.datasets[name]
         hidden = self.folder / "hidden" / name.replace("/", "_")
         return self.folder / name if dataset.get("mounted") else hidden
 
     def move(self, name: str, **changes: Any) -> None:
-        old = self.place(name)
-        self.all[name].update(changes)
-        new = self.place(name)
+        old = self.directory(name)
+        self.datasets[name].update(changes)
+        new = self.directory(name)
         new.parent.mkdir(exist_ok=True)
         old.rename(new)
 
     def below(self, name: str) -> list[str]:
-        return [n for n in self.all if n.startswith((f"{name}/", f"{name}@"))]
+        return [n for n in self.datasets if n.startswith((f"{name}/", f"{name}@"))]
 
     def clones(self, names: list[str]) -> list[str]:
-        return [n for n, d in self.all.items() if d.get("origin") in names and n not in names]
+        return [n for n, d in self.datasets.items() if d.get("origin") in names and n not in names]
 
 
 def main(folder: str, arguments: list[str]) -> int:
     with (Path(folder) / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        return _carry_out(_Pools(Path(folder)), arguments)
+        return _run_command(_Pools(Path(folder)), arguments)
 
 
-def _carry_out(pools: _Pools, arguments: list[str]) -> int:
+def _run_command(pools: _Pools, arguments: list[str]) -> int:
     verb, *rest = arguments
     options, names = [], []
     while rest:
@@ -108,44 +108,44 @@ def _carry_out(pools: _Pools, arguments: list[str]) -> int:
 
 def _create(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     (name,) = names
-    pools.refuse_taken("create", name)
-    given = dict(value.split("=") for flag, value in options if flag == "-o")
-    if int(given.get("refreservation", 0)) > POOL_BYTES:
+    pools.check_name_free("create", name)
+    properties = dict(value.split("=") for flag, value in options if flag == "-o")
+    if int(properties.get("refreservation", 0)) > POOL_BYTES:
         raise _Refused(f"cannot create '{name}': out of space")
-    pools.all[name] = {"mounted": True, "created": 1000 + len(pools.all), **given}
-    pools.place(name).mkdir()
+    pools.datasets[name] = {"mounted": True, "created": 1000 + len(pools.datasets), **properties}
+    pools.directory(name).mkdir()
 
 
 def _destroy(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     (name,) = names
-    pools.need(name)
-    going = [name, *pools.below(name)]
-    if len(going) > 1 and ("-r", "") not in options:
+    pools.require(name)
+    doomed = [name, *pools.below(name)]
+    if len(doomed) > 1 and ("-r", "") not in options:
         raise _Refused(f"cannot destroy '{name}': filesystem has children\nuse '-r' to destroy them")
-    if clones := pools.clones(going):
+    if clones := pools.clones(doomed):
         raise _Refused(f"cannot destroy '{name}': filesystem has dependent clones\n{clones[0]}")
-    for each in going:
-        shutil.rmtree(pools.place(each))
-        del pools.all[each]
+    for dataset in doomed:
+        shutil.rmtree(pools.directory(dataset))
+        del pools.datasets[dataset]
 
 
 def _snapshot(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     (name,) = names
-    pools.refuse_taken("create snapshot", name)
-    pools.all[name] = {"created": 1000 + len(pools.all), "snapshot": True}
-    pools.place(name).parent.mkdir(exist_ok=True)
-    shutil.copytree(pools.place(name.partition("@")[0]), pools.place(name))
+    pools.check_name_free("create snapshot", name)
+    pools.datasets[name] = {"created": 1000 + len(pools.datasets), "snapshot": True}
+    pools.directory(name).parent.mkdir(exist_ok=True)
+    shutil.copytree(pools.directory(name.partition("@")[0]), pools.directory(name))
 
 
 def _rollback(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     (name,) = names
-    pools.need(name)
+    pools.require(name)
     dataset = name.partition("@")[0]
-    own = [n for n in pools.below(dataset) if "@" in n]
-    if own[-1] != name:
+    snapshots = [n for n in pools.below(dataset) if "@" in n]
+    if snapshots[-1] != name:
         raise _Refused(f"cannot rollback to '{name}': more recent snapshots exist\nuse '-r'")
-    shutil.rmtree(pools.place(dataset))
-    shutil.copytree(pools.place(name), pools.place(dataset))
+    shutil.rmtree(pools.directory(dataset))
+    shutil.copytree(pools.directory(name), pools.directory(dataset))
     print("drop_caches failed: snapshot permissions cannot be modified", file=sys.stderr)
     pools.save()
     sys.exit(1)
@@ -153,36 +153,41 @@ def _rollback(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -
 
 def _clone(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     origin, name = names
-    pools.need(origin)
-    pools.refuse_taken("create", name)
-    given = dict(value.split("=") for flag, value in options if flag == "-o")
-    pools.all[name] = {"mounted": True, "created": 1000 + len(pools.all), "origin": origin, **given}
-    shutil.copytree(pools.place(origin), pools.place(name))
+    pools.require(origin)
+    pools.check_name_free("create", name)
+    properties = dict(value.split("=") for flag, value in options if flag == "-o")
+    pools.datasets[name] = {
+        "mounted": True,
+        "created": 1000 + len(pools.datasets),
+        "origin": origin,
+        **properties,
+    }
+    shutil.copytree(pools.directory(origin), pools.directory(name))
 
 
 def _rename(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     old, new = names
-    if pools.need(old).get("mounted"):
+    if pools.require(old).get("mounted"):
         raise _Refused(f"cannot rename '{old}': dataset is busy")
-    pools.refuse_taken("rename", new)
+    pools.check_name_free("rename", new)
     for name in [old, *pools.below(old)]:
-        changed = new + name.removeprefix(old)
-        place = pools.place(name)
-        pools.all[changed] = pools.all.pop(name)
-        place.rename(pools.place(changed))
-        for dataset in pools.all.values():
+        new_name = new + name.removeprefix(old)
+        directory = pools.directory(name)
+        pools.datasets[new_name] = pools.datasets.pop(name)
+        directory.rename(pools.directory(new_name))
+        for dataset in pools.datasets.values():
             if dataset.get("origin") == name:
-                dataset["origin"] = changed
+                dataset["origin"] = new_name
 
 
 def _unmount(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
-    if not pools.need(names[0])["mounted"]:
+    if not pools.require(names[0])["mounted"]:
         raise _Refused(f"cannot unmount '{names[0]}': not currently mounted")
     pools.move(names[0], mounted=False)
 
 
 def _mount(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
-    if pools.need(names[0])["mounted"]:
+    if pools.require(names[0])["mounted"]:
         raise _Refused(f"cannot mount '{names[0]}': filesystem already mounted")
     pools.move(names[0], mounted=True)
 
@@ -190,20 +195,20 @@ def _mount(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> N
 def _set(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     change, name = names
     key, _, value = change.partition("=")
-    pools.need(name)[key] = value
+    pools.require(name)[key] = value
 
 
 def _list(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     if not names:
-        names = [name for name in pools.all if "/" not in name and "@" not in name]
-    for name in [each for top in names if pools.need(top) for each in (top, *pools.below(top))]:
+        names = [name for name in pools.datasets if "/" not in name and "@" not in name]
+    for name in [dataset for top in names if pools.require(top) for dataset in (top, *pools.below(top))]:
         if ("snapshot" in dict(options).get("-t", "")) == ("@" in name):
             print(name)
 
 
 def _get(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> None:
     keys, dataset = names
-    pools.need(dataset)
+    pools.require(dataset)
     below = pools.below(dataset) if ("-r", "") in options else []
     for name in (dataset, *(n for n in below if "@" not in n)):
         for key in keys.split(","):
@@ -211,9 +216,9 @@ def _get(pools: _Pools, names: list[str], options: list[tuple[str, str]]) -> Non
 
 
 def _property(pools: _Pools, name: str, key: str) -> str:
-    dataset = pools.all[name]
+    dataset = pools.datasets[name]
     if key == "used":
-        return str(sum(f.stat().st_blocks * 512 for f in pools.place(name).rglob("*") if f.is_file()))
+        return str(sum(f.stat().st_blocks * 512 for f in pools.directory(name).rglob("*") if f.is_file()))
     if key == "mounted":
         return "yes" if dataset["mounted"] else "no"
     fixed = {"type": "filesystem", "available": str(POOL_BYTES), "creation": str(dataset["created"])}

@@ -16,10 +16,10 @@ class FileServer:
         self.table, self.folder = folder / "mountinfo", folder
         self.table.write_text("22 1 0:1 / / rw - ext4 /dev/vda rw\n")
         self.calls: list[tuple[str, ...]] = []
-        self.given: list[str] = []
+        self.passwords: list[str] = []
         self.answers = True
         self.stale = False
-        self.says = ""
+        self.stat_error = ""
         self.in_use = False
 
     @property
@@ -36,7 +36,7 @@ class FileServer:
         self.calls.append(tuple(command))
         if stdin:
             assert environment == {"PASSWD_FD": "0"}
-            self.given.append(stdin)
+            self.passwords.append(stdin)
         program = command[0]
         if program == "umount":
             if self.in_use and "--lazy" not in command:
@@ -48,8 +48,8 @@ class FileServer:
         if not self.answers:
             raise ProgramTimedOut(f"'{program}' did not end")
         if program == "stat":
-            if said := self.says or ("Stale file handle" if self.stale else ""):
-                raise ProgramFailed(f"stat: cannot read '{command[-1]}': {said}")
+            if error := self.stat_error or ("Stale file handle" if self.stale else ""):
+                raise ProgramFailed(f"stat: cannot read '{command[-1]}': {error}")
             return "4096 1000 600 500\n"
         device = Path(command[2]).stat().st_dev
         kind = {"mount.nfs": "nfs4", "mount.cifs": "cifs"}[program]

@@ -43,11 +43,11 @@ class Ha(HighAvailability):
     def __init__(self) -> None:
         self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
 
-    def work(self, wanted: HaRequest) -> Work | None:
+    def work(self, request: HaRequest) -> Work | None:
         async def run(log: object) -> None:
-            self.asked.append((wanted.action, wanted.vmid, wanted.target))
+            self.asked.append((request.action, request.vmid, request.target))
 
-        return Work(f"ha{wanted.action}", str(wanted.vmid), run) if wanted.vmid in self.managed else None
+        return Work(f"ha{request.action}", str(request.vmid), run) if request.vmid in self.managed else None
 
 
 class Daemons(Peers):
@@ -84,27 +84,27 @@ class Daemons(Peers):
             (name, str(int(value) if isinstance(value, bool) else value))
             for name, value in (parameters or {}).items()
         ]
-        match, who = ROUTER.match(verb, path), Identity("n1@node", node="n1")
-        self.callers[node].authorise(match, who, pairs)
-        return await self.callers[node].call(match, who, pairs)
+        match, identity = ROUTER.match(verb, path), Identity("n1@node", node="n1")
+        self.callers[node].authorise(match, identity, pairs)
+        return await self.callers[node].call(match, identity, pairs)
 
     async def post(
-        self, node: str, path: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
+        self, node: str, path: str, parameters: Mapping[str, str] | None = None, identity: Identity = ROOT
     ) -> str:
         """Start a task on a node as a user. Returns the task's id."""
-        match, pairs = ROUTER.match("POST", path), list((given or {}).items())
-        self.callers[node].authorise(match, who, pairs)
-        return str(await self.callers[node].call(match, who, pairs))
+        match, pairs = ROUTER.match("POST", path), list((parameters or {}).items())
+        self.callers[node].authorise(match, identity, pairs)
+        return str(await self.callers[node].call(match, identity, pairs))
 
     async def bulk(
-        self, action: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
+        self, action: str, parameters: Mapping[str, str] | None = None, identity: Identity = ROOT
     ) -> tuple[str, list[str]]:
         """Runs a bulk action on n1. Returns its status, and the types and users of all finished tasks."""
         path = f"/nodes/n1/{action}" if action.endswith("all") else f"/cluster/bulk-action/guest/{action}"
-        upid = await self.post("n1", path, given, who)
+        upid = await self.post("n1", path, parameters, identity)
         ended = await self.runners["n1"].wait(upid, 60)
         tasks = [record.upid for runner in self.runners.values() for record in runner.latest()]
-        return ended.status, sorted(f"{one.node} {one.type} {one.id} {one.user}" for one in tasks)
+        return ended.status, sorted(f"{task.node} {task.type} {task.id} {task.user}" for task in tasks)
 
     def states(self) -> dict[int, str]:
         return {
@@ -119,15 +119,15 @@ async def two_daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
     """Yields the daemons. n1 has VM 100, and n2 has VM 101 and the template 102."""
     world = guests_world.World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    for node, vmid, more in (("n1", 100, ""), ("n2", 101, ""), ("n2", 102, "template: 1\n")):
-        await world.shared.write(f"nodes/{node}/qemu-server/{vmid}.conf", SMALL + more)
+    for node, vmid, extra in (("n1", 100, ""), ("n2", 101, ""), ("n2", 102, "template: 1\n")):
+        await world.shared.write(f"nodes/{node}/qemu-server/{vmid}.conf", SMALL + extra)
     for node in world.nodes.values():
-        node.telling = asyncio.create_task(node.manager.publish_forever())
+        node.publisher = asyncio.create_task(node.manager.publish_forever())
     await asyncio.sleep(0)
     yield Daemons(world, tmp_path)
     for node in world.nodes.values():
-        node.telling.cancel()
-        await asyncio.gather(node.telling, return_exceptions=True)
+        node.publisher.cancel()
+        await asyncio.gather(node.publisher, return_exceptions=True)
         for guest in node.manager.all_running():
             await guest.stop("the test is over")
     await world.close()

@@ -61,7 +61,7 @@ class NodeView(Store):
     def __init__(self, node: str, shared: MemoryStore) -> None:
         self._node = node
         self._shared = shared
-        self._told: dict[str, dict[str, bytes]] = vars(shared).setdefault("told_by_nodes", {})
+        self._published: dict[str, dict[str, bytes]] = vars(shared).setdefault("published_by_nodes", {})
         """The published values, by key and node. All views of one store share this dict."""
         self.failures: list[BaseException | None] = []
         """The errors that the next transactions raise, in order. ``None`` lets a transaction succeed."""
@@ -115,10 +115,10 @@ class NodeView(Store):
         return self._shared.holder(name)
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
-        self._told.setdefault(key, {})[self._node] = value
+        self._published.setdefault(key, {})[self._node] = value
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        return self._told.get(key, {})
+        return self._published.get(key, {})
 
     async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         return await self._shared.history(path, limit)
@@ -175,18 +175,18 @@ class DirectPeers(Peers):
         *,
         timeout: float = 10.0,
     ) -> object:
-        what, vmid = path.rpartition("/")[2], int(path.split("/")[-2])
-        self.calls.append(what)
-        if what in self.fail:
-            raise self.fail[what]
+        method, vmid = path.rpartition("/")[2], int(path.split("/")[-2])
+        self.calls.append(method)
+        if method in self.fail:
+            raise self.fail[method]
         if node not in self._nodes:
             raise Unreachable(f"node '{node}' can't be reached")
         incoming, values = self._nodes[node].incoming, parameters or {}
-        if what in ("check", "prepare"):
+        if method in ("check", "prepare"):
             request = msgspec.json.decode(str(values["request"]), type=Request)
-            answer = await (incoming.check(request) if what == "check" else incoming.prepare(request))
+            answer = await (incoming.check(request) if method == "check" else incoming.prepare(request))
             return msgspec.to_builtins(answer)
-        await (incoming.resume if what == "resume" else incoming.abort)(vmid, str(values["token"]))
+        await (incoming.resume if method == "resume" else incoming.abort)(vmid, str(values["token"]))
         return None
 
 
@@ -217,16 +217,16 @@ class World:
 
     async def setup(self) -> None:
         local = f"dir: local\n\tpath {self.root}/local\n\tcontent images\n\n"
-        both = f"dir: shared\n\tpath {self.root}/shared\n\tcontent images\n\tshared 1\n"
-        await self.shared.write("storage.cfg", local + both)
+        shared_storage = f"dir: shared\n\tpath {self.root}/shared\n\tcontent images\n\tshared 1\n"
+        await self.shared.write("storage.cfg", local + shared_storage)
 
     def migration(
         self, vmid: int = 100, source: str = "n1", target: str = "n2", **options: object
     ) -> Migration:
         node = self.nodes[source]
         services = Services(node.manager, node.storages, self.peers, node.unfinished)
-        wanted = MigrationOptions(vmid=vmid, target=target, online=True, **options)
-        return Migration(services, wanted, self.log)
+        settings = MigrationOptions(vmid=vmid, target=target, online=True, **options)
+        return Migration(services, settings, self.log)
 
     async def close(self) -> None:
         for node in self.nodes.values():

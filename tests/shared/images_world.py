@@ -84,20 +84,23 @@ async def opened(kind: type[ImagesWorld], at: Path, texts: dict[int, str]) -> An
 
 
 async def moments_of(
-    world: ImagesWorld, writes: Iterable[tuple[Any, str]], step: Callable[[Any], Awaitable[None]], place: Path
+    world: ImagesWorld,
+    writes: Iterable[tuple[Any, str]],
+    step: Callable[[Any], Awaitable[None]],
+    folder: Path,
 ) -> list[Moment]:
     """Run ``step``, and return a copy of the node from before and after each call in ``writes``."""
-    found: list[Moment] = []
+    moments: list[Moment] = []
 
-    def copied(when: str) -> None:
-        at = place / f"copy{len(found)}"
+    def take_copy(when: str) -> None:
+        at = folder / f"copy{len(moments)}"
         shutil.copytree(world.root, at)
-        found.append(Moment(at, world.texts, when))
+        moments.append(Moment(at, world.texts, when))
 
     with pytest.MonkeyPatch.context() as patch:
-        around(patch, writes, copied)
+        around(patch, writes, take_copy)
         await step(world)
-    return found
+    return moments
 
 
 async def fails_at(
@@ -114,14 +117,14 @@ async def fails_at(
     """
     count = 0
 
-    def fails(when: str) -> None:
+    def maybe_fail(when: str) -> None:
         nonlocal count
         count += 1
         if count == number + 1:
             raise error
 
     with pytest.MonkeyPatch.context() as patch:
-        around(patch, writes, fails)
+        around(patch, writes, maybe_fail)
         await step(world)
     return count <= number
 

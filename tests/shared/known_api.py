@@ -19,8 +19,8 @@ needs_schema = pytest.mark.skipif(SCHEMA is None, reason=f"there is no {NAME} be
 @functools.cache
 def known_methods() -> dict[tuple[str, str], Facts]:
     """Returns each method's schema by verb and path. The result is empty if the file is missing."""
-    listed = json.loads(SCHEMA.read_text())["methods"] if SCHEMA else []
-    return {(each["method"], each["path"]): each for each in listed}
+    methods = json.loads(SCHEMA.read_text())["methods"] if SCHEMA else []
+    return {(method["method"], method["path"]): method for method in methods}
 
 
 def allowed_values(facts: Facts) -> list[str]:

@@ -47,33 +47,35 @@ def commands(page: Path) -> Iterator[Shown]:
     """Yields all command lines of a page, those in code blocks first."""
     text = page.read_text()
     for block in _BLOCK.finditer(text):
-        yield from _of_block(page, text, block)
+        yield from _block_commands(page, text, block)
     prose = _BLOCK.sub(lambda block: "\n" * block[0].count("\n"), text)
     for span in _SPAN.finditer(prose):
         line = prose.count("\n", 0, span.start()) + 1
         yield Shown(page, line, " ".join(span[1].split()), inline=True)
 
 
-def _of_block(page: Path, text: str, block: re.Match[str]) -> Iterator[Shown]:
+def _block_commands(page: Path, text: str, block: re.Match[str]) -> Iterator[Shown]:
     """Yields a block's command lines. In a ``console`` block, lines without a prompt are output."""
     if block["language"] not in ("", "console", "sh"):
         return
-    shown: Shown | None = None
+    command: Shown | None = None
     lines = iter(enumerate(block["text"].splitlines(), text.count("\n", 0, block.start("text")) + 1))
     for number, line in lines:
-        whole = line.removeprefix(block["indent"])
-        while whole.endswith("\\"):
-            whole = whole[:-1] + next(lines)[1].strip()
-        prompt = _PROMPT.match(whole)
+        joined = line.removeprefix(block["indent"])
+        while joined.endswith("\\"):
+            joined = joined[:-1] + next(lines)[1].strip()
+        prompt = _PROMPT.match(joined)
         if prompt is None and block["language"] == "console":
-            if shown is not None:
-                shown = replace(shown, output=(*shown.output, whole))
+            if command is not None:
+                command = replace(command, output=(*command.output, joined))
             continue
-        if shown is not None:
-            yield shown
-        shown = Shown(page, number, whole[prompt.end() :] if prompt else whole, prompt[1] if prompt else "")
-    if shown is not None:
-        yield shown
+        if command is not None:
+            yield command
+        command = Shown(
+            page, number, joined[prompt.end() :] if prompt else joined, prompt[1] if prompt else ""
+        )
+    if command is not None:
+        yield command
 
 
 def simple_commands(text: str) -> Iterator[list[str]]:

@@ -65,14 +65,16 @@ class World:
 
     def assert_sound(self) -> None:
         """Asserts that the guest is complete or absent, with no orphaned image and no intent log entry."""
-        config, named = self.config(), set()
+        config, referenced = self.config(), set()
         if config is not None:
             assert config.lock is None
-            named = {
+            referenced = {
                 disk.volume.name.rpartition("/")[2]
                 for disk in {**config.disks, **config.unused}.values()
                 if disk.volume
             }
-        assert self.images == named
+        assert self.images == referenced
         assert self.notes == []
-        assert config is not None or not list(self.root.glob("vz/images/*")), "a folder stays"
+        assert config is not None or not list(self.root.glob("vz/images/*")), (
+            "an image folder was left behind"
+        )

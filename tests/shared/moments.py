@@ -9,25 +9,27 @@ from typing import Any
 import pytest
 
 
-def around(patch: pytest.MonkeyPatch, writes: Iterable[tuple[Any, str]], told: Callable[[str], None]) -> None:
-    """Patch functions to call ``told`` before and after they run. ``writes`` lists them as (owner, name)."""
+def around(
+    patch: pytest.MonkeyPatch, writes: Iterable[tuple[Any, str]], on_point: Callable[[str], None]
+) -> None:
+    """Calls ``on_point`` before and after each function in ``writes``, which holds (owner, name) pairs."""
     for owner, name in writes:
-        patch.setattr(owner, name, _telling(getattr(owner, name), name, told))
+        patch.setattr(owner, name, _wrap(getattr(owner, name), name, on_point))
 
 
-def _telling(real: Callable[..., Any], name: str, told: Callable[[str], None]) -> Callable[..., Any]:
-    def blocking(*arguments: Any, **options: Any) -> Any:
-        told(f"before {name}")
+def _wrap(function: Callable[..., Any], name: str, on_point: Callable[[str], None]) -> Callable[..., Any]:
+    def sync_wrapper(*arguments: Any, **options: Any) -> Any:
+        on_point(f"before {name}")
         try:
-            return real(*arguments, **options)
+            return function(*arguments, **options)
         finally:
-            told(f"after {name}")
+            on_point(f"after {name}")
 
-    async def waiting(*arguments: Any, **options: Any) -> Any:
-        told(f"before {name}")
+    async def async_wrapper(*arguments: Any, **options: Any) -> Any:
+        on_point(f"before {name}")
         try:
-            return await real(*arguments, **options)
+            return await function(*arguments, **options)
         finally:
-            told(f"after {name}")
+            on_point(f"after {name}")
 
-    return waiting if asyncio.iscoroutinefunction(real) else blocking
+    return async_wrapper if asyncio.iscoroutinefunction(function) else sync_wrapper

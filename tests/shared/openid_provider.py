@@ -24,7 +24,7 @@ class OpenIdProvider:
 
     def __init__(self) -> None:
         self.keys = KeySet([RSAKey.generate_key(2048, {"kid": "a"}), RSAKey.generate_key(2048, {"kid": "b"})])
-        self.signs = self.keys.keys[1]
+        self.signing_key = self.keys.keys[1]
         self.issuer = ""
         self.claims: dict[str, Any] = {"sub": "4711"}
         self.token: dict[str, Any] = {}
@@ -57,40 +57,40 @@ class OpenIdProvider:
     async def exchange(self, request: web.Request) -> web.Response:
         """Exchanges a code for tokens, only once and only for the client that began the login."""
         form = await request.post()
-        asked = self._codes.pop(str(form["code"]), None)
+        query = self._codes.pop(str(form["code"]), None)
         digest = hashlib.sha256(str(form["code_verifier"]).encode()).digest()
         challenge = base64.urlsafe_b64encode(digest).rstrip(b"=").decode()
         login = base64.b64decode(request.headers["Authorization"].removeprefix("Basic ")).decode()
-        if asked is None or asked["code_challenge"] != challenge or login != f"{CLIENT}:client%3A%20secret":
+        if query is None or query["code_challenge"] != challenge or login != f"{CLIENT}:client%3A%20secret":
             return web.json_response({"error": "invalid_grant"}, status=400)
-        assert form["redirect_uri"] == asked["redirect_uri"]
+        assert form["redirect_uri"] == query["redirect_uri"]
         claims = {
-            "iss": self.issuer, "aud": CLIENT, "exp": int(time.time()) + 60, "nonce": asked["nonce"],
+            "iss": self.issuer, "aud": CLIENT, "exp": int(time.time()) + 60, "nonce": query["nonce"],
             **self.claims, **self.token,
         }  # fmt: skip
-        token = jwt.encode({"alg": "RS256", "kid": self.signs.kid}, claims, self.signs)
+        token = jwt.encode({"alg": "RS256", "kid": self.signing_key.kid}, claims, self.signing_key)
         return web.json_response({"access_token": "access", "token_type": "Bearer", "id_token": token})
 
-    async def tell_keys(self, request: web.Request) -> web.Response:
+    async def get_keys(self, request: web.Request) -> web.Response:
         """Returns the public keys."""
         return web.json_response(self.keys.as_dict(private=False))
 
-    async def tell_user(self, request: web.Request) -> web.Response:
+    async def get_userinfo(self, request: web.Request) -> web.Response:
         """Answers the userinfo request."""
         assert request.headers["Authorization"] == "Bearer access"
         return web.json_response(self.userinfo)
 
 
 @web.middleware
-async def in_parts(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def split_response(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Sends each answer in two parts, as a network does with a long one."""
-    whole = await handler(request)
-    assert isinstance(whole, web.Response) and isinstance(whole.body, bytes)
-    answer = web.StreamResponse(status=whole.status, headers=whole.headers)
+    response = await handler(request)
+    assert isinstance(response, web.Response) and isinstance(response.body, bytes)
+    answer = web.StreamResponse(status=response.status, headers=response.headers)
     await answer.prepare(request)
-    await answer.write(whole.body[:5])
+    await answer.write(response.body[:5])
     await asyncio.sleep(0.005)  # let the client read the first part before the rest arrives
-    await answer.write(whole.body[5:])
+    await answer.write(response.body[5:])
     return answer
 
 
@@ -98,13 +98,13 @@ async def in_parts(request: web.Request, handler: Handler) -> web.StreamResponse
 async def running() -> AsyncIterator[OpenIdProvider]:
     """Run a provider until the end of the block."""
     provider = OpenIdProvider()
-    app = web.Application(middlewares=[in_parts])
+    app = web.Application(middlewares=[split_response])
     app.add_routes(
         [
             web.get("/.well-known/openid-configuration", provider.describe),
             web.post("/token", provider.exchange),
-            web.get("/keys", provider.tell_keys),
-            web.get("/userinfo", provider.tell_user),
+            web.get("/keys", provider.get_keys),
+            web.get("/userinfo", provider.get_userinfo),
         ]
     )
     runner = web.AppRunner(app)

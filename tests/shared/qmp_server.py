@@ -81,12 +81,12 @@ class QmpServer:
 
     async def close(self) -> None:
         self._server.close()
-        self._die()
+        self._exit()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def tell(self, event: str, **data: object) -> None:
+    def emit(self, event: str, **data: object) -> None:
         for writer in self._writers:
             _send(writer, {"event": event, "data": data, "timestamp": {"seconds": 1, "microseconds": 0}})
 
@@ -97,21 +97,21 @@ class QmpServer:
         self._writers.add(writer)
         version = {"qemu": {"major": 10, "minor": 0, "micro": 2}, "package": ""}
         _send(writer, {"QMP": {"version": version, "capabilities": ["oob"]}})
-        waiting: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        main_loop = asyncio.create_task(self._main_loop(waiting, writer))
+        queue: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        main_loop = asyncio.create_task(self._main_loop(queue, writer))
         self._tasks.add(main_loop)
         with contextlib.suppress(ConnectionError):
             async for request in _requests(reader):
                 if "exec-oob" in request:
                     self._answer(writer, request, request["exec-oob"])
                 else:
-                    waiting.put_nowait(request)
+                    queue.put_nowait(request)
         main_loop.cancel()
         writer.close()
 
-    async def _main_loop(self, waiting: asyncio.Queue[dict[str, Any]], writer: asyncio.StreamWriter) -> None:
+    async def _main_loop(self, queue: asyncio.Queue[dict[str, Any]], writer: asyncio.StreamWriter) -> None:
         while True:
-            request = await waiting.get()
+            request = await queue.get()
             command = request["execute"]
             fate = ""
             if command != "qmp_capabilities":
@@ -120,14 +120,14 @@ class QmpServer:
             if fate == "late":
                 await asyncio.sleep(LATE_S)
             if fate == "gone":
-                self._die()
+                self._exit()
                 return
             self._answer(writer, request, command, refused=fate == "refused")
 
     def _answer(
         self, writer: asyncio.StreamWriter, request: Mapping[str, Any], command: str, *, refused: bool = False
     ) -> None:
-        named = {"id": request["id"]} if "id" in request else {}
+        id_field = {"id": request["id"]} if "id" in request else {}
         try:
             if refused:
                 raise Refused("not now")
@@ -135,11 +135,11 @@ class QmpServer:
             if not hasattr(self, name):
                 raise Refused(f"The command {command} has not been found", "CommandNotFound")
             answer = getattr(self, name)(**_arguments(request.get("arguments", {})))
-            _send(writer, {"return": {} if answer is None else answer, **named})
+            _send(writer, {"return": {} if answer is None else answer, **id_field})
         except Refused as error:
-            _send(writer, {"error": {"class": error.kind, "desc": str(error)}, **named})
+            _send(writer, {"error": {"class": error.kind, "desc": str(error)}, **id_field})
 
-    def _die(self) -> None:
+    def _exit(self) -> None:
         self.status = "gone"
         for writer in self._writers:
             writer.close()
@@ -165,11 +165,11 @@ class QmpServer:
         self.status = "paused"
 
     def do_cont(self) -> None:
-        assert self.migration not in ("active", "pre-switchover"), "it would be torn"
+        assert self.migration not in ("active", "pre-switchover"), "the guest was resumed during a migration"
         self.status = "running"
 
     def do_quit(self) -> None:
-        self._die()
+        self._exit()
 
     def do_qom_list(self, path: str) -> list[dict[str, str]]:
         return [{"name": "type", "type": "string"}, *({"name": n, "type": "child<x>"} for n in self.devices)]
@@ -179,18 +179,22 @@ class QmpServer:
         bus = str(properties.get("bus", "pci.0")).partition(".")[0]
         if name in self.devices or (bus != "pci" and bus not in self.devices):
             raise Refused(f"Duplicate device ID '{name}', or no bus '{bus}'")
-        for key, there in (("drive", self.nodes), ("netdev", self.netdevs), ("iothread", self.objects)):
-            if key in properties and properties[key] not in there:
+        for key, backends in (("drive", self.nodes), ("netdev", self.netdevs), ("iothread", self.objects)):
+            if key in properties and properties[key] not in backends:
                 raise Refused(f"Property '{key}' can't find value '{properties[key]}'")
         self.devices[name] = properties
 
     def do_device_del(self, id: str) -> None:
         if id not in self.devices:
             raise Refused(f"Device '{id}' not found", "DeviceNotFound")
-        on_it = [name for name, each in self.devices.items() if str(each.get("bus", "")).startswith(f"{id}.")]
-        for name in (*on_it, id):
+        children = [
+            name
+            for name, properties in self.devices.items()
+            if str(properties.get("bus", "")).startswith(f"{id}.")
+        ]
+        for name in (*children, id):
             del self.devices[name]
-            self.tell("DEVICE_DELETED", device=name, path=f"/machine/peripheral/{name}")
+            self.emit("DEVICE_DELETED", device=name, path=f"/machine/peripheral/{name}")
 
     def do_netdev_add(self, id: str, **_: object) -> None:
         if id in self.netdevs:
@@ -210,7 +214,7 @@ class QmpServer:
     def do_object_del(self, id: str) -> None:
         if id not in self.objects:
             raise Refused(f"object '{id}' not found")
-        if any(each.get("iothread") == id for each in self.devices.values()):
+        if any(properties.get("iothread") == id for properties in self.devices.values()):
             raise Refused(f"object '{id}' is in use, can not be deleted")
         self.objects.discard(id)
 
@@ -237,8 +241,8 @@ class QmpServer:
     def do_blockdev_del(self, node_name: str) -> None:
         if node_name not in self.nodes:
             raise Refused(f"Failed to find node with node-name='{node_name}'")
-        used = {each.get("drive") for each in self.devices.values()}
-        if node_name in used | {each["target"] for each in self.jobs.values()}:
+        used = {entry.get("drive") for entry in self.devices.values()}
+        if node_name in used | {entry["target"] for entry in self.jobs.values()}:
             raise Refused(f"Node {node_name} is in use")
         del self.nodes[node_name]
 
@@ -247,9 +251,11 @@ class QmpServer:
 
     def do_query_block(self) -> list[dict[str, Any]]:
         return [
-            {"qdev": name, "inserted": {"node-name": on, **_file(self.nodes[on])}} if on else {"qdev": name}
-            for name, each in self.devices.items()
-            if (on := each.get("drive")) or "cd" in each["driver"]
+            {"qdev": name, "inserted": {"node-name": node, **_file(self.nodes[node])}}
+            if node
+            else {"qdev": name}
+            for name, properties in self.devices.items()
+            if (node := properties.get("drive")) or "cd" in properties["driver"]
         ]
 
     def do_blockdev_insert_medium(self, id: str, node_name: str) -> None:
@@ -265,48 +271,48 @@ class QmpServer:
         if job_id in self.jobs or device not in self.nodes or target not in self.nodes:
             raise Refused(f"Job ID '{job_id}' already in use, or no such node")
         self.jobs[job_id] = {"source": device, "target": target}
-        self.tell("BLOCK_JOB_READY", device=job_id)
+        self.emit("BLOCK_JOB_READY", device=job_id)
 
     def do_query_block_jobs(self) -> list[dict[str, Any]]:
         state = {"len": 1, "offset": 1, "ready": True, "actively-synced": True}
         return [{"device": name, **state} for name in self.jobs]
 
     def do_block_job_complete(self, device: str) -> None:
-        job = self._ended(device)
-        for each in self.devices.values():
-            if each.get("drive") == job["source"]:
-                each["drive"] = job["target"]
-        self.tell("BLOCK_JOB_COMPLETED", device=device)
+        job = self._pop_job(device)
+        for properties in self.devices.values():
+            if properties.get("drive") == job["source"]:
+                properties["drive"] = job["target"]
+        self.emit("BLOCK_JOB_COMPLETED", device=device)
 
     def do_block_job_cancel(self, device: str, force: bool) -> None:
-        self._ended(device)
-        self.tell("BLOCK_JOB_CANCELLED" if force else "BLOCK_JOB_COMPLETED", device=device)
+        self._pop_job(device)
+        self.emit("BLOCK_JOB_CANCELLED" if force else "BLOCK_JOB_COMPLETED", device=device)
 
-    def _ended(self, job: str) -> dict[str, Any]:
+    def _pop_job(self, job: str) -> dict[str, Any]:
         if job not in self.jobs:
             raise Refused(f"Job '{job}' not found", "DeviceNotActive")
         return self.jobs.pop(job)
 
     def do_migrate(self, uri: str) -> None:
-        self._migrates("active")
+        self._set_migration("active")
         self.status = "paused"
-        self.tell("STOP")
-        self._migrates("pre-switchover")
+        self.emit("STOP")
+        self._set_migration("pre-switchover")
 
     def do_migrate_continue(self, state: str) -> None:
-        self._migrates("completed")
+        self._set_migration("completed")
         self.status = "postmigrate"
 
     def do_migrate_cancel(self) -> None:
-        self._migrates("cancelled")
+        self._set_migration("cancelled")
         self.status = "running"
 
     def do_query_migrate(self) -> dict[str, str]:
         return {"status": self.migration}
 
-    def _migrates(self, status: str) -> None:
+    def _set_migration(self, status: str) -> None:
         self.migration = status
-        self.tell("MIGRATION", status=status)
+        self.emit("MIGRATION", status=status)
 
 
 def _file(path: str) -> dict[str, object]:
@@ -328,8 +334,8 @@ async def _requests(reader: asyncio.StreamReader) -> AsyncIterator[dict[str, Any
             yield request
 
 
-def _arguments(given: Mapping[str, Any]) -> dict[str, Any]:
-    return {key.replace("-", "_"): value for key, value in given.items()}
+def _arguments(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    return {key.replace("-", "_"): value for key, value in arguments.items()}
 
 
 def _send(writer: asyncio.StreamWriter, message: Mapping[str, object]) -> None:

@@ -39,26 +39,26 @@ class DirectPeers(Peers):
         self, node: str, verb: str, path: str, parameters: Mapping[str, object] | None = None,
         *, timeout: float = 10.0,
     ) -> object:  # fmt: skip
-        job, what = path.split("/")[-2:]
+        job, action = path.split("/")[-2:]
         values = dict(parameters or {})
-        if what == self.gone_at:
+        if action == self.gone_at:
             raise Unreachable(f"node '{node}' can't be reached")
-        if what == "begin":
+        if action == "begin":
             request = msgspec.json.decode(str(values["request"]), type=Request)
-            return as_answered(await self.receiver.begin(request))
-        if what == "record":
+            return as_json(await self.receiver.begin(request))
+        if action == "record":
             async with self.receiver.exclusive(job):
-                return as_answered(self.receiver.replicas.read(job))
-        if what == "newest":
+                return as_json(self.receiver.replicas.read(job))
+        if action == "newest":
             replica = self.receiver.replicas.read(job)
             return replica.newest.id if replica and replica.newest else ""
-        if what == "complete":
+        if action == "complete":
             values["keep_point"] = values.pop("beside")
-        method = self.receiver.serve_point if what == "show" else getattr(self.receiver, what)
-        return as_answered(await method(job, **values))
+        method = self.receiver.serve_point if action == "show" else getattr(self.receiver, action)
+        return as_json(await method(job, **values))
 
 
-def as_answered(value: object) -> object:
+def as_json(value: object) -> object:
     """Returns ``value`` as a client would receive it from the API."""
     return json.loads(to_json(plain(msgspec.to_builtins(value))))
 
@@ -87,10 +87,10 @@ class Replication:
             await self.world.shared.write(
                 version_file_path(node), render_version_file(own_advertised(kvorum.__version__))
             )
-        kind = self.source.storages.get("local")
+        storage = self.source.storages.get("local")
         for key, format in zip(KEYS, ("qcow2", "raw"), strict=True):
-            volume = await kind.allocate(100, 16 * MIB, format)
-            command = ["qemu-io", "-f", format, "-c", "write -P 1 0 4M", str(kind.path(volume))]
+            volume = await storage.allocate(100, 16 * MIB, format)
+            command = ["qemu-io", "-f", format, "-c", "write -P 1 0 4M", str(storage.path(volume))]
             subprocess.run(command, check=True, capture_output=True)
             lines.append(f"{key}: {volume},size=16M")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
@@ -144,13 +144,13 @@ class Replication:
 
     def holds(self) -> list[list[int]]:
         """Returns a sample of each disk in the newest restore point: the first byte of every MiB."""
-        newest, found = self.replica().newest, []
+        newest, samples = self.replica().newest, []
         assert newest is not None
         for key in KEYS:
             volume = VolumeId.parse(newest.disks[key])
-            path, whole = self.world.nodes["n2"].storages.of(volume).path(volume), self.world.root / "whole"
-            command = ["qemu-img", "convert", "-U", "-l", newest.snapshot, "-O", "raw", str(path), str(whole)]
+            path, raw = self.world.nodes["n2"].storages.of(volume).path(volume), self.world.root / "whole"
+            command = ["qemu-img", "convert", "-U", "-l", newest.snapshot, "-O", "raw", str(path), str(raw)]
             subprocess.run(command, check=True)
-            data = whole.read_bytes()
-            found.append([data[at] for at in range(0, len(data), MIB)])
-        return found
+            data = raw.read_bytes()
+            samples.append([data[at] for at in range(0, len(data), MIB)])
+        return samples

@@ -35,8 +35,10 @@ class News:
     async def record_success(self, vmid: int, began: float) -> None:
         self.good.append(vmid)
 
-    async def notify_ended(self, recipients: object, results: list[Result], command: str, why: str) -> None:
-        self.jobs.append((results, why))
+    async def notify_ended(
+        self, recipients: object, results: list[Result], command: str, reason: str
+    ) -> None:
+        self.jobs.append((results, reason))
 
 
 class Saved:
@@ -59,13 +61,13 @@ class Saved:
         await self.world.shared.write(
             "storage.cfg", text.replace("shared\n\tcontent images", "shared\n\tcontent backup")
         )
-        kind = self.node.storages.get("local")
+        storage = self.node.storages.get("local")
         lines = ["#the web\n", "memory: 32\n", "name: web01\n", "serial0: socket\n", "vga: none\n"]
         for number, (key, format) in enumerate((("scsi0", "qcow2"), ("scsi1", "raw"), ("scsi2", "raw"))):
-            volume = await kind.allocate(100, 8 * MIB, format)
-            image_io(kind.path(volume), format, f"write -P {number + 1} 1M 4M")
-            more = ",backup=0" if key == "scsi2" else ""
-            lines.append(f"{key}: {volume},size=8M{more}\n")
+            volume = await storage.allocate(100, 8 * MIB, format)
+            image_io(storage.path(volume), format, f"write -P {number + 1} 1M 4M")
+            option = ",backup=0" if key == "scsi2" else ""
+            lines.append(f"{key}: {volume},size=8M{option}\n")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "".join(lines))
 
     async def back_up(self, *vmids: int, **options: Any) -> None:
@@ -89,8 +91,8 @@ class Saved:
     def read(self, config: GuestConfig, key: str, pattern: int, at: str = "1M 4M") -> None:
         volume = config.disks[key].volume
         assert volume is not None
-        kind = self.node.storages.of(volume)
-        image_io(kind.path(volume), kind.format(volume), f"read -P {pattern} {at}")
+        storage = self.node.storages.of(volume)
+        image_io(storage.path(volume), storage.format(volume), f"read -P {pattern} {at}")
 
     def assert_free(self) -> None:
         """Assert that the backup has left no lock, no partial archive and no state file."""

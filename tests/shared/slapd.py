@@ -80,27 +80,27 @@ class Slapd:
 
 def _program() -> tuple[Path, Path]:
     """Returns slapd and the root of its files; skips the test where there is none."""
-    if found := shutil.which("slapd", path="/usr/sbin:/usr/bin"):
-        return Path(found), Path("/")
+    if installed := shutil.which("slapd", path="/usr/sbin:/usr/bin"):
+        return Path(installed), Path("/")
     program = UNPACKED / "usr/sbin/slapd"
     if not program.exists():
         UNPACKED.parent.mkdir(exist_ok=True)
-        beside = UNPACKED.with_name(f".slapd-{os.getpid()}")
-        beside.mkdir()
-        got = subprocess.run(
+        staging = UNPACKED.with_name(f".slapd-{os.getpid()}")
+        staging.mkdir()
+        download = subprocess.run(
             ["apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download", *PACKAGES],
-            cwd=beside, capture_output=True, check=False,
+            cwd=staging, capture_output=True, check=False,
         ) if shutil.which("apt-get") else None  # fmt: skip
-        if got is None or got.returncode:
-            shutil.rmtree(beside)
+        if download is None or download.returncode:
+            shutil.rmtree(staging)
             pytest.skip("there is no slapd here, and apt can't get one")
-        for deb in beside.glob("*.deb"):
-            subprocess.run(["dpkg-deb", "-x", deb, beside], check=True)
+        for deb in staging.glob("*.deb"):
+            subprocess.run(["dpkg-deb", "-x", deb, staging], check=True)
             deb.unlink()
         try:
-            beside.rename(UNPACKED)
+            staging.rename(UNPACKED)
         except OSError:  # another test was quicker
-            shutil.rmtree(beside)
+            shutil.rmtree(staging)
     return program, UNPACKED
 
 
@@ -144,10 +144,10 @@ def running(folder: Path) -> Iterator[Slapd]:
 
 
 def _free_ports() -> tuple[int, int]:
-    with socket.socket() as one, socket.socket() as two:
-        one.bind(("127.0.0.1", 0))
-        two.bind(("127.0.0.1", 0))
-        return one.getsockname()[1], two.getsockname()[1]
+    with socket.socket() as first, socket.socket() as second:
+        first.bind(("127.0.0.1", 0))
+        second.bind(("127.0.0.1", 0))
+        return first.getsockname()[1], second.getsockname()[1]
 
 
 def _wait(port: int, process: subprocess.Popen[bytes]) -> None:

@@ -28,19 +28,19 @@ class SoftAuthenticator:
 
     def create(self, options: dict[str, Any]) -> str:
         """Answer ``navigator.credentials.create``."""
-        asked = options["publicKey"]
+        request = options["publicKey"]
         public = ES256.from_cryptography_key(self._key.public_key())
         attested = AttestedCredentialData.create(b"\0" * 16, self.id, public)
-        data = self._data(asked["rp"]["id"], PRESENT | ATTESTED, attested)
-        made = AttestationObject.create("none", data, {})
-        client = self._client("webauthn.create", asked["challenge"])
-        return self._answer(clientDataJSON=client, attestationObject=bytes(made))
+        data = self._data(request["rp"]["id"], PRESENT | ATTESTED, attested)
+        attestation = AttestationObject.create("none", data, {})
+        client = self._client("webauthn.create", request["challenge"])
+        return self._answer(clientDataJSON=client, attestationObject=bytes(attestation))
 
     def get(self, options: dict[str, Any]) -> str:
         """Answer ``navigator.credentials.get``."""
-        asked = options["publicKey"]
-        data = self._data(asked["rpId"], PRESENT)
-        client = self._client("webauthn.get", asked["challenge"])
+        request = options["publicKey"]
+        data = self._data(request["rpId"], PRESENT)
+        client = self._client("webauthn.get", request["challenge"])
         signed = bytes(data) + hashlib.sha256(client).digest()
         signature = self._key.sign(signed, ec.ECDSA(hashes.SHA256()))
         return self._answer(clientDataJSON=client, authenticatorData=bytes(data), signature=signature)
@@ -50,10 +50,10 @@ class SoftAuthenticator:
         return AuthenticatorData.create(hashlib.sha256(site.encode()).digest(), flags, self.counter, attested)
 
     def _client(self, type: str, challenge: str) -> bytes:
-        said = {"type": type, "challenge": challenge, "origin": self.origin, "crossOrigin": False}
-        return json.dumps(said).encode()
+        client_data = {"type": type, "challenge": challenge, "origin": self.origin, "crossOrigin": False}
+        return json.dumps(client_data).encode()
 
     def _answer(self, **response: bytes) -> str:
-        shown = {name: websafe_encode(value) for name, value in response.items()}
+        encoded = {name: websafe_encode(value) for name, value in response.items()}
         id = websafe_encode(self.id)
-        return json.dumps({"id": id, "rawId": id, "type": "public-key", "response": shown})
+        return json.dumps({"id": id, "rawId": id, "type": "public-key", "response": encoded})

@@ -25,8 +25,8 @@ _PREFERRED_COMPRESSION = 1 << 6
 _SET_ACK, _PING, _MAIN_INIT = 3, 4, 103
 _DRAW_COPY, _SURFACE_CREATE = 304, 314
 _ACK_SYNC, _ACK, _PONG = 1, 2, 3
-_DISPLAY_INIT, _COMPRESS_BY = 101, 103
-_NOT_AT_ALL = b"\1"
+_DISPLAY_INIT, _SET_COMPRESSION = 101, 103
+_NO_COMPRESSION = b"\1"
 _BITMAP, _PALETTE_IN_CACHE, _CLIP_BY_RECTANGLES = 0, 2, 1
 
 
@@ -45,7 +45,7 @@ class SpiceChannel:
     """One channel of a client."""
 
     def __init__(self) -> None:
-        self._window = self._taken = 0
+        self._window = self._received = 0
 
     async def exactly(self, size: int) -> bytes:
         """Reads exactly ``size`` bytes from the server."""
@@ -75,8 +75,8 @@ class SpiceChannel:
     async def picture(self) -> Picture:
         """Returns the first picture that has more than one colour."""
         async with asyncio.timeout(60):
-            await self.say(_DISPLAY_INIT, struct.pack("<BqBi", 1, 1 << 20, 1, 1 << 20))
-            await self.say(_COMPRESS_BY, _NOT_AT_ALL)
+            await self.send_message(_DISPLAY_INIT, struct.pack("<BqBi", 1, 1 << 20, 1, 1 << 20))
+            await self.send_message(_SET_COMPRESSION, _NO_COMPRESSION)
             width = height = 0
             while True:
                 kind, body = await self.message()
@@ -91,16 +91,16 @@ class SpiceChannel:
         body = await self.exactly(size)
         if kind == _SET_ACK:
             generation, self._window = struct.unpack_from("<II", body)
-            self._taken = 0
-            await self.say(_ACK_SYNC, struct.pack("<I", generation))
+            self._received = 0
+            await self.send_message(_ACK_SYNC, struct.pack("<I", generation))
         elif kind == _PING:
-            await self.say(_PONG, body[:12])
-        self._taken += 1
-        if self._window and self._taken % self._window == 0:
-            await self.say(_ACK)
+            await self.send_message(_PONG, body[:12])
+        self._received += 1
+        if self._window and self._received % self._window == 0:
+            await self.send_message(_ACK)
         return kind, body
 
-    async def say(self, kind: int, body: bytes = b"") -> None:
+    async def send_message(self, kind: int, body: bytes = b"") -> None:
         """Send one message."""
         await self.put(struct.pack("<HI", kind, len(body)) + body)
 
@@ -126,8 +126,8 @@ def hello(kind: int, connection: int = 0, caps: int = USUAL) -> bytes:
 def _encrypted(key: bytes, password: str) -> bytes:
     public = serialization.load_der_public_key(key)
     assert isinstance(public, rsa.RSAPublicKey)
-    how = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)  # required by the protocol
-    return public.encrypt(password.encode() + b"\0", how)
+    oaep = padding.OAEP(padding.MGF1(hashes.SHA1()), hashes.SHA1(), None)  # required by the protocol
+    return public.encrypt(password.encode() + b"\0", oaep)
 
 
 def _pixels(body: bytes) -> tuple[int, ...]:
@@ -138,7 +138,7 @@ def _pixels(body: bytes) -> tuple[int, ...]:
         at += 4 + 16 * int(struct.unpack_from("<I", body, at)[0])
     (image,) = struct.unpack_from("<I", body, at)
     _, kind, _, _, height = struct.unpack_from("<QBBII", body, image)
-    assert kind == _BITMAP, f"the server compressed it by {kind}"
+    assert kind == _BITMAP, f"the server sent a compressed image of type {kind}"
     _, flags, _, _, stride = struct.unpack_from("<BBIII", body, image + 18)
     data = image + 18 + 14 + (8 if flags & _PALETTE_IN_CACHE else 4)
     return struct.unpack_from(f"<{stride * height // 4}I", body, data)

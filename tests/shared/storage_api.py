@@ -17,7 +17,7 @@ from kvorum.store.memory import MemoryStore
 ROUTER = Router(packages.methods())
 
 
-class Allow:
+class AllowAll:
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         return True
 
@@ -33,10 +33,10 @@ class World:
         mounts = Mounts(root / "notes", table=self.server.table, run=self.server.run)
         self.storages = Storages(self.store, Paths.under(root), mounts)
         services.add(Storages, self.storages)
-        self.caller = Caller(self.store, services, Allow(), None)  # type: ignore[arg-type]
+        self.caller = Caller(self.store, services, AllowAll(), None)  # type: ignore[arg-type]
 
-    async def call(self, verb: str, path: str, given: Mapping[str, str] | None = None) -> object:
-        pairs = list((given or {}).items())
+    async def call(self, verb: str, path: str, parameters: Mapping[str, str] | None = None) -> object:
+        pairs = list((parameters or {}).items())
         match = ROUTER.match(verb, path)
         self.caller.authorise(match, Identity("root@pam"), pairs)
         return await self.caller.call(match, Identity("root@pam"), pairs)

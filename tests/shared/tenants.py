@@ -21,11 +21,11 @@ MINE, THEIRS, TEMPLATE = 100, 200, 300
 class Rights:
     """A permission check (``Authority``) that allows only the given (path, privilege) pairs."""
 
-    def __init__(self, given: set[tuple[str, str]]) -> None:
-        self.given = given
+    def __init__(self, privileges: set[tuple[str, str]]) -> None:
+        self.privileges = privileges
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
-        return (path, privilege) in self.given
+        return (path, privilege) in self.privileges
 
     def rights(self, identity: Identity) -> Callable[[str, str], bool]:
         return lambda path, privilege: self.allowed(identity, path, privilege)
@@ -51,8 +51,8 @@ class Tenants:
             text = f"scsi0: local:{vmid}/{file.name},size=12K\n"
             await self.store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
 
-    async def call(self, name: str, given: set[tuple[str, str]], **parameters: object) -> object:
-        """Call an API method as ``owner@pve`` with the ``given`` privileges.
+    async def call(self, name: str, privileges: set[tuple[str, str]], **parameters: object) -> object:
+        """Call an API method as ``owner@pve`` with these ``privileges``.
 
         Returns the method's result. If that is a task, the task has not been started.
         """
@@ -62,7 +62,7 @@ class Tenants:
                               (Unfinished, node.unfinished), (Clones, node.clones)):  # fmt: skip
             services.add(kind, service)
         method = next(m for m in packages.methods() if f"{m.verb} {m.path}" == name)
-        ctx = Context(node.store, services, Identity("owner@pve"), Rights(given))
+        ctx = Context(node.store, services, Identity("owner@pve"), Rights(privileges))
         vmid = {} if "vmid" in parameters else {"vmid": MINE}
         return await method.handler(
             ctx, method.parameters.model_validate({"node": "n1", **vmid, **parameters})

@@ -61,8 +61,8 @@ def command(line: str) -> dict[str, Any]:
     verb, *words = line.split()
     op, names = _WORDS[verb]
     numbers = ("seconds", "timeout", "running", "rounds")
-    found = dict(zip(names, words, strict=False))
-    return {"op": op} | {key: int(value) if key in numbers else value for key, value in found.items()}
+    arguments = dict(zip(names, words, strict=False))
+    return {"op": op} | {key: int(value) if key in numbers else value for key, value in arguments.items()}
 
 
 def data(
@@ -70,22 +70,22 @@ def data(
     batches: Iterable[Sequence[str]],
     rules: Iterable[Mapping[str, object]] = (),
     size: int = 3,
-    **more: object,
+    **extra: object,
 ) -> dict[str, Any]:
     """Returns a scenario that switches on ``size`` nodes and then runs the batches of commands."""
     nodes = [f"n{number}" for number in range(1, size + 1)]
     return {
         "nodes": {node: {"power": "off", "network": "off"} for node in nodes},
-        "services": {sid: {"state": "started", **each} for sid, each in services.items()},
+        "services": {sid: {"state": "started", **service} for sid, service in services.items()},
         "rules": list(rules),
         "cmdlist": [[command(line) for line in batch] for batch in (all_on(size), *batches)],
-        **more,
+        **extra,
     }
 
 
-def run(services: Mapping[str, Mapping[str, object]], *batches: Sequence[str], **more: Any) -> Outcome:
+def run(services: Mapping[str, Mapping[str, object]], *batches: Sequence[str], **extra: Any) -> Outcome:
     """Run batches of commands, with a pause after each."""
-    events = list(Cluster(scenario.read(data(services, batches, **more))).run())
+    events = list(Cluster(scenario.read(data(services, batches, **extra))).run())
     moves = [
         f"{event['service']} {event['from']}>{event['to']}"
         if event["kind"] == "recovery_target"
@@ -94,5 +94,5 @@ def run(services: Mapping[str, Mapping[str, object]], *batches: Sequence[str], *
         if event["kind"] == "recovery_target"
         or (event["kind"] == "service_state" and event["to"] in ("migrate", "relocate"))
     ]
-    ends = {sid: f"{each['state']} {each['node']}" for sid, each in events[-1]["services"].items()}
+    ends = {sid: f"{service['state']} {service['node']}" for sid, service in events[-1]["services"].items()}
     return Outcome(ends, moves, [event["node"] for event in events if event["kind"] == "fence_ack"])

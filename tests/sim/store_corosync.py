@@ -41,6 +41,7 @@ class Corosync:
         self.sides: list[frozenset[int]] = []
 
     def order(self, node: Node) -> None:
+        """Puts the node's oldest queued message into the inbox of every group member."""
         if node.outbox and not node.stalled and node.joined:
             self.messages += 1
             frame, _ = node.outbox.popleft()
@@ -59,18 +60,18 @@ class Corosync:
         if not node.stalled:
             self.configure(others, node.ring)
 
-    def join(self, node: Node, life: int) -> None:
-        if node.replica is None or node.joined or node.life != life:
+    def join(self, node: Node, incarnation: int) -> None:
+        if node.replica is None or node.joined or node.incarnation != incarnation:
             return
         node.joined = True
         if not node.stalled:
-            present = {n for n in node.formed if self.nodes[n].joined and not self.nodes[n].stalled}
-            self.configure(frozenset(present), node.ring)
+            joined = {n for n in node.ring_members if self.nodes[n].joined and not self.nodes[n].stalled}
+            self.configure(frozenset(joined), node.ring)
 
     def configure(self, group: frozenset[int], ring: tuple[int, int]) -> None:
         """Announces the group to its members."""
         self.world.qdevice.on_configure(group, ring)
-        members = frozenset((node, self.nodes[node].life) for node in group)
+        members = frozenset((node, self.nodes[node].incarnation) for node in group)
         for member in group:
             node = self.nodes[member]
             node.group, node.ring = group, ring
@@ -83,47 +84,47 @@ class Corosync:
         reach = b"" if node in self.world.without_datagrams else REACH
         return Arrival(0, 0, MembersChanged(ring, members, self.world.now, reach), self.world.now)
 
-    def reform(self, sides: list[frozenset[int]]) -> None:
+    def set_sides(self, sides: list[frozenset[int]]) -> None:
         """Partitions the network into these sides. Each side that has changed forms a new ring."""
         self.sides = [side for side in sides if side]
         for side in self.sides:
-            if any(self.nodes[n].formed != side or self.nodes[n].stalled for n in side):
+            if any(self.nodes[n].ring_members != side or self.nodes[n].stalled for n in side):
                 for node in (self.nodes[n] for n in side):
                     for _ in range(self.random.randint(0, len(node.outbox))):
                         self.order(node)  # in flight when the network split
                     node.stalled = True
-                self.world.later(self.random.uniform(0.01, T_SECONDS), lambda side=side: self.form(side))
-        if self.world.device:
-            self.world.later(self.random.uniform(0, 1), self.world.qdevice.decide)
+                self.world.later(self.random.uniform(0.01, T_SECONDS), lambda side=side: self.form_ring(side))
+        if self.world.qdevice_votes:
+            self.world.later(self.random.uniform(0, 1), self.world.qdevice.reassign_vote)
 
-    def form(self, side: frozenset[int]) -> None:
+    def form_ring(self, side: frozenset[int]) -> None:
         if side not in self.sides or not any(self.nodes[n].stalled for n in side):
             return
         group = frozenset(n for n in side if self.nodes[n].joined)
         parts = {self.nodes[n].group & group for n in group} - {frozenset()}
         for part in parts:
-            self.lose_others_last(part)
+            self.drop_last_messages(part)
         for part in parts:
             ring = self.nodes[min(part)].ring
             if self.random.random() < 0.5:
                 self.configure(part, ring)
             if self.random.random() < 0.5:
-                self.tell_group_before_ring(part, group, ring)
+                self.announce_group_before_ring(part, group, ring)
         self.rings += 1
         for n in side:
-            self.nodes[n].stalled, self.nodes[n].formed = False, side
+            self.nodes[n].stalled, self.nodes[n].ring_members = False, side
             self.nodes[n].ring = (min(side), self.rings)
         self.configure(group, (min(side), self.rings))
 
-    def tell_group_before_ring(
+    def announce_group_before_ring(
         self, part: frozenset[int], group: frozenset[int], ring: tuple[int, int]
     ) -> None:
         """Reports the group's new members before the new ring, as Corosync may do."""
-        members = frozenset((node, self.nodes[node].life) for node in group)
+        members = frozenset((node, self.nodes[node].incarnation) for node in group)
         for n in part:
             self.nodes[n].inbox.append(self.members_changed(n, ring, members))
 
-    def lose_others_last(self, part: frozenset[int]) -> None:
+    def drop_last_messages(self, part: frozenset[int]) -> None:
         """Make the nodes in ``part`` miss some of the last messages from the other sides.
 
         All nodes in ``part`` miss the same messages.
@@ -136,9 +137,9 @@ class Corosync:
         if cut is None:
             return
         for inbox in inboxes:
-            kept = [a for a in inbox if a.number < cut or a.sender in part]
+            remaining = [a for a in inbox if a.number < cut or a.sender in part]
             inbox.clear()
-            inbox.extend(kept)
+            inbox.extend(remaining)
 
 
 class QDevice:
@@ -149,7 +150,7 @@ class QDevice:
         self.holder: frozenset[int] = frozenset()
         self.grants = 0
 
-    def decide(self) -> None:
+    def reassign_vote(self) -> None:
         """Give the QDevice's vote to a random side or to none. All other nodes lose it within D."""
         chosen = (
             self.random.choice(self.world.corosync.sides)
@@ -163,39 +164,39 @@ class QDevice:
         grant, self.holder = self.grants, chosen
         for node in self.nodes.values():
 
-            def granted(node: Node = node) -> None:
+            def grant_vote(node: Node = node) -> None:
                 if grant == self.grants and node.powered:
                     self.set_vote(node, 1)
 
-            def lost(node: Node = node) -> None:
+            def revoke_vote(node: Node = node) -> None:
                 if node.id not in self.holder:
                     self.set_vote(node, 0)
 
             if node.id in chosen:
-                self.world.later(self.random.uniform(0, 0.3), granted)
+                self.world.later(self.random.uniform(0, 0.3), grant_vote)
             else:
-                self.world.later(self.random.uniform(0, D_SECONDS), lost)
+                self.world.later(self.random.uniform(0, D_SECONDS), revoke_vote)
 
     def set_vote(self, node: Node, vote: int) -> None:
-        if node.qdevice != vote:
-            node.qdevice = vote
+        if node.qdevice_vote != vote:
+            node.qdevice_vote = vote
             if node.replica is not None and not node.frozen:
-                self.tell_vote(node)
+                self.report_vote(node)
 
-    def tell_vote(self, node: Node) -> None:
-        if node.ballot.qdevice != node.qdevice:
-            node.ballot = Ballot(node.votes, self.world.total, node.qdevice)
-            node.settle_at = self.world.now + SETTLE_SECONDS if node.qdevice else None
+    def report_vote(self, node: Node) -> None:
+        if node.ballot.qdevice != node.qdevice_vote:
+            node.ballot = Ballot(node.votes, self.world.total_votes, node.qdevice_vote)
+            node.settle_at = self.world.now + SETTLE_SECONDS if node.qdevice_vote else None
             self.world.drivers.feed(node, BallotChanged(node.ballot))
 
-    def tell_vote_late(self, node: Node, life: int) -> None:
-        if node.replica is not None and node.life == life and not node.frozen:
-            self.tell_vote(node)
+    def report_vote_late(self, node: Node, incarnation: int) -> None:
+        if node.replica is not None and node.incarnation == incarnation and not node.frozen:
+            self.report_vote(node)
 
     def restart_settling(self, node: Node) -> None:
         """Makes a node's store wait again before it counts the vote, because the group has changed."""
         # A separate event reports the vote, so a vote that has changed meanwhile is not lost here.
-        node.ballot = Ballot(node.votes, self.world.total, node.ballot.qdevice)
+        node.ballot = Ballot(node.votes, self.world.total_votes, node.ballot.qdevice)
         node.settle_at = self.world.now + SETTLE_SECONDS if node.ballot.qdevice else None
 
     # Hooks for a QDevice whose votes depend on the ring (``store_ring_votes.py``)

@@ -62,22 +62,22 @@ def linearizable(history: Iterable[Operation], final: str | None, limit: int = 5
         seen.add((done, state))
         if len(seen) > limit:
             raise Undecided(f"{len(operations)} operations are too many to decide")
-        left = everything & ~done
+        remaining = everything & ~done
         # The next operation must have started before any remaining operation ended.
-        bound = min((op.end for i, op in enumerate(operations) if left >> i & 1 and op.end is not None),
+        bound = min((op.end for i, op in enumerate(operations) if remaining >> i & 1 and op.end is not None),
                     default=float("inf"))  # fmt: skip
-        following: list[tuple[float, int, str | None]] = []
+        candidates: list[tuple[float, int, str | None]] = []
         for i, operation in enumerate(operations):
             if operation.start > bound:
                 break
-            if left >> i & 1:
+            if remaining >> i & 1:
                 possible, after = _effect(operation, state)
                 if possible:
                     end = operation.end if operation.end is not None else float("inf")
-                    following.append((end, i, after))
+                    candidates.append((end, i, after))
         # Try the operation that ends earliest first.
-        following.sort(key=lambda one: (-one[0], one[1]))
-        stack += [(done | 1 << i, after) for _, i, after in following]
+        candidates.sort(key=lambda candidate: (-candidate[0], candidate[1]))
+        stack += [(done | 1 << i, after) for _, i, after in candidates]
     return False
 
 
@@ -88,6 +88,6 @@ def _relevant(operations: Sequence[Operation], final: str | None) -> Sequence[Op
     """
     if any(op.kind == "failed swap" for op in operations):
         return operations
-    seen = {final, *(op.value for op in operations if op.kind == "read")}
-    seen |= {op.expected for op in operations if op.kind == "swap"}
-    return [op for op in operations if op.end is not None or op.value in seen]
+    observed = {final, *(op.value for op in operations if op.kind == "read")}
+    observed |= {op.expected for op in operations if op.kind == "swap"}
+    return [op for op in operations if op.end is not None or op.value in observed]

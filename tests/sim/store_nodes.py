@@ -86,35 +86,38 @@ class Arrival:
 
 @dataclass
 class Node:
+    """One node: its disk, its store process, and its part of Corosync's state."""
+
     id: int
     votes: int
     ballot: Ballot
     disk: Disk = field(default_factory=Disk)
     replica: Replica | None = None
-    life: int = 0
+    incarnation: int = 0
+    """How often the node's store has started."""
     powered: bool = False
     joined: bool = False
     frozen: bool = False
     stalled: bool = False
     """The node's ring is being formed, so no messages are ordered."""
     ring: tuple[int, int] = (0, 0)
-    formed: frozenset[int] = frozenset()
+    ring_members: frozenset[int] = frozenset()
     group: frozenset[int] = frozenset()
     inbox: deque[Arrival] = field(default_factory=deque)
     outbox: deque[tuple[bytes, float]] = field(default_factory=deque)
     unsynced: deque[tuple[Record, float]] = field(default_factory=deque)
     stuck_until: float = 0.0
     full: bool = False
-    told_full: bool = False
-    told: float = 0.0
-    rate: float = 1.0
+    full_reported: bool = False
+    clock_sent_at: float = 0.0
+    clock_rate: float = 1.0
     """The speed of the node's clock."""
     timer: tuple[float, int] | None = None
-    qdevice: int = 0
+    qdevice_vote: int = 0
     settle_at: float | None = None
-    carried_out: set[tuple[str, bytes]] = field(default_factory=set)
+    applied: set[tuple[str, bytes]] = field(default_factory=set)
     """The writes that the node has applied since it started or adopted another node's history."""
-    seen: dict[str, str | None] = field(default_factory=dict)
+    contents: dict[str, str | None] = field(default_factory=dict)
     """The content of each file, according to the changes that the replica has reported."""
     shared: dict[int, dict[str, str | None]] = field(default_factory=dict)
     """The content of the shared files by store version, for all versions since the node started."""
@@ -128,35 +131,35 @@ class Drivers:
 
     def start(self, node: Node) -> None:
         self.world.qdevice.on_start(node)
-        node.life += 1
-        node.carried_out.clear()
+        node.incarnation += 1
+        node.applied.clear()
         node.shared.clear()
-        node.seen = {file.path: text_of(file) for file in node.disk.stored.tree.files()}
-        node.told = self.world.now
-        node.ballot = Ballot(node.votes, self.world.total, node.qdevice)
+        node.contents = {file.path: text_of(file) for file in node.disk.stored.tree.files()}
+        node.clock_sent_at = self.world.now
+        node.ballot = Ballot(node.votes, self.world.total_votes, node.qdevice_vote)
         name = f"n{node.id}"
-        leases, life = Leases(max(LEASE_SECONDS)), f"{name}/{node.life}"
+        leases, incarnation = Leases(max(LEASE_SECONDS)), f"{name}/{node.incarnation}"
         node.replica = Replica(
-            node.id, name, life, node.disk.read(), node.ballot, leases, self.world.wire_of(node)
+            node.id, name, incarnation, node.disk.read(), node.ballot, leases, self.world.wire_of(node)
         )
-        node.replica.step(Clock(self.world.now * node.rate, self.world.now))
+        node.replica.step(Clock(self.world.now * node.clock_rate, self.world.now))
         if node.powered:
-            self.world.corosync.join(node, node.life)
+            self.world.corosync.join(node, node.incarnation)
         else:
             node.powered, node.stalled, node.joined = True, True, True
             side = self.random.choice([*self.world.corosync.sides, frozenset()])
-            self.world.corosync.reform(
+            self.world.corosync.set_sides(
                 [*(s for s in self.world.corosync.sides if s != side), side | {node.id}]
             )
 
-    def keep_pace(self, node: Node) -> None:
+    def handle_overdue(self, node: Node) -> None:
         """Handles a node's overdue events, so that it lags only while it is frozen."""
         while node.outbox and not node.stalled and self.world.now - node.outbox[0][1] > LAG_SECONDS:
             self.world.corosync.order(node)
         if node.frozen:
             return
-        if self.world.now - node.told >= TICK_SECONDS:
-            self.tell_time(node)
+        if self.world.now - node.clock_sent_at >= TICK_SECONDS:
+            self.send_clock(node)
         while node.inbox and self.world.now - node.inbox[0].at > LAG_SECONDS:
             self.deliver(node)
         if node.unsynced and self.world.now - node.unsynced[0][1] > LAG_SECONDS:
@@ -166,19 +169,21 @@ class Drivers:
             self.feed(node, TimerExpired(number))
         if node.settle_at is not None and node.settle_at <= self.world.now:
             node.settle_at = None
-            node.ballot = Ballot(node.votes, self.world.total, node.qdevice, bool(node.qdevice))
+            node.ballot = Ballot(
+                node.votes, self.world.total_votes, node.qdevice_vote, bool(node.qdevice_vote)
+            )
             self.feed(node, BallotChanged(node.ballot))
 
-    def tell_time(self, node: Node) -> None:
+    def send_clock(self, node: Node) -> None:
         assert node.replica is not None
-        node.told = self.world.now
-        self.carry_out(node, node.replica.step(Clock(self.world.now * node.rate, self.world.now)))
+        node.clock_sent_at = self.world.now
+        self.carry_out(node, node.replica.step(Clock(self.world.now * node.clock_rate, self.world.now)))
 
     def feed(self, node: Node, event: Event) -> None:
         """Pass an event to the replica. If a clock tick is due, send that first, as the real driver does."""
         assert node.replica is not None
-        if self.world.now - node.told >= TICK_SECONDS:
-            self.tell_time(node)
+        if self.world.now - node.clock_sent_at >= TICK_SECONDS:
+            self.send_clock(node)
             if not node.joined and isinstance(event, Deliver | MembersChanged):
                 return
         if isinstance(event, MembersChanged):
@@ -192,70 +197,79 @@ class Drivers:
             match effect:
                 case Multicast(frames):
                     node.outbox.extend((frame, self.world.now) for frame in frames)
-                case SendDatagram(to, frame):
-                    for member in to:
+                case SendDatagram(recipients, frame):
+                    for member in recipients:
                         self.send_datagram(node, self.nodes[member], frame)
                 case SetPeers():
                     pass
                 case Persist(record):
                     node.unsynced.append((record, self.world.now))
-                    self.world.checks.check_once(node, record)
+                    self.world.checks.check_applied_once(node, record)
                 case StartTimer(number, seconds):
                     node.timer = (self.world.now + seconds, number)
                 case Answer():
-                    self.world.clients.answered(node, effect)
+                    self.world.clients.on_answer(node, effect)
                 case Changed(version, changes):
                     # Don't read the tree: it already has all changes of a message when the first is reported.
-                    node.seen |= {change.path: text_of(change.file) for change in changes}
-                    node.shared[version] = {path: node.seen.get(path) for path in SHARED}
+                    node.contents |= {change.path: text_of(change.file) for change in changes}
+                    node.shared[version] = {path: node.contents.get(path) for path in SHARED}
                 case StatusChanged(status):
                     self.world.counts["views"] += status.writable
-                    small = 2 * sum(self.nodes[n].votes for n in status.members) <= self.world.total
-                    self.world.counts["views by the QDevice"] += status.writable and small
+                    no_majority = (
+                        2 * sum(self.nodes[n].votes for n in status.members) <= self.world.total_votes
+                    )
+                    self.world.counts["views by the QDevice"] += status.writable and no_majority
                 case Withdraw():
                     self.world.counts["withdrawn"] += 1
                     self.world.corosync.leave(node)
                 case Rejoin():
                     self.world.later(
                         self.random.uniform(0, 0.5),
-                        lambda life=node.life: self.world.corosync.join(node, life),
+                        lambda incarnation=node.incarnation: self.world.corosync.join(node, incarnation),
                     )
                 case LeaseTaken():
                     self.world.counts["leases heard of"] += 1
                 case Leave(text) | Note(text):
                     raise AssertionError(text)
 
-    def send_datagram(self, node: Node, to: Node, data: bytes) -> None:
+    def send_datagram(self, node: Node, recipient: Node, data: bytes) -> None:
         """Sends a datagram, which may overtake all other messages, arrive twice, or be lost."""
-        life = to.life
+        incarnation = recipient.incarnation
 
         def arrive() -> None:
-            together = any({node.id, to.id} <= side for side in self.world.corosync.sides)
-            if not (together and to.life == life and to.replica is not None and to.joined):
+            same_side = any({node.id, recipient.id} <= side for side in self.world.corosync.sides)
+            if not (
+                same_side
+                and recipient.incarnation == incarnation
+                and recipient.replica is not None
+                and recipient.joined
+            ):
                 return
-            if to.frozen:
-                self.world.later(0.3, arrive)  # it waits in the socket
+            if recipient.frozen:
+                self.world.later(0.3, arrive)  # the datagram waits in the socket
             else:
                 self.world.counts["datagrams"] += 1
-                self.feed(to, DatagramReceived(node.id, data))
+                self.feed(recipient, DatagramReceived(node.id, data))
 
-        for _ in range(self.random.choice((1, 1, 1, 2)) if self.random.random() > self.world.deaf else 0):
+        for _ in range(
+            self.random.choice((1, 1, 1, 2)) if self.random.random() > self.world.loss_chance else 0
+        ):
             self.world.later(self.random.choice((0.0, 0.01, 0.01, 0.1, 3.0)), arrive)
 
     def deliver(self, node: Node) -> None:
         if node.inbox and not node.frozen:
             self.feed(node, node.inbox.popleft().event)
 
-    def sync(self, node: Node, most: int = 99) -> None:
+    def sync(self, node: Node, limit: int = 99) -> None:
         if node.frozen or self.world.now < node.stuck_until or not node.unsynced:
             return
         if node.full:
-            if not node.told_full:
-                node.told_full = True
+            if not node.full_reported:
+                node.full_reported = True
                 self.feed(node, DiskRefused("the disk is full"))
             return
         serial = 0
-        for _ in range(min(most, len(node.unsynced))):
+        for _ in range(min(limit, len(node.unsynced))):
             record, _ = node.unsynced.popleft()
             node.disk.write(record)
             serial = record.serial

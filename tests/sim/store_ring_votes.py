@@ -30,14 +30,14 @@ Ring = tuple[int, int]
 
 
 @dataclass
-class Word:
+class VoteState:
     """One node's view of the QDevice's vote: what Corosync has reported, and what the store has received."""
 
-    said: deque[tuple[int, Ring]] = field(default_factory=deque)
+    reports: deque[tuple[int, Ring]] = field(default_factory=deque)
     """The (vote, ring) reports that the store has not received yet, oldest first."""
     losing: bool = False
     """The node has lost its connection to QNetd and has not noticed yet."""
-    heard: Ring | None = None
+    vote_ring: Ring | None = None
     """The ring for which the store received the vote."""
     ring: Ring | None = None
     """The last ring that was reported to the store."""
@@ -56,10 +56,10 @@ class Ffsplit(QDevice):
         super().__init__(world)
         self.answered_for: dict[int, Ring] = {}
         """The last ring for which QNetd has answered each node."""
-        self.words = {node: Word() for node in self.nodes}
-        self.away = self.random.choice((0.0, 0.1, 0.4))
+        self.states = {node: VoteState() for node in self.nodes}
+        self.unreachable_chance = self.random.choice((0.0, 0.1, 0.4))
         """The probability that a node can't reach QNetd."""
-        self.fickle = self.random.choice((0.0, 0.4))
+        self.reassign_chance = self.random.choice((0.0, 0.4))
         """The probability that QNetd reassigns the vote again within 1.5 s of a decision."""
 
     # QNetd
@@ -67,84 +67,92 @@ class Ffsplit(QDevice):
     def give_vote(self, chosen: frozenset[int]) -> None:
         self.grants += 1
         grant, self.holder = self.grants, chosen
-        reaching = {n for n in self.nodes if self.nodes[n].powered and self.random.random() >= self.away}
+        connected = {
+            n for n in self.nodes if self.nodes[n].powered and self.random.random() >= self.unreachable_chance
+        }
         for node in self.nodes.values():
-            if node.id not in reaching:
-                self.loses(node)
+            if node.id not in connected:
+                self.disconnect(node)
             elif node.id not in chosen and self.nacks_first:
-                self.say(node, 0)
+                self.publish_vote(node, 0)
             elif node.id not in chosen:
-                self.world.later(self.random.uniform(0, 3 * D_SECONDS), lambda node=node: self.refused(node))
-        self.world.later(self.random.uniform(0, 0.3), lambda: self.grant(grant, chosen, reaching))
-        if self.random.random() < self.fickle:
-            self.world.later(self.random.uniform(0.2, 1.5), self.decide)
+                self.world.later(
+                    self.random.uniform(0, 3 * D_SECONDS), lambda node=node: self.deny_vote(node)
+                )
+        self.world.later(self.random.uniform(0, 0.3), lambda: self.grant(grant, chosen, connected))
+        if self.random.random() < self.reassign_chance:
+            self.world.later(self.random.uniform(0.2, 1.5), self.reassign_vote)
 
-    def refused(self, node: Node) -> None:
+    def deny_vote(self, node: Node) -> None:
         if node.id not in self.holder:
-            self.say(node, 0)
+            self.publish_vote(node, 0)
 
-    def grant(self, grant: int, chosen: frozenset[int], reaching: set[int]) -> None:
+    def grant(self, grant: int, chosen: frozenset[int], connected: set[int]) -> None:
         """Grant the vote to the ``chosen`` partition once its ring has formed.
 
         ffsplit waits for a stable membership.
         """
         if grant != self.grants or chosen not in self.world.corosync.sides:
             return
-        there = [self.nodes[n] for n in sorted(chosen) if self.nodes[n].powered]
-        if any(node.stalled for node in there):
-            self.world.later(0.1, lambda: self.grant(grant, chosen, reaching))
+        members = [self.nodes[n] for n in sorted(chosen) if self.nodes[n].powered]
+        if any(node.stalled for node in members):
+            self.world.later(0.1, lambda: self.grant(grant, chosen, connected))
             return
-        for node in there:
-            if node.id in reaching:
-                if self.words[node.id].losing:
-                    self.say(node, 0)
-                self.say(node, 1)
+        for node in members:
+            if node.id in connected:
+                if self.states[node.id].losing:
+                    self.publish_vote(node, 0)
+                self.publish_vote(node, 1)
 
-    def loses(self, node: Node) -> None:
-        self.words[node.id].losing = True
+    def disconnect(self, node: Node) -> None:
+        self.states[node.id].losing = True
 
-        def noticed() -> None:
-            if self.words[node.id].losing:
-                self.say(node, 0)
+        def notice() -> None:
+            if self.states[node.id].losing:
+                self.publish_vote(node, 0)
 
-        self.world.later(self.random.uniform(0, D_SECONDS), noticed)
+        self.world.later(self.random.uniform(0, D_SECONDS), notice)
 
     # Corosync
 
     def on_configure(self, group: frozenset[int], ring: Ring) -> None:
         for node in (self.nodes[n] for n in group):
-            if node.ring == ring and ring != self.words[node.id].ring:
-                self.world.later(D_SECONDS, lambda node=node: self.without_answer(node, ring))
+            if node.ring == ring and ring != self.states[node.id].ring:
+                self.world.later(D_SECONDS, lambda node=node: self.on_sync_timeout(node, ring))
 
-    def without_answer(self, node: Node, ring: Ring) -> None:
+    def on_sync_timeout(self, node: Node, ring: Ring) -> None:
         """Removes the vote after ``sync_timeout`` if QNetd has not answered for this ring."""
         if node.ring == ring and self.answered_for.get(node.id) != ring:
-            self.say(node, 0)
+            self.publish_vote(node, 0)
 
-    def say(self, node: Node, vote: int) -> None:
+    def publish_vote(self, node: Node, vote: int) -> None:
         """Reports a vote to Corosync's clients, which receive it in order and with a delay."""
-        word = self.words[node.id]
-        word.losing = False
-        node.qdevice = vote
+        state = self.states[node.id]
+        state.losing = False
+        node.qdevice_vote = vote
         self.answered_for[node.id] = node.ring
-        word.said.append((vote, node.ring))
-        life = node.life
-        self.world.later(self.random.choice((0.0, 0.01, 0.3)), lambda: self.hear(node, life))
+        state.reports.append((vote, node.ring))
+        incarnation = node.incarnation
+        self.world.later(
+            self.random.choice((0.0, 0.01, 0.3)), lambda: self.deliver_reports(node, incarnation)
+        )
 
     # How the store learns of the vote (like CorosyncGroup)
 
-    def hear(self, node: Node, life: int) -> None:
-        if node.replica is None or node.life != life or node.frozen:
+    def deliver_reports(self, node: Node, incarnation: int) -> None:
+        if node.replica is None or node.incarnation != incarnation or node.frozen:
             return
-        word = self.words[node.id]
-        while word.said and node.replica is not None:
-            vote, ring = word.said.popleft()
-            word.heard = ring if vote else None
-            self.tell(node, vote)
+        state = self.states[node.id]
+        while state.reports and node.replica is not None:
+            vote, ring = state.reports.popleft()
+            state.vote_ring = ring if vote else None
+            self.update_ballot(node, vote)
 
-    def tell(self, node: Node, vote: int) -> None:
-        word = self.words[node.id]
-        ballot = Ballot(node.votes, self.world.total, vote, bool(vote) and word.heard == word.ring)
+    def update_ballot(self, node: Node, vote: int) -> None:
+        state = self.states[node.id]
+        ballot = Ballot(
+            node.votes, self.world.total_votes, vote, bool(vote) and state.vote_ring == state.ring
+        )
         if ballot != node.ballot:
             if vote and not ballot.settled:
                 node.settle_at = self.world.now + SETTLE_SECONDS
@@ -154,24 +162,24 @@ class Ffsplit(QDevice):
             self.world.drivers.feed(node, BallotChanged(ballot))
 
     def set_vote(self, node: Node, vote: int) -> None:
-        raise AssertionError("votes come by ``say``")
+        raise AssertionError("ffsplit sets votes only with publish_vote")
 
-    def tell_vote(self, node: Node) -> None:
-        self.hear(node, node.life)
+    def report_vote(self, node: Node) -> None:
+        self.deliver_reports(node, node.incarnation)
 
     def on_members_changed(self, node: Node, event: MembersChanged) -> None:
         if node.joined and node.replica is not None:
-            word = self.words[node.id]
-            if event.ring == word.ring and word.heard == event.ring:
-                word.heard = None  # the group changed within the ring, so the store must wait again
-            word.ring = event.ring
-            if node.ballot.qdevice and word.heard == event.ring:
-                self.tell(node, 1)
+            state = self.states[node.id]
+            if event.ring == state.ring and state.vote_ring == event.ring:
+                state.vote_ring = None  # the group changed within the ring, so the store must wait again
+            state.ring = event.ring
+            if node.ballot.qdevice and state.vote_ring == event.ring:
+                self.update_ballot(node, 1)
 
     def on_start(self, node: Node) -> None:
-        self.words[node.id] = Word()
-        if node.qdevice and self.answered_for.get(node.id) == node.ring:
-            self.words[node.id].heard = node.ring
+        self.states[node.id] = VoteState()
+        if node.qdevice_vote and self.answered_for.get(node.id) == node.ring:
+            self.states[node.id].vote_ring = node.ring
 
     def on_power_cut(self, node: Node) -> None:
         self.answered_for.pop(node.id, None)
@@ -192,7 +200,7 @@ class RingVotes(World):
         if roll < 0.02:
             self.split()
         elif roll < 0.03:
-            self.qdevice.decide()
+            self.qdevice.reassign_vote()
         elif roll < 0.036 and alive:
             self.faults.crash(self.random.choice(alive), power=self.random.random() < 0.6)
         elif roll < 0.05:
@@ -211,7 +219,7 @@ class RingVotes(World):
         """Splits the network into two halves, or heals it."""
         ids = sorted(node.id for node in self.nodes.values() if node.powered)
         if len(self.corosync.sides) > 1 and self.random.random() < 0.5:
-            self.corosync.reform([frozenset(ids)])
+            self.corosync.set_sides([frozenset(ids)])
             return
         self.random.shuffle(ids)
-        self.corosync.reform([frozenset(ids[: len(ids) // 2]), frozenset(ids[len(ids) // 2 :])])
+        self.corosync.set_sides([frozenset(ids[: len(ids) // 2]), frozenset(ids[len(ids) // 2 :])])

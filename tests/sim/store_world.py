@@ -36,16 +36,16 @@ class World:
         votes = [self.random.choice((1, 1, 1, 2)) for _ in range(size)]
         if qdevice is None:
             qdevice = self.random.random() < (0.6 if size == 2 else 0.3)
-        self.device = int(qdevice)
-        self.total = sum(votes) + self.device
-        self.nodes = {i + 1: Node(i + 1, v, Ballot(v, self.total)) for i, v in enumerate(votes)}
+        self.qdevice_votes = int(qdevice)
+        self.total_votes = sum(votes) + self.qdevice_votes
+        self.nodes = {i + 1: Node(i + 1, v, Ballot(v, self.total_votes)) for i, v in enumerate(votes)}
         for node in self.nodes.values():
-            node.rate = self.random.uniform(0.99, 1.01)
-        self.jumps = self.random.choice((0.03, 0.06, 0.2))
+            node.clock_rate = self.random.uniform(0.99, 1.01)
+        self.jump_chance = self.random.choice((0.03, 0.06, 0.2))
         """The probability that about one second passes between two steps, instead of the usual 10 ms."""
-        self.busy = self.random.choice((0.05, 0.15, 0.5))
+        self.request_chance = self.random.choice((0.05, 0.15, 0.5))
         """The probability that a node gets a request when it takes a step."""
-        self.deaf = self.random.choice((0.0, 0.1, 0.5, 1.0))
+        self.loss_chance = self.random.choice((0.0, 0.1, 0.5, 1.0))
         """The probability that a datagram is lost."""
         self.without_datagrams: frozenset[int] = frozenset()
         """The nodes that can't send or receive datagrams."""
@@ -64,8 +64,8 @@ class World:
         """Starts all nodes together and checks that they become writable."""
         for node in self.nodes.values():
             self.drivers.start(node)
-        self.corosync.reform([frozenset(self.nodes)])
-        self.calm(2)
+        self.corosync.set_sides([frozenset(self.nodes)])
+        self.run_without_faults(2)
         assert all(node.replica is not None and node.replica.status.writable for node in self.nodes.values())
 
     def wire_of(self, node: Node) -> Wire:
@@ -75,20 +75,21 @@ class World:
     def alive(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.replica is not None]
 
-    def later(self, seconds: float, what: Callable[[], None]) -> None:
-        heapq.heappush(self._due, (self.now + seconds, next(self._order), what))
+    def later(self, seconds: float, callback: Callable[[], None]) -> None:
+        heapq.heappush(self._due, (self.now + seconds, next(self._order), callback))
 
     def advance(self, seconds: float) -> None:
         until = self.now + seconds
         while self._due and self._due[0][0] <= until:
-            self.now, _, what = heapq.heappop(self._due)
-            what()
+            self.now, _, callback = heapq.heappop(self._due)
+            callback()
         self.now = until
         for node in self.alive():
-            self.drivers.keep_pace(node)
+            self.drivers.handle_overdue(node)
 
     def step(self) -> None:
-        jump = self.random.random() < self.jumps
+        """Advances the time, then injects a fault or lets a random node work."""
+        jump = self.random.random() < self.jump_chance
         self.advance(self.random.uniform(0.1, 1.5) if jump else self.random.expovariate(100))
         roll = self.random.random()
         alive = self.alive()
@@ -103,21 +104,21 @@ class World:
         elif roll < 0.048 and alive:
             self.faults.freeze(self.random.choice(alive))
         elif roll < 0.054 and alive:
-            self.faults.spoil_disk(self.random.choice(alive))
-        elif roll < 0.06 and self.device:
-            self.qdevice.decide()
+            self.faults.break_disk(self.random.choice(alive))
+        elif roll < 0.06 and self.qdevice_votes:
+            self.qdevice.reassign_vote()
         elif alive:
             node = self.random.choice(alive)
             for _ in range(self.random.randint(1, 8)):
                 self.random.choice(
                     (self.drivers.deliver, self.drivers.deliver, self.corosync.order, self.drivers.sync_some)
                 )(node)
-            if self.random.random() < self.busy and not node.frozen:
+            if self.random.random() < self.request_chance and not node.frozen:
                 self.clients.request(node)
-            if self.random.random() < self.busy and not node.frozen:
+            if self.random.random() < self.request_chance and not node.frozen:
                 self.clients.claim(node)
 
-    def calm(self, seconds: float) -> None:
+    def run_without_faults(self, seconds: float) -> None:
         """Run for ``seconds`` without new faults, and handle all events without delay."""
         until = self.now + seconds
         while self.now < until:
@@ -146,8 +147,8 @@ def walk(world: World, *, steps: int = STEPS) -> World:
     for node in world.nodes.values():
         world.drivers.start(node)
     if together:
-        world.corosync.reform([frozenset(world.nodes)])
-        world.calm(1)
+        world.corosync.set_sides([frozenset(world.nodes)])
+        world.run_without_faults(1)
     for _ in range(steps):
         world.step()
     if world.random.random() < 0.5:

@@ -19,12 +19,12 @@ CASES = (Path(__file__).parent / "ha_cases.txt").read_text().split("\n\n")
 
 def rule(number: int, text: str) -> dict[str, Any]:
     """Returns the rule for a line such as ``prefer vm:1 n2=1 n3=2`` or ``apart vm:1 vm:2``."""
-    how, *words = text.split()
-    found: dict[str, Any] = {"id": f"rule{number}", "resources": [word for word in words if "=" not in word]}
-    if how in ("together", "apart"):
-        affinity = "positive" if how == "together" else "negative"
-        return found | {"type": "resource-affinity", "affinity": affinity}
-    return found | {"type": "node-affinity", "strict": how == "only", "nodes": priorities(words)}
+    kind, *words = text.split()
+    common: dict[str, Any] = {"id": f"rule{number}", "resources": [word for word in words if "=" not in word]}
+    if kind in ("together", "apart"):
+        affinity = "positive" if kind == "together" else "negative"
+        return common | {"type": "resource-affinity", "affinity": affinity}
+    return common | {"type": "node-affinity", "strict": kind == "only", "nodes": priorities(words)}
 
 
 def priorities(words: list[str]) -> dict[str, int]:
@@ -39,23 +39,25 @@ def group(words: list[str]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.strip().partition("\n")[0])
 def test_each_case_has_its_expected_outcome(case: str) -> None:
-    told = defaultdict[str, list[str]](list)
+    fields = defaultdict[str, list[str]](list)
     for line in case.strip().splitlines()[1:]:
         key, _, value = line.strip().partition(": ")
-        told[key].append(value)
+        fields[key].append(value)
     guests = {}
-    for each in told["guests"][0].split(", "):
-        sid, node, *settings = each.split()
+    for entry in fields["guests"][0].split(", "):
+        sid, node, *settings = entry.split()
         guests[sid] = {"node": node, **dict(setting.split("=") for setting in settings)}
-    groups = [group(each.split()) for each in told["group"]]
-    found = run(
+    groups = [group(entry.split()) for entry in fields["group"]]
+    outcome = run(
         guests,
-        *([] if batch == "wait" else batch.split(", ") for batch in told["then"]),
-        rules=[rule(*each) for each in enumerate(told["rule"])],
+        *([] if batch == "wait" else batch.split(", ") for batch in fields["then"]),
+        rules=[rule(*entry) for entry in enumerate(fields["rule"])],
         groups=groups,
-        size=int("".join(told["size"]) or 3),
-        datacenter={"ha": {"shutdown_policy": "".join(told["policy"]) or "conditional"}},
+        size=int("".join(fields["size"]) or 3),
+        datacenter={"ha": {"shutdown_policy": "".join(fields["policy"]) or "conditional"}},
     )
-    ends = dict(each.split(" ", 1) for each in told["ends"][0].split(", "))
-    moves, fenced = ([word for line in told[key] for word in line.split(", ")] for key in ("moves", "fenced"))
-    assert found == Outcome(ends, moves, fenced)
+    ends = dict(entry.split(" ", 1) for entry in fields["ends"][0].split(", "))
+    moves, fenced = (
+        [word for line in fields[key] for word in line.split(", ")] for key in ("moves", "fenced")
+    )
+    assert outcome == Outcome(ends, moves, fenced)

@@ -23,27 +23,27 @@ from kvorum.ha.simulate.walk import Shape, Violation, World
 Patch = pytest.MonkeyPatch
 
 
-def calm(shape: Shape) -> World:
+def healthy_world(shape: Shape) -> World:
     """Returns a healthy cluster."""
     world = World(random.Random(1), shape)
     world.run(30)
     return world
 
 
-@pytest.mark.parametrize(("shape", "most"), [(THREE, 15.0), (FIVE, 15.0), (DEVICE, 21.0), (FAST, 8.0)])
+@pytest.mark.parametrize(("shape", "limit_s"), [(THREE, 15.0), (FIVE, 15.0), (DEVICE, 21.0), (FAST, 8.0)])
 @pytest.mark.parametrize("name", ["n1", "n2"])
-def test_guests_of_a_dead_node_start_elsewhere_in_time(shape: Shape, most: float, name: str) -> None:
-    world = calm(shape)
+def test_guests_of_a_dead_node_start_elsewhere_in_time(shape: Shape, limit_s: float, name: str) -> None:
+    world = healthy_world(shape)
     dead = world.hosts[name]
     guests = set(dead.running)
     world.power_off(dead)
-    world.run(most)
+    world.run(limit_s)
     assert guests
-    assert guests <= {sid for each in world.hosts.values() if each is not dead for sid in each.running}
+    assert guests <= {sid for other in world.hosts.values() if other is not dead for sid in other.running}
     assert not world.counts["reset"], "a node that was never away was reset"
 
 
-def test_a_node_keeps_its_lease_while_the_agent_of_the_returning_one_is_not_running_yet(
+def test_a_node_keeps_its_lease_while_a_returning_node_has_no_agent_yet(
     monkeypatch: Patch,
 ) -> None:
     monkeypatch.setattr(host, "START_SECONDS", (60.0,))
@@ -58,29 +58,29 @@ def test_a_node_keeps_its_lease_while_the_agent_of_the_returning_one_is_not_runn
 
 def test_a_fence_agent_saves_the_wait_for_the_watchdog(monkeypatch: Patch) -> None:
     monkeypatch.setattr("kvorum.ha.simulate.walk.AGENT_FAILS", 0)
-    world = calm(AGENTS)
+    world = healthy_world(AGENTS)
     dead = world.hosts["n2"]
     guests = set(dead.running)
     world.power_off(dead)
     world.run(12)
     assert guests and guests <= world.hosts["n1"].running | world.hosts["n3"].running
     world.run(60)
-    assert dead.power, "it was not switched on again"
+    assert dead.power, "the fenced node was not switched on again"
 
 
 @pytest.mark.parametrize("shape", [THREE, FIVE, DEVICE])
 def test_corosync_down_everywhere_fences_nobody(shape: Shape) -> None:
-    world = calm(shape)
-    running = {name: set(each.running) for name, each in world.hosts.items()}
+    world = healthy_world(shape)
+    running = {name: set(other.running) for name, other in world.hosts.items()}
     world.side.update(dict.fromkeys(world.side, -1))
     world.reconnect()
     world.run(600)
     assert not world.counts["reset"]
-    assert {name: each.running for name, each in world.hosts.items()} == running
+    assert {name: other.running for name, other in world.hosts.items()} == running
 
 
 def test_a_node_without_ha_guests_is_never_reset() -> None:
-    world = calm(Shape(nodes=3, guests=2))
+    world = healthy_world(Shape(nodes=3, guests=2))
     assert not world.hosts["n3"].running
     world.side["n3"] = world.direct["n3"] = 1
     world.reconnect()
@@ -89,7 +89,7 @@ def test_a_node_without_ha_guests_is_never_reset() -> None:
 
 
 def test_a_node_without_quorum_keeps_its_watchdog_while_it_has_a_guest_to_start() -> None:
-    world = calm(THREE)
+    world = healthy_world(THREE)
     world.side["n3"] = world.direct["n3"] = 1
     world.reconnect()
     world.run(3)
@@ -99,7 +99,7 @@ def test_a_node_without_quorum_keeps_its_watchdog_while_it_has_a_guest_to_start(
 
 
 def test_a_node_in_maintenance_reboots_without_a_reset_and_gets_its_guests_back() -> None:
-    world = calm(THREE)
+    world = healthy_world(THREE)
     node = world.hosts["n1"]
     guests = set(node.running)
     world.orders.append(MaintenanceOrder("n1", on=True))
@@ -113,7 +113,7 @@ def test_a_node_in_maintenance_reboots_without_a_reset_and_gets_its_guests_back(
 
 
 def test_guests_stay_off_while_the_only_node_left_is_in_maintenance() -> None:
-    world = calm(DEVICE)
+    world = healthy_world(DEVICE)
     world.orders.append(MaintenanceOrder("n1", on=True))
     world.run(10)
     world.power_off(world.hosts["n2"])
@@ -121,7 +121,7 @@ def test_guests_stay_off_while_the_only_node_left_is_in_maintenance() -> None:
     assert world.counts["checked"] and not world.hosts["n1"].running
 
 
-def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
+def pause_between_lease_check_and_watchdog_feed(seed: int) -> None:
     """Cut n3 off, and pause its LRM just before its lease ends.
 
     The LRM resumes and feeds the watchdog just before the watchdog would reset the node.
@@ -143,23 +143,23 @@ def paused_between_the_look_at_the_lease_and_the_feeding(seed: int) -> None:
 
 def test_feeding_the_watchdog_late_does_not_keep_a_guest_running(monkeypatch: Patch) -> None:
     for seed in range(12):
-        paused_between_the_look_at_the_lease_and_the_feeding(seed)
+        pause_between_lease_check_and_watchdog_feed(seed)
 
-    def feed_without_a_second_look(self: host.Host) -> None:
+    def feed_without_rechecking(self: host.Host) -> None:
         self.armed, self.resets_at = True, self.world.now + self.world.timing.watchdog
 
-    monkeypatch.setattr(host.Host, "feed", feed_without_a_second_look)
+    monkeypatch.setattr(host.Host, "feed", feed_without_rechecking)
     with pytest.raises(Violation, match="and runs on n3"):
         for seed in range(12):
-            paused_between_the_look_at_the_lease_and_the_feeding(seed)
+            pause_between_lease_check_and_watchdog_feed(seed)
 
 
-def votes_changed_behind_the_back_of_one_node() -> None:
+def change_votes_while_one_node_is_away() -> None:
     """Give n1 a majority of the votes while n3 is outside Corosync's membership.
 
     Then partition the network so that n2 can reach only n3, which still knows the old votes.
     """
-    world = calm(THREE)
+    world = healthy_world(THREE)
     world.side["n3"] = 1
     world.reconnect()
     world.run(5)
@@ -173,14 +173,14 @@ def votes_changed_behind_the_back_of_one_node() -> None:
 
 
 def test_a_majority_by_new_votes_alone_takes_nothing_over(monkeypatch: Patch) -> None:
-    votes_changed_behind_the_back_of_one_node()
+    change_votes_while_one_node_is_away()
 
     def forget_the_old_votes(self: Ballots, ballot: Ballot) -> None:
-        self.active = (max(self.newest, ballot, key=lambda each: each.version),)
+        self.active = (max(self.newest, ballot, key=lambda candidate: candidate.version),)
 
     monkeypatch.setattr(Ballots, "add", forget_the_old_votes)
     with pytest.raises(Violation, match="and runs on n3"):
-        votes_changed_behind_the_back_of_one_node()
+        change_votes_while_one_node_is_away()
 
 
 def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
@@ -190,12 +190,12 @@ def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
     """
     world = World(random.Random(seed), DEVICE)
     world.run(30)
-    paused, alone = world.hosts["n1"], world.hosts["n2"]
+    paused, isolated = world.hosts["n1"], world.hosts["n2"]
     liveness, paused.liveness = paused.liveness, None
     paused.running.clear()
     paused.armed, world.changed_at = False, world.now
     world.run(19)
-    assert alone.liveness is not None and alone.liveness.lease.holds(alone.clock()), (
+    assert isolated.liveness is not None and isolated.liveness.lease.holds(isolated.clock()), (
         "the device's vote is lost"
     )
     assert not world.counts["reset"]
@@ -211,10 +211,10 @@ def test_a_node_waits_until_nobody_else_relies_on_the_device(monkeypatch: Patch)
         device_given_to_a_node_whose_lrm_was_paused(seed)
     fenced = Judge.fenced
 
-    def hasty(self: Judge, *facts: Any, vote_since: float | None = None) -> bool:
+    def mutated(self: Judge, *facts: Any, vote_since: float | None = None) -> bool:
         return fenced(self, *facts, vote_since=None if vote_since is None else 0.0)
 
-    monkeypatch.setattr(Judge, "fenced", hasty)
+    monkeypatch.setattr(Judge, "fenced", mutated)
     with pytest.raises(Violation, match="and runs on n2"):
         for seed in range(8):
             device_given_to_a_node_whose_lrm_was_paused(seed)
@@ -275,7 +275,7 @@ def lease_returned_before_the_store(seed: int) -> None:
     world.run(10)
 
 
-def test_a_node_that_gets_its_lease_back_starts_nothing_by_its_old_records(monkeypatch: Patch) -> None:
+def test_a_node_that_regains_its_lease_starts_nothing_from_stale_records(monkeypatch: Patch) -> None:
     for seed in range(6):
         lease_returned_before_the_store(seed)
     monkeypatch.setattr(Liveness, "_note_new_lease", lambda self, held, now: None)

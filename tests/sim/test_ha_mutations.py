@@ -35,30 +35,30 @@ def confirm_a_fenced_node(patch: Patch) -> None:
     patch.setattr(Echoes, "apply_records", lambda self, records: self._stored_records.update(records))
 
 
-def obey_what_may_be_rolled_back(patch: Patch) -> None:
+def act_on_unconfirmed_state(patch: Patch) -> None:
     patch.setattr(Liveness, "may_act", lambda self, now, version: self.lease.holds(now))
 
 
 def count_a_lease_from_the_echo(patch: Patch) -> None:
-    hear = Lease.receive_beat
+    receive_beat = Lease.receive_beat
 
-    def generous(self: Lease, beat: Beat) -> None:
+    def mutated(self: Lease, beat: Beat) -> None:
         before = self.until
-        hear(self, beat)
+        receive_beat(self, beat)
         if self.until > before:
             self.until += self._timing.lease
 
-    patch.setattr(Lease, "receive_beat", generous)
+    patch.setattr(Lease, "receive_beat", mutated)
 
 
 def renew_a_lease_without_a_majority(patch: Patch) -> None:
     send = Lease.send
 
-    def lax(self: Lease, now: float, timing: Timing | None = None) -> int:
+    def mutated(self: Lease, now: float, timing: Timing | None = None) -> int:
         self.until = now + self._timing.lease
         return send(self, now, timing)
 
-    patch.setattr(Lease, "send", lax)
+    patch.setattr(Lease, "send", mutated)
 
 
 def rely_on_the_device_without_asking(patch: Patch) -> None:
@@ -67,7 +67,7 @@ def rely_on_the_device_without_asking(patch: Patch) -> None:
     )
 
 
-def believe_a_failed_agent(patch: Patch) -> None:
+def trust_a_failed_fence_agent(patch: Patch) -> None:
     ended = Power.ended
     patch.setattr(
         Power,
@@ -76,14 +76,14 @@ def believe_a_failed_agent(patch: Patch) -> None:
     )
 
 
-def believe_an_agent_for_ever(patch: Patch) -> None:
-    see = crm.observe_node
+def trust_a_power_off_forever(patch: Patch) -> None:
+    observe_node = crm.observe_node
 
-    def forgetful(name: str, shown: crm.StoredState, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
-        last = shown.records[name].version if powered_off and name in shown.records else 0
-        return see(name, shown, *facts, powered_off=last, **more)
+    def mutated(name: str, stored: crm.StoredState, *facts: Any, powered_off: int = 0, **more: Any) -> Any:
+        last = stored.records[name].version if powered_off and name in stored.records else 0
+        return observe_node(name, stored, *facts, powered_off=last, **more)
 
-    patch.setattr(host, "observe_node", forgetful)
+    patch.setattr(host, "observe_node", mutated)
     patch.setattr(Power, "due", _due_without_a_version)
     patch.setattr(Power, "to_switch_on", lambda self, lost: [node for node in self.off if node not in lost])
 
@@ -95,19 +95,19 @@ def _due_without_a_version(self: Power, records: Any, lost: Any) -> dict[str, in
 def trust_in_guests_without_a_watchdog(patch: Patch) -> None:
     amend = Round.amend
 
-    def trusting(self: Round, sid: str, **values: object) -> Status:
+    def mutated(self: Round, sid: str, **values: object) -> Status:
         return amend(self, sid, **{key: value for key, value in values.items() if value is not False})
 
-    patch.setattr(Round, "amend", trusting)
+    patch.setattr(Round, "amend", mutated)
     patch.setattr(agent, "_relies_on_watchdog", lambda status: status.state in agent.IN_TRANSITION)
 
 
-def disarm_by_what_may_be_rolled_back(patch: Patch) -> None:
+def disarm_on_unconfirmed_state(patch: Patch) -> None:
     patch.setattr(agent, "may_disarm", lambda running, *, final: True)
 
 
 def use_a_replica_of_earlier_disks(patch: Patch) -> None:
-    patch.setattr(failover, "newest", lambda needs, vmid, copies: max(copies, key=lambda each: each.at))
+    patch.setattr(failover, "newest", lambda needs, vmid, copies: max(copies, key=lambda copy: copy.at))
 
 
 def use_the_oldest_replica(patch: Patch) -> None:
@@ -134,15 +134,15 @@ class Mutation:
 MUTATIONS = [
     Mutation(wait_too_short),
     Mutation(confirm_a_fenced_node),
-    Mutation(obey_what_may_be_rolled_back),
+    Mutation(act_on_unconfirmed_state),
     Mutation(count_a_lease_from_the_echo),
     Mutation(renew_a_lease_without_a_majority),
     Mutation(rely_on_the_device_without_asking, DEVICE),
-    Mutation(believe_a_failed_agent, AGENTS),
-    Mutation(believe_an_agent_for_ever, AGENTS),
+    Mutation(trust_a_failed_fence_agent, AGENTS),
+    Mutation(trust_a_power_off_forever, AGENTS),
     Mutation(wait_too_short, FAST),
     Mutation(trust_in_guests_without_a_watchdog),
-    Mutation(disarm_by_what_may_be_rolled_back, DEVICE),
+    Mutation(disarm_on_unconfirmed_state, DEVICE),
     Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
     Mutation(use_the_oldest_replica, MANY_REPLICAS),
     Mutation(leave_guests_on_a_node_in_maintenance),
@@ -159,4 +159,4 @@ def test_the_simulation_catches(mutation: Mutation, monkeypatch: Patch) -> None:
         except Violation as error:
             print(f"caught by seed {seed}: {error}")
             return
-    raise AssertionError("300 seeds saw nothing wrong")
+    raise AssertionError("300 seeds did not detect the mutation")

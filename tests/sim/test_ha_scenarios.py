@@ -37,7 +37,7 @@ def test_a_node_without_ha_guests_is_not_fenced() -> None:
 
 
 @pytest.mark.parametrize(
-    ("policy", "how", "end"),
+    ("policy", "action", "end"),
     [
         ("conditional", "shutdown", "started n1"),
         ("conditional", "reboot", "started n3"),
@@ -47,12 +47,12 @@ def test_a_node_without_ha_guests_is_not_fenced() -> None:
         ("migrate", "reboot", "started n3"),
     ],
 )
-def test_the_shutdown_policy_decides_about_the_guests(policy: str, how: str, end: str) -> None:
+def test_the_shutdown_policy_decides_about_the_guests(policy: str, action: str, end: str) -> None:
     datacenter = {"ha": {"shutdown_policy": policy}}
-    assert run({"vm:1": {"node": "n3"}}, [f"{how} n3"], datacenter=datacenter)[0]["vm:1"] == end
+    assert run({"vm:1": {"node": "n3"}}, [f"{action} n3"], datacenter=datacenter)[0]["vm:1"] == end
 
 
-def test_a_cluster_that_goes_off_as_a_whole_starts_its_guests_where_they_were() -> None:
+def test_guests_stay_on_their_nodes_across_a_full_cluster_shutdown() -> None:
     datacenter = {"ha": {"shutdown_policy": "migrate"}}
     off = [f"shutdown {node}" for node in ("n1", "n2", "n3")]
     ends, moves, fenced = run({"vm:1": {"node": "n2"}}, off, all_on(), datacenter=datacenter)
@@ -89,9 +89,9 @@ def test_guests_that_are_kept_together_follow_each_other() -> None:
 
 def test_a_guest_waits_for_a_node_that_its_strict_rule_allows() -> None:
     rule = {"id": "r", "type": "node-affinity", "resources": ["vm:1"], "nodes": {"n3": 0}, "strict": True}
-    back = "power n3 on"
+    power_on = "power n3 on"
     assert run({"vm:1": {"node": "n3"}}, ["network n3 off"], rules=[rule])[0] == {"vm:1": "recovery n3"}
-    assert run({"vm:1": {"node": "n3"}}, ["network n3 off"], [back], rules=[rule])[0] == {
+    assert run({"vm:1": {"node": "n3"}}, ["network n3 off"], [power_on], rules=[rule])[0] == {
         "vm:1": "started n3"
     }
 
@@ -105,8 +105,10 @@ def test_nothing_is_recovered_while_ha_is_disarmed() -> None:
 def test_a_guest_that_ha_did_not_protect_waits_until_its_node_is_known_to_be_off() -> None:
     add = "add vm:1 n3"
     assert run({"vm:2": {"node": "n1"}}, ["network n3 off"], [add])[0]["vm:1"] == "fence n3"
-    again = ["power n3 off", "power n3 on"]
-    assert run({"vm:2": {"node": "n1"}}, ["network n3 off"], [add], again)[0]["vm:1"].startswith("started")
+    power_cycle = ["power n3 off", "power n3 on"]
+    assert run({"vm:2": {"node": "n1"}}, ["network n3 off"], [add], power_cycle)[0]["vm:1"].startswith(
+        "started"
+    )
 
 
 def test_a_guest_that_was_being_created_when_its_node_died_is_not_recovered() -> None:
@@ -119,29 +121,29 @@ def outcome(events: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
 
     It has each resource's final state and moves, the fenced nodes, and the resources that had an error.
     """
-    found: dict[str, Any] = {"final": {}, "route": {}, "fenced": [], "error": set()}
+    result: dict[str, Any] = {"final": {}, "route": {}, "fenced": [], "error": set()}
     for event in events:
         match event["kind"]:
             case "recovery_target":
                 route = ["recovery", event["from"], event["to"]]
-                found["route"].setdefault(event["service"], []).append(route)
+                result["route"].setdefault(event["service"], []).append(route)
             case "service_state" if event["to"] in ("migrate", "relocate"):
                 route = [event["to"], event["node"], event["target"]]
-                found["route"].setdefault(event["service"], []).append(route)
+                result["route"].setdefault(event["service"], []).append(route)
             case "service_state" if event["to"] == "error":
-                found["error"].add(event["service"])
+                result["error"].add(event["service"])
             case "fence_ack":
-                found["fenced"].append(event["node"])
+                result["fenced"].append(event["node"])
             case "final":
-                found["final"] = event["services"]
-    return found | {"error": sorted(found["error"])}
+                result["final"] = event["services"]
+    return result | {"error": sorted(result["error"])}
 
 
 @pytest.mark.skipif(not SHARED.exists(), reason=f"the known scenarios are not here ({SHARED})")
 def test_known_scenarios_have_their_known_outcome() -> None:
     deviations = json.loads((Path(__file__).parent / "ha_deviations.json").read_text())
     scenarios = json.loads(SHARED.read_text())["scenarios"]
-    differ = {
-        each["name"] for each in scenarios if outcome(Cluster(scenario.read(each)).run()) != each["outcome"]
+    differing = {
+        case["name"] for case in scenarios if outcome(Cluster(scenario.read(case)).run()) != case["outcome"]
     }
-    assert differ == deviations.keys() & {each["name"] for each in scenarios}
+    assert differing == deviations.keys() & {case["name"] for case in scenarios}

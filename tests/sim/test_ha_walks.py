@@ -33,7 +33,7 @@ SECONDS = 600 if SOAK else 160
 
 
 @pytest.mark.parametrize(
-    ("shape", "part"),
+    ("shape", "share"),
     [
         (THREE, 0.4),
         (FIVE, 0.1),
@@ -46,9 +46,9 @@ SECONDS = 600 if SOAK else 160
         (FOUR_AND_DEVICE, 0.1),
     ],
 )
-def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, part: float) -> None:
+def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, share: float) -> None:
     resets = checks = 0
-    for seed in range(int(SEEDS * part)):
+    for seed in range(int(SEEDS * share)):
         try:
             world = walk(seed, SECONDS, shape)
         except Exception:
@@ -56,8 +56,8 @@ def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, par
             raise
         resets += world.counts["reset"] + world.counts["switched_off"]
         checks += world.counts["checked"]
-    assert resets > SEEDS * part / 4, "hardly any node was reset: the simulation shows nothing"
-    assert checks > SEEDS * part / 4, "hardly ever was it checked that all guests run"
+    assert resets > SEEDS * share / 4, "hardly any node was reset: the simulation shows nothing"
+    assert checks > SEEDS * share / 4, "the walks hardly ever checked that all guests run"
 
 
 def test_a_seed_repeats_its_walk_in_another_process() -> None:
@@ -70,12 +70,12 @@ def test_a_seed_repeats_its_walk_in_another_process() -> None:
         "--seed",
         "19234",
     )
-    told = ("--nodes", "5", "--replicas", "--hours", "0.1")
+    options = ("--nodes", "5", "--replicas", "--hours", "0.1")
     walks = [
         subprocess.run(
-            (*command, *told), env={"PYTHONHASHSEED": each}, capture_output=True, check=True
+            (*command, *options), env={"PYTHONHASHSEED": hash_seed}, capture_output=True, check=True
         ).stdout
-        for each in "12"
+        for hash_seed in "12"
     ]
     assert walks[0] == walks[1]
     assert walks[0].count(b"service_started") > 5

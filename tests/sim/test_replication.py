@@ -26,12 +26,12 @@ SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("CI") else "4
 STEPS = 40
 
 
-class Died(BaseException):
+class PowerLost(BaseException):
     """The target has lost power."""
 
 
 class FakeVolumes(Volumes):
-    """Volumes of blocks; ``step`` is called before each change, and may raise ``Died``."""
+    """Volumes of blocks; ``step`` is called before each change, and may raise ``PowerLost``."""
 
     def __init__(self, step: Callable[[], None]) -> None:
         self.step = step
@@ -63,7 +63,7 @@ class FakeVolumes(Volumes):
         self.kept = {key: kept for key, kept in self.kept.items() if key[0] != volume}
 
     async def snapshots(self, volume: str) -> frozenset[str]:
-        return frozenset(name for each, name in self.kept if each == volume)
+        return frozenset(name for owner, name in self.kept if owner == volume)
 
     async def snapshot(self, volume: str, name: str) -> None:
         self.step()
@@ -86,7 +86,7 @@ class Guest:
     disks: dict[str, list[int]]
     written: dict[str, dict[str, set[int]]] = field(default_factory=dict)
 
-    def since(self, base: str) -> dict[str, set[int]]:
+    def written_since(self, base: str) -> dict[str, set[int]]:
         """Returns the blocks written since a restore point, by disk. Disks without a bitmap are left out."""
         return self.written.get(base, {})
 
@@ -97,20 +97,20 @@ class Walk:
     def __init__(self, seed: int, folder: Path) -> None:
         self.random = random.Random(seed)
         self.folder = folder
-        self.left = -1
+        self.steps_left = -1
         self.volumes = FakeVolumes(self.step)
         self.replicas = Replicas(self.volumes, folder)
-        self.truth: dict[str, dict[str, list[int]]] = {}
+        self.expected: dict[str, dict[str, list[int]]] = {}
         self.completed: list[str] = []
         self.number = 0
         self.guest = self.new_guest()
         self.sent_too_much = 0
 
     def step(self) -> None:
-        """Count down the steps until the target's simulated crash, and raise ``Died`` at zero."""
-        if self.left == 0:
-            raise Died
-        self.left -= 1
+        """Count down the steps until the target's simulated crash, and raise ``PowerLost`` at zero."""
+        if self.steps_left == 0:
+            raise PowerLost
+        self.steps_left -= 1
 
     def new_guest(self) -> Guest:
         self.number += 1
@@ -148,7 +148,7 @@ class Walk:
 
     async def run(self) -> bool:
         """Run the job once. Returns whether the target survived the run."""
-        self.left = self.random.choice((-1, self.random.randrange(25)))
+        self.steps_left = self.random.choice((-1, self.random.randrange(25)))
         guest = self.guest
         try:
             disks = {k: Disk(key=k, size=len(blocks), storage="local") for k, blocks in guest.disks.items()}
@@ -157,38 +157,38 @@ class Walk:
             base = replica.newest.id if replica.newest else ""
             self.number += 1
             id = f"{self.number:016x}"
-            self.truth[id] = {key: list(blocks) for key, blocks in guest.disks.items()}
-            known = guest.since(base)
-            guest.written = {base: known, id: {key: set() for key in guest.disks}}
-            for key, blocks in self.truth[id].items():
+            self.expected[id] = {key: list(blocks) for key, blocks in guest.disks.items()}
+            dirty = guest.written_since(base)
+            guest.written = {base: dirty, id: {key: set() for key in guest.disks}}
+            for key, blocks in self.expected[id].items():
                 self.send(
                     replica,
                     key,
                     blocks,
-                    send_mode(replica, key, fresh=key in fresh, incremental=key in known),
-                    known,
+                    send_mode(replica, key, fresh=key in fresh, incremental=key in dirty),
+                    dirty,
                 )
                 self.change()
             await self.replicas.complete("100-0", Point(id=id, at=0.0, disks={}), keep=2)
             self.completed.append(id)
             await self.replicas.clean_up("100-0")
-        except Died:
+        except PowerLost:
             self.replicas = Replicas(self.volumes, self.folder)
             return False
         finally:
-            self.left = -1
+            self.steps_left = -1
         return True
 
     def send(
-        self, replica: Replica, key: str, blocks: list[int], way: Send, known: dict[str, set[int]]
+        self, replica: Replica, key: str, blocks: list[int], mode: Send, dirty: dict[str, set[int]]
     ) -> None:
         target = self.volumes.blocks[replica.volumes[key][0]]
         for at, block in enumerate(blocks):
-            if way is Send.CHANGES and at not in known[key]:
+            if mode is Send.CHANGES and at not in dirty[key]:
                 continue
-            if way is Send.DIFFERENCES and target[at] == block:
+            if mode is Send.DIFFERENCES and target[at] == block:
                 continue
-            if way is Send.WHOLE and not block:
+            if mode is Send.WHOLE and not block:
                 continue
             self.step()
             target[at] = block
@@ -199,16 +199,16 @@ class Walk:
         if replica is None:
             return
         for point in replica.points:
-            assert point.disks.keys() == self.truth[point.id].keys()
+            assert point.disks.keys() == self.expected[point.id].keys()
             for key, volume in point.disks.items():
-                assert self.volumes.kept[volume, point.snapshot] == self.truth[point.id][key]
+                assert self.volumes.kept[volume, point.snapshot] == self.expected[point.id][key]
         if self.completed and replica.guest == self.guest.identity and replica.newest:
             assert replica.newest.id >= self.completed[-1]
         assert set(self.volumes.blocks) <= set(replica.made)
 
 
 @pytest.fixture(autouse=True)
-def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skips syncs, because no real power cut happens here."""
     monkeypatch.setattr(durable, "write", lambda path, data: path.write_bytes(data))
     monkeypatch.setattr(durable, "remove", lambda path: path.unlink())
@@ -217,20 +217,20 @@ def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
 async def walk(seed: int, folder: Path) -> int:
     """Runs a walk and then one complete run of the job. Returns the number of completed runs."""
     folder.mkdir()
-    it = Walk(seed, folder)
+    state = Walk(seed, folder)
     for _ in range(STEPS):
-        if it.random.random() < 0.5:
-            it.change()
+        if state.random.random() < 0.5:
+            state.change()
         else:
-            await it.run()
-        it.check()
-    while not await it.run():
+            await state.run()
+        state.check()
+    while not await state.run():
         pass
-    it.check()
-    replica = it.replicas.read("100-0")
+    state.check()
+    replica = state.replicas.read("100-0")
     assert replica is not None
-    assert len(it.volumes.kept) == sum(len(point.disks) for point in replica.points), "snapshots were left"
-    return len(it.completed)
+    assert len(state.volumes.kept) == sum(len(point.disks) for point in replica.points), "snapshots were left"
+    return len(state.completed)
 
 
 async def test_every_restore_point_is_consistent_after_any_crash(tmp_path: Path) -> None:
@@ -247,7 +247,7 @@ async def test_every_restore_point_is_consistent_after_any_crash(tmp_path: Path)
 async def test_the_walks_notice_a_copy_that_trusts_the_wrong_record(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Guest, "since", lambda guest, base: [{}, *guest.written.values()][-1])
+    monkeypatch.setattr(Guest, "written_since", lambda guest, base: [{}, *guest.written.values()][-1])
     with pytest.raises(AssertionError):
         for seed in range(SEEDS):
             await walk(seed, tmp_path / str(seed))

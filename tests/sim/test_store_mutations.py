@@ -26,7 +26,7 @@ from kvorum.store.protocol.view_change import ViewChange
 Patch = pytest.MonkeyPatch
 
 
-def answer_when_the_first_has_it(patch: Patch) -> None:
+def answer_after_the_first_ack(patch: Patch) -> None:
     def on_ack(self: Replication, member: int, seqno: int) -> None:
         self._acked[member] = max(self._acked[member], seqno)
         self._state.outbox.effects += self._requests.answer_up_to(seqno)
@@ -34,7 +34,7 @@ def answer_when_the_first_has_it(patch: Patch) -> None:
     patch.setattr(Replication, "_on_ack", on_ack)
 
 
-def multicast_an_ack_before_it_is_on_disk(patch: Patch) -> None:
+def multicast_an_ack_before_the_disk_sync(patch: Patch) -> None:
     receive = DatagramSequencer.receive
 
     def mutated(self: DatagramSequencer, message: messages.Append) -> Iterator[messages.Append]:
@@ -47,29 +47,29 @@ def multicast_an_ack_before_it_is_on_disk(patch: Patch) -> None:
 def begin_views_without_an_entry(patch: Patch) -> None:
     begin = ViewChange._begin
 
-    def quiet(self: ViewChange) -> None:
+    def mutated(self: ViewChange) -> None:
         last = self._round.leader_state.last_view
         begin(self)
         self._entries.last_view = last
 
-    patch.setattr(ViewChange, "_begin", quiet)
+    patch.setattr(ViewChange, "_begin", mutated)
 
 
-def go_by_quorum_alone(patch: Patch) -> None:
+def require_only_quorum(patch: Patch) -> None:
     judge = views.judge
 
-    def lax(states: dict, ballots: dict) -> views.Verdict:
+    def mutated(states: dict, ballots: dict) -> views.Verdict:
         verdict = judge(states, ballots)
         return views.Verdict(verdict.count.exclusive_majority, verdict.count, verdict.reason, verdict.newest)
 
-    patch.setattr(views, "judge", lax)
+    patch.setattr(views, "judge", mutated)
 
 
 def count_the_qdevice_at_once(patch: Patch) -> None:
     patch.setattr(views.Count, "exclusive_majority", property(lambda count: count.quorate))
 
 
-def send_all_again_after_a_change(patch: Patch) -> None:
+def resend_everything_after_a_view_change(patch: Patch) -> None:
     def resume(self: Requests, origin: object, version: int) -> None:
         self._in_flight.clear()
         self._after = 0
@@ -78,11 +78,11 @@ def send_all_again_after_a_change(patch: Patch) -> None:
     patch.setattr(Requests, "resume", resume)
     apply_change = Replication._apply
 
-    def forgetful(self: Replication, message: messages.Append, change: messages.Change) -> None:
+    def mutated(self: Replication, message: messages.Append, change: messages.Change) -> None:
         self._state.entries.origins.pop(change.origin, None)
         apply_change(self, message, change)
 
-    patch.setattr(Replication, "_apply", forgetful)
+    patch.setattr(Replication, "_apply", mutated)
 
 
 def ignore_the_clock(patch: Patch) -> None:
@@ -93,14 +93,14 @@ def ignore_the_clock(patch: Patch) -> None:
 def promise_that_a_lost_request_never_happened(patch: Patch) -> None:
     give_up = Requests._give_up
 
-    def sure(self: Requests, pending: object, reason: str) -> object:
+    def mutated(self: Requests, pending: object, reason: str) -> object:
         pending.sent = False  # type: ignore[attr-defined]
         return give_up(self, pending, reason)  # type: ignore[arg-type]
 
-    patch.setattr(Requests, "_give_up", sure)
+    patch.setattr(Requests, "_give_up", mutated)
 
 
-def acknowledge_before_it_is_on_disk(patch: Patch) -> None:
+def acknowledge_before_the_disk_sync(patch: Patch) -> None:
     patch.setattr(
         PendingAcks, "take_recipients", lambda self, seqno: Recipients(members=tuple(self._by_datagram))
     )
@@ -130,7 +130,7 @@ def never_repeat_a_lost_proposal(patch: Patch) -> None:
     patch.setattr(Requests, "unsequenced", property(lambda self: []))
 
 
-def take_changes_as_they_come(patch: Patch) -> None:
+def apply_changes_in_arrival_order(patch: Patch) -> None:
     def take(self: SequenceBuffer, ordered: messages.Append) -> Iterator[messages.Append]:
         if ordered.seqno > self.seqno:
             self.seqno = ordered.seqno
@@ -139,31 +139,33 @@ def take_changes_as_they_come(patch: Patch) -> None:
     patch.setattr(SequenceBuffer, "take", take)
 
 
-def order_changes_as_they_come(patch: Patch) -> None:
+def sequence_proposals_in_arrival_order(patch: Patch) -> None:
     admit = SequenceBuffer.admit
 
-    def hasty(
+    def mutated(
         self: SequenceBuffer, view: int, sender: int, message: messages.Propose
     ) -> Iterator[RetainedMessage]:
         return admit(self, view, sender, replace(message, after=self._admitted[sender]))
 
-    patch.setattr(SequenceBuffer, "admit", hasty)
+    patch.setattr(SequenceBuffer, "admit", mutated)
 
 
-def go_on_with_the_order_of_an_earlier_view(patch: Patch) -> None:
+def accept_messages_of_an_earlier_view(patch: Patch) -> None:
     patch.setattr(Replication, "_is_current", lambda self, view: True)
 
 
-def send_more_before_the_last_are_everywhere(patch: Patch) -> None:
-    def landed(self: Requests, request_number: int, seqno: int) -> None:
+def send_more_before_all_members_have_acknowledged(patch: Patch) -> None:
+    def mark_sequenced(self: Requests, request_number: int, seqno: int) -> None:
         self._in_flight = deque(
-            one for one in self._in_flight if one.message.changes[-1].request_number > request_number
+            proposal
+            for proposal in self._in_flight
+            if proposal.message.changes[-1].request_number > request_number
         )
 
-    patch.setattr(Requests, "mark_sequenced", landed)
+    patch.setattr(Requests, "mark_sequenced", mark_sequenced)
 
 
-def give_leases_where_nobody_remembers(patch: Patch) -> None:
+def grant_leases_without_a_pause_after_a_restart(patch: Patch) -> None:
     patch.setattr(Leases, "pause_seconds", property(lambda self: 0.0))
 
 
@@ -186,23 +188,23 @@ class Mutation:
 
 QDEVICE = {"size": 2, "qdevice": True, "steps": 600}
 MUTATIONS = [
-    Mutation(answer_when_the_first_has_it),
-    Mutation(multicast_an_ack_before_it_is_on_disk),
+    Mutation(answer_after_the_first_ack),
+    Mutation(multicast_an_ack_before_the_disk_sync),
     Mutation(begin_views_without_an_entry),
-    Mutation(go_by_quorum_alone, 200, shape=QDEVICE),
+    Mutation(require_only_quorum, 200, shape=QDEVICE),
     Mutation(count_the_qdevice_at_once, 200, shape=QDEVICE),
-    Mutation(send_all_again_after_a_change),
+    Mutation(resend_everything_after_a_view_change),
     Mutation(promise_that_a_lost_request_never_happened),
-    Mutation(acknowledge_before_it_is_on_disk),
+    Mutation(acknowledge_before_the_disk_sync),
     Mutation(acknowledge_records_that_are_still_being_written),
     Mutation(never_repeat_a_lost_acknowledgement),
     Mutation(never_repeat_a_lost_append),
     Mutation(never_repeat_a_lost_proposal),
-    Mutation(take_changes_as_they_come),
-    Mutation(order_changes_as_they_come),
-    Mutation(go_on_with_the_order_of_an_earlier_view),
-    Mutation(send_more_before_the_last_are_everywhere, 500, first=370),
-    Mutation(give_leases_where_nobody_remembers, shape={"size": 1, "steps": 400}),
+    Mutation(apply_changes_in_arrival_order),
+    Mutation(sequence_proposals_in_arrival_order),
+    Mutation(accept_messages_of_an_earlier_view),
+    Mutation(send_more_before_all_members_have_acknowledged, 500, first=370),
+    Mutation(grant_leases_without_a_pause_after_a_restart, shape={"size": 1, "steps": 400}),
     Mutation(take_a_lease_without_waiting),
 ]
 
@@ -216,4 +218,4 @@ def test_the_simulation_catches(mutation: Mutation, monkeypatch: pytest.MonkeyPa
         except AssertionError as error:  # any other exception is a mistake in the mutation itself
             print(f"caught by seed {seed}: {error!r}"[:300])
             return
-    raise AssertionError(f"{mutation.seeds} seeds saw nothing wrong")
+    raise AssertionError(f"{mutation.seeds} seeds did not detect the mutation")

@@ -14,8 +14,8 @@ import pytest
 import store_world as world
 
 BLOCKS = 8
-_USUAL = "100000" if os.environ.get("KVORUM_SOAK") else "1000" if os.environ.get("CI") else "480"
-SEEDS = int(os.environ.get("KVORUM_SEEDS", _USUAL))
+_DEFAULT_SEEDS = "100000" if os.environ.get("KVORUM_SOAK") else "1000" if os.environ.get("CI") else "480"
+SEEDS = int(os.environ.get("KVORUM_SEEDS", _DEFAULT_SEEDS))
 
 
 def walk(seeds: range, **shape: int | bool) -> Counter[str]:
@@ -39,8 +39,8 @@ def test_no_acknowledged_write_is_lost_whatever_fails(block: int) -> None:
 
 @pytest.mark.parametrize("block", range(2))
 def test_two_nodes_and_a_qdevice_never_fork(block: int) -> None:
-    most = max(200, SEEDS // 4)
-    counts = walk(range(block * most // 2, (block + 1) * most // 2), size=2, qdevice=True, steps=600)
+    seeds = max(200, SEEDS // 4)
+    counts = walk(range(block * seeds // 2, (block + 1) * seeds // 2), size=2, qdevice=True, steps=600)
     assert counts["views by the QDevice"], counts
 
 
@@ -48,11 +48,13 @@ def test_nodes_without_datagrams_write_with_the_others() -> None:
     """Run walks in which no, some or all nodes can't use datagrams and send everything through Corosync."""
     counts: Counter[str] = Counter()
     for seed in range(max(60, SEEDS // 8)):
-        it = world.World(seed)
-        it.without_datagrams = frozenset(it.random.sample(sorted(it.nodes), seed % (len(it.nodes) + 1)))
+        cluster = world.World(seed)
+        cluster.without_datagrams = frozenset(
+            cluster.random.sample(sorted(cluster.nodes), seed % (len(cluster.nodes) + 1))
+        )
         try:
-            counts += world.walk(it).counts
+            counts += world.walk(cluster).counts
         except Exception:
-            print(f"seed {seed}, without datagrams: {it.without_datagrams}")
+            print(f"seed {seed}, without datagrams: {cluster.without_datagrams}")
             raise
     assert counts["done"] and counts["datagrams"] and counts["stable sides"], counts

@@ -3,29 +3,29 @@
 from __future__ import annotations
 
 import pytest
-from store_clients import Asked, to_operation
+from store_clients import ClientRequest, to_operation
 from store_world import World
 
 from kvorum.store import Write
 from kvorum.store.protocol import Answer, Clock, Moved, Outcome, Replica, Request
 
 
-def three() -> World:
-    it = World(1, size=3, qdevice=False)
-    it.begin()
-    return it
+def three_nodes() -> World:
+    world = World(1, size=3, qdevice=False)
+    world.begin()
+    return world
 
 
 def slow_member() -> tuple[Outcome | None, Outcome | None]:
     """Returns a write's outcome after 4.4 s and after 7 s, while n3's disk hangs for 20 s."""
-    it = three()
-    slow = it.nodes[3]
-    slow.stuck_until = it.now + 20
-    number = it.clients.request(it.nodes[1], "own")
-    it.calm(4.4)
-    early = it.clients.asked[number].outcome
-    it.calm(2.6)
-    return early, it.clients.asked[number].outcome
+    world = three_nodes()
+    slow = world.nodes[3]
+    slow.stuck_until = world.now + 20
+    number = world.clients.request(world.nodes[1], "own")
+    world.run_without_faults(4.4)
+    early = world.clients.requests[number].outcome
+    world.run_without_faults(2.6)
+    return early, world.clients.requests[number].outcome
 
 
 def test_a_slow_member_does_not_stop_the_rest_and_comes_back() -> None:
@@ -39,54 +39,54 @@ def test_without_the_clock_a_slow_member_stops_the_rest(monkeypatch: pytest.Monk
 
 
 def test_the_slow_member_reports_why_and_catches_up_with_its_disk() -> None:
-    it = three()
-    slow = it.nodes[3]
-    slow.stuck_until = it.now + 20
-    it.clients.request(it.nodes[1], "own")
-    it.calm(7)
+    world = three_nodes()
+    slow = world.nodes[3]
+    slow.stuck_until = world.now + 20
+    world.clients.request(world.nodes[1], "own")
+    world.run_without_faults(7)
     assert not slow.replica.status.writable
     assert "has not completed a write" in slow.replica.status.reason
-    number = it.clients.request(it.nodes[2], "own")
-    it.calm(0.5)
-    assert it.clients.asked[number].outcome is Outcome.DONE, "the others wait for the slow one still"
-    it.calm(15)
+    number = world.clients.request(world.nodes[2], "own")
+    world.run_without_faults(0.5)
+    assert world.clients.requests[number].outcome is Outcome.DONE, "the others still wait for the slow member"
+    world.run_without_faults(15)
     assert slow.replica.status.writable
-    assert slow.replica.root == it.nodes[1].replica.root
+    assert slow.replica.root == world.nodes[1].replica.root
 
 
 def test_a_member_paused_for_over_two_seconds_leaves_and_is_back_within_one() -> None:
-    it = three()
-    frozen = it.nodes[2]
+    world = three_nodes()
+    frozen = world.nodes[2]
     frozen.frozen = True
-    it.calm(2.5)
-    it.faults.thaw(frozen, frozen.life)
-    assert it.counts["withdrawn"] == 1 and not frozen.joined
-    it.calm(1.5)
-    assert frozen.joined and all(node.replica.status.writable for node in it.nodes.values())
-    assert len({node.ring for node in it.nodes.values()}) == 1, "no new ring was needed"
+    world.run_without_faults(2.5)
+    world.faults.thaw(frozen, frozen.incarnation)
+    assert world.counts["withdrawn"] == 1 and not frozen.joined
+    world.run_without_faults(1.5)
+    assert frozen.joined and all(node.replica.status.writable for node in world.nodes.values())
+    assert len({node.ring for node in world.nodes.values()}) == 1, "no new ring was needed"
 
 
 def test_a_member_paused_for_less_than_two_seconds_stays() -> None:
-    it = three()
-    it.nodes[2].frozen = True
-    it.calm(1.5)
-    it.faults.thaw(it.nodes[2], it.nodes[2].life)
-    it.calm(1)
-    assert it.counts["withdrawn"] == 0 and it.nodes[1].replica.status.writable
+    world = three_nodes()
+    world.nodes[2].frozen = True
+    world.run_without_faults(1.5)
+    world.faults.thaw(world.nodes[2], world.nodes[2].incarnation)
+    world.run_without_faults(1)
+    assert world.counts["withdrawn"] == 0 and world.nodes[1].replica.status.writable
 
 
 @pytest.mark.parametrize("moved", [(2,), (1, 2, 3)])
 def test_a_member_with_a_new_address_rejoins_and_writes_wait_for_it(moved: tuple[int, ...]) -> None:
-    it = three()
-    numbers = [it.clients.request(it.nodes[1], "own"), it.clients.request(it.nodes[2], "own")]
+    world = three_nodes()
+    numbers = [world.clients.request(world.nodes[1], "own"), world.clients.request(world.nodes[2], "own")]
     for node in moved:
-        it.drivers.feed(it.nodes[node], Moved("its address is another one"))
-    numbers.append(it.clients.request(it.nodes[2], "own"))
-    it.calm(2)
-    assert it.counts["withdrawn"] == len(moved)
-    assert [it.clients.asked[number].outcome for number in numbers] == [Outcome.DONE] * 3
-    assert all(node.replica.status.writable and node.joined for node in it.nodes.values())
-    assert len({node.replica.root for node in it.nodes.values()}) == 1
+        world.drivers.feed(world.nodes[node], Moved("its address is another one"))
+    numbers.append(world.clients.request(world.nodes[2], "own"))
+    world.run_without_faults(2)
+    assert world.counts["withdrawn"] == len(moved)
+    assert [world.clients.requests[number].outcome for number in numbers] == [Outcome.DONE] * 3
+    assert all(node.replica.status.writable and node.joined for node in world.nodes.values())
+    assert len({node.replica.root for node in world.nodes.values()}) == 1
 
 
 def test_the_checker_ignores_a_swap_that_expected_a_rolled_back_write() -> None:
@@ -94,18 +94,24 @@ def test_the_checker_ignores_a_swap_that_expected_a_rolled_back_write() -> None:
 
     This happens when a write is rolled back and applied again, as in the walk with seed 76928.
     """
-    it = three()
-    node = it.nodes[1]
+    world = three_nodes()
+    node = world.nodes[1]
 
-    def asked(number: int, kind: str, expected: str | None, version: int) -> None:
-        it.clients.asked[number] = Asked(1, kind, "shared/0", b"x", expected, version, it.now)
+    def add_request(number: int, kind: str, expected: str | None, version: int) -> None:
+        world.clients.requests[number] = ClientRequest(
+            1, kind, "shared/0", b"x", expected, version, world.now
+        )
 
-    asked(1, "write", None, 0)
-    it.drivers.feed(node, Request(1, (Write("shared/0", b"x"),), (), "test", it.now))
-    it.calm(1)
+    add_request(1, "write", None, 0)
+    world.drivers.feed(node, Request(1, (Write("shared/0", b"x"),), (), "test", world.now))
+    world.run_without_faults(1)
     version = node.replica.tree.read("shared/0").version
-    for number, expected, its_version in ((2, "x", version - 1), (3, "x", version), (4, "y", version - 1)):
-        asked(number, "swap", expected, its_version)
-        it.clients.answered(node, Answer(number, Outcome.CONFLICT))
-    assert to_operation(it.clients.asked[2]) is None
-    assert [to_operation(it.clients.asked[number]).kind for number in (3, 4)] == ["failed swap"] * 2
+    for number, expected, expected_version in (
+        (2, "x", version - 1),
+        (3, "x", version),
+        (4, "y", version - 1),
+    ):
+        add_request(number, "swap", expected, expected_version)
+        world.clients.on_answer(node, Answer(number, Outcome.CONFLICT))
+    assert to_operation(world.clients.requests[2]) is None
+    assert [to_operation(world.clients.requests[number]).kind for number in (3, 4)] == ["failed swap"] * 2

@@ -42,15 +42,15 @@ SOAK = bool(os.environ.get("KVORUM_SOAK"))
 WALKS = 60
 """The number of walks for each change in CI."""
 SEEDS = range(20)
-STEPS_MOST = 400
+MAX_STEPS = 400
 
 
 def configuration(votes: tuple[int, ...], version: int) -> Configuration:
     nodes = [ConfiguredNode(f"n{i}", i, v, {0: f"10.0.0.{i}"}) for i, v in enumerate(votes, 1)]
-    made = new_cluster("home", nodes[0])
+    config = new_cluster("home", nodes[0])
     for node in nodes[1:]:
-        made = made.with_node(node)
-    return made.with_version(version)
+        config = config.with_node(node)
+    return config.with_version(version)
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Node:
 class World:
     nodes: dict[int, Node]
     sides: list[frozenset[int]]
-    chance: random.Random
+    rng: random.Random
     now: float = 0.0
     log: list[str] = field(default_factory=list)
 
@@ -88,10 +88,10 @@ class World:
         Each member casts the votes that its own configuration gives it. Together they need more than half of
         the highest total that any member expects.
         """
-        here = self.members(side)
-        expected = max((m.running.total_votes for m in here if m.running), default=1)
+        members = self.members(side)
+        expected = max((m.running.total_votes for m in members if m.running), default=1)
         votes = sum(
-            node.votes for m in here if m.running for node in m.running.nodes if node.nodeid == m.number
+            node.votes for m in members if m.running for node in m.running.nodes if node.nodeid == m.number
         )
         return 2 * votes > expected
 
@@ -101,15 +101,15 @@ class World:
         Nodes that run an older configuration are expelled. If the side has quorum, its stores are synced.
         """
         for side in self.sides:
-            here = self.members(side)
-            newest = max((m.running.config_version for m in here if m.running), default=0)
-            for member in here:
+            members = self.members(side)
+            newest = max((m.running.config_version for m in members if m.running), default=0)
+            for member in members:
                 if member.running and member.running.config_version < newest:
                     member.running = None
             if self.quorate(side):
-                lead = max((m.store for m in self.members(side)), key=lambda c: c.config_version)
+                newest_store = max((m.store for m in self.members(side)), key=lambda c: c.config_version)
                 for member in self.members(side):
-                    member.store = lead
+                    member.store = newest_store
 
     # Faults
 
@@ -119,11 +119,11 @@ class World:
         self.form_memberships()
 
     def split(self, numbers: tuple[int, ...]) -> None:
-        one = frozenset(numbers)
-        self.sides = [one, frozenset(self.nodes) - one]
+        side = frozenset(numbers)
+        self.sides = [side, frozenset(self.nodes) - side]
         self.form_memberships()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         self.sides = [frozenset(self.nodes)]
         for node in self.nodes.values():
             if not node.up:
@@ -135,7 +135,7 @@ class World:
     def step(self) -> bool:
         """Lets a random node take one step. Returns whether any node had a step to take."""
         ready = [node for node in self.nodes.values() if node.up]
-        self.chance.shuffle(ready)
+        self.rng.shuffle(ready)
         return any(self._step(node) for node in ready)
 
     def _step(self, node: Node) -> bool:
@@ -149,40 +149,41 @@ class World:
             node.trial = None
             return True
         if node.store.config_version > node.file.config_version:
-            wanted = Trial(node.store.config_version, node.file.text)
-            if node.trial != wanted:
-                node.trial, node.since = wanted, self.now  # the trial is on disk before the file
+            trial = Trial(node.store.config_version, node.file.text)
+            if node.trial != trial:
+                node.trial, node.since = trial, self.now  # the trial is on disk before the file
             else:
                 assert not judge(node.file, node.store.text).errors
                 node.file = node.store
             return True
-        if node.file.config_version > node.running.config_version and self._all_have(node, side):
+        if node.file.config_version > node.running.config_version and self._all_have_file(node, side):
             node.running = node.file  # the reload reaches one node after another
             return True
-        return self._try_on(node, side)
+        return self._decide_trial(node, side)
 
-    def _all_have(self, node: Node, side: frozenset[int]) -> bool:
-        here = self.members(side)
+    def _all_have_file(self, node: Node, side: frozenset[int]) -> bool:
+        members = self.members(side)
         return (
-            all(m.file.config_version >= node.file.config_version for m in here) or self.now - node.since > 5
+            all(m.file.config_version >= node.file.config_version for m in members)
+            or self.now - node.since > 5
         )
 
     def _catch_up(self, node: Node, side: frozenset[int]) -> bool:
-        known = [m.running for m in self.members(side) if m.running]
-        best = max(known, key=lambda c: c.config_version, default=None)
-        if best is None or best.config_version < node.file.config_version:
+        configs = [m.running for m in self.members(side) if m.running]
+        newest = max(configs, key=lambda c: c.config_version, default=None)
+        if newest is None or newest.config_version < node.file.config_version:
             return False
-        node.file = node.running = best
+        node.file = node.running = newest
         node.trial, node.since = None, self.now
         self.form_memberships()
         return True
 
-    def _try_on(self, node: Node, side: frozenset[int]) -> bool:
+    def _decide_trial(self, node: Node, side: frozenset[int]) -> bool:
         if node.trial is None or node.running is None:
             return False
         present = frozenset(m.number for m in self.members(side))
-        seen = CorosyncState(node.running.config_version, self.quorate(side), present)
-        match decide(node.trial, seen, self.now - node.since):
+        state = CorosyncState(node.running.config_version, self.quorate(side), present)
+        match decide(node.trial, state, self.now - node.since):
             case Verdict.KEEP:
                 node.trial = None
                 return True
@@ -196,20 +197,20 @@ class World:
     def run(self, seconds: float) -> None:
         """Lets time pass. The clock advances by a second whenever no node has a step to take."""
         until = self.now + seconds
-        for _ in range(STEPS_MOST):
+        for _ in range(MAX_STEPS):
             if self.step():
-                self.watch()
+                self.check_one_quorum()
             elif self.now >= until:
                 return
             else:
                 self.now += 1.0
-        raise AssertionError(f"it does not come to rest: {self}")
+        raise AssertionError(f"the nodes never stop taking steps: {self}")
 
     # Invariants
 
-    def watch(self) -> None:
+    def check_one_quorum(self) -> None:
         quorate = [side for side in self.sides if self.quorate(side)]
-        assert len(quorate) <= 1, f"two go on: {quorate} {self}"
+        assert len(quorate) <= 1, f"two sides have quorum: {quorate} {self}"
 
     def votes(self) -> set[tuple[int, ...]]:
         return {tuple(v.votes for v in n.running.nodes) for n in self.nodes.values() if n.running}
@@ -220,7 +221,7 @@ def world(old: Configuration, seed: int) -> World:
     return World(nodes, [frozenset(nodes)], random.Random(seed))
 
 
-def cuts(count: int) -> Iterator[tuple[str, tuple[int, ...]]]:
+def faults(count: int) -> Iterator[tuple[str, tuple[int, ...]]]:
     for size in range(1, count):
         for numbers in combinations(range(1, count + 1), size):
             yield "power", numbers
@@ -243,14 +244,14 @@ def walks(count: int, seed: int) -> list[tuple[int, str, tuple[int, ...], int, i
     A walk is a tuple with five items: a seed, the kind of fault, the nodes that it hits, the number of nodes
     that have received the write, and the number of steps before the fault.
     """
-    every = [
+    all_walks = [
         (order, kind, numbers, reached, steps)
         for order in SEEDS
-        for kind, numbers in cuts(count)
+        for kind, numbers in faults(count)
         for reached in range(1, count + 1)
         for steps in (range(6 * count) if reached == count else (0,))
     ]
-    return every if SOAK else random.Random(seed).sample(every, WALKS)
+    return all_walks if SOAK else random.Random(seed).sample(all_walks, WALKS)
 
 
 @pytest.mark.parametrize(("before", "after"), CHANGES)
@@ -267,21 +268,21 @@ def test_a_change_of_votes_is_atomic_when_cut_at_any_step(
         write(w, new, reached)
         for _ in range(steps):
             w.step()
-            w.watch()
+            w.check_one_quorum()
         (w.cut_power if kind == "power" else w.split)(numbers)
-        w.watch()
+        w.check_one_quorum()
         w.run(ROLLBACK_AFTER_S + 10)
-        w.mend()
-        w.watch()
+        w.heal()
+        w.check_one_quorum()
         w.run(ROLLBACK_AFTER_S + 10)
         assert len(w.votes()) == 1 and w.votes() <= {before, after}, (walk, w)
         assert all(n.running and n.running.text == n.file.text for n in w.nodes.values()), (walk, w)
         assert {n.store.text for n in w.nodes.values()} == {w.nodes[1].file.text}, (walk, w)
         assert w.quorate(w.sides[0]), (walk, w)
-        again(w, after)
+        check_retry(w, after)
 
 
-def again(w: World, after: tuple[int, ...]) -> None:
+def check_retry(w: World, after: tuple[int, ...]) -> None:
     """Checks that a second attempt succeeds, whatever the outcome of the first."""
     now = w.nodes[1].file
     new = configuration(after, now.config_version + 1)
@@ -297,5 +298,5 @@ def test_adding_two_votes_at_once_would_give_two_sides_quorum() -> None:
     w = world(old, 1)
     w.nodes[3].file = w.nodes[3].running = w.nodes[3].store = new
     w.split((1, 2))
-    with pytest.raises(AssertionError, match="two go on"):
-        w.watch()
+    with pytest.raises(AssertionError, match="two sides have quorum"):
+        w.check_one_quorum()

@@ -95,7 +95,7 @@ async def test_only_an_answer_to_this_login_counts(world: World, provider: OpenI
     provider.userinfo = {"sub": "another"}
     with pytest.raises(AuthenticationError, match="about another user"):
         await log_in(world, provider)
-    provider.signs = RSAKey.generate_key(2048, {"kid": "b"})
+    provider.signing_key = RSAKey.generate_key(2048, {"kid": "b"})
     with pytest.raises(AuthenticationError, match="has no valid signature"):
         await log_in(world, provider)
     assert not [user for user in world.authority.config.users if user.endswith("@sso")]

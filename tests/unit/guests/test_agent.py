@@ -145,7 +145,7 @@ async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) 
     qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
 
     async def sleeps() -> None:
-        qemu.tell("SUSPEND")
+        qemu.emit("SUSPEND")
         await asyncio.Event().wait()
 
     async with answering(tmp_path / "qga", lambda *_: None, during=sleeps) as channel:

@@ -266,7 +266,7 @@ async def test_shutdown_stops_guests_in_reverse_order_despite_locks_and_lost_quo
     await world.up()
     await world.manager.start(102)
     stubborn: Any = world.manager.running(102)
-    stubborn.obeys = False
+    stubborn.obeys_power_button = False
     await world.guest(101, "onboot: 1\nstartup: order=2\nlock: backup\n")
     world.quorum(False)
     said = await world.down()

@@ -102,7 +102,7 @@ async def world(tmp_path: Path) -> World:
 async def test_memory_and_disks_are_of_one_instant_and_the_guest_goes_on(world: World) -> None:
     await world.take()
     world.assert_sound()
-    assert [c for c in world.qemu.still if not c.startswith("query")] == [
+    assert [c for c in world.qemu.commands_while_paused if not c.startswith("query")] == [
         "transaction", "migrate-continue", "migrate-set-capabilities", "cont",
     ]  # fmt: skip
     kept = tree.snapshot(world.config, "one")
@@ -122,7 +122,7 @@ async def test_a_guest_that_came_by_an_encrypted_migration_gives_its_memory(worl
 async def test_a_disk_only_snapshot_is_one_transaction_without_a_pause(world: World) -> None:
     await world.take(with_memory=False)
     world.assert_sound()
-    assert world.qemu.commands.count("transaction") == 1 and world.qemu.still == []
+    assert world.qemu.commands.count("transaction") == 1 and world.qemu.commands_while_paused == []
     assert tree.snapshot(world.config, "one").memory is None
 
 
@@ -335,7 +335,7 @@ async def test_a_guest_that_writes_too_fast_is_stopped_after_some_passes(
     async def busy(command: str, *arguments: Any, **options: Any) -> Any:
         nonlocal passes
         if command == "migrate":
-            world.qemu._tell("active")
+            world.qemu._set_migration("active")
             return {}
         if command == "query-migrate" and world.qemu.migration == "active":
             passes += 1
@@ -343,7 +343,7 @@ async def test_a_guest_that_writes_too_fast_is_stopped_after_some_passes(
             return {"status": "active", "ram": ram}
         answer = await real(command, *arguments, **options)
         if command == "stop":
-            world.qemu._tell("pre-switchover")
+            world.qemu._set_migration("pre-switchover")
         return answer
 
     world.qemu.execute = busy  # type: ignore[method-assign]
@@ -360,7 +360,7 @@ async def test_a_failure_to_create_the_state_volume_is_reported_and_never_pauses
     await world.setup()
     with pytest.raises(StorageError, match="elsewhere"):
         await world.take()
-    assert world.qemu.still == []
+    assert world.qemu.commands_while_paused == []
     world.assert_sound()
 
 

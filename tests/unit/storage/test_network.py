@@ -72,13 +72,13 @@ def test_a_share_is_mounted_with_a_password_beside_the_command_line(server: File
     (mount,) = (call for call in server.calls if call[0] == "mount.cifs")
     assert mount[1] == "//192.0.2.11/Data/vms"
     assert mount[4].startswith("soft,username=anna,domain=HOME,vers=3.11,file_mode=0600,dir_mode=0700")
-    assert server.given == ["secret of nas"] and not any("secret" in word for word in mount)
+    assert server.passwords == ["secret of nas"] and not any("secret" in word for word in mount)
 
 
 def test_a_share_without_a_user_is_mounted_as_guest(server: FileServer, opened: Open) -> None:
     opened("cifs", username="").status_blocking()
     (mount,) = (call for call in server.calls if call[0] == "mount.cifs")
-    assert mount[4].startswith("soft,guest,") and not server.given
+    assert mount[4].startswith("soft,guest,") and not server.passwords
 
 
 def test_ipv6_addresses_are_written_as_each_program_takes_them(server: FileServer, opened: Open) -> None:
@@ -175,7 +175,7 @@ def test_a_replaced_export_is_mounted_again(server: FileServer, opened: Open) ->
 def test_a_soft_mount_that_gives_up_counts_as_silent(server: FileServer, opened: Open) -> None:
     kind = opened("cifs")
     kind.status_blocking()
-    server.says = "Host is down"
+    server.stat_error = "Host is down"
     with pytest.raises(StorageError, match="'nas' does not answer"):
         kind.status_blocking()
 
