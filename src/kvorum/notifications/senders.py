@@ -108,8 +108,13 @@ class Senders:
     async def _by_smtp(self, target: Entry, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
         import aiosmtplib
 
-        mode, server = target.get("mode", "tls"), target.get("server")
-        port = int(target.get("port") or PORTS.get(mode, 465))
+        mode, server = target.get("mode", "tls").lower(), target.get("server")
+        if mode not in PORTS:  # only in a file that was edited by hand
+            raise KvorumError(
+                f"target '{target.name}' has the unknown mode '{target.get('mode')}'; set it to tls, "
+                "starttls or insecure"
+            )
+        port = int(target.get("port") or PORTS[mode])
         client = aiosmtplib.SMTP(
             hostname=server,
             port=port,

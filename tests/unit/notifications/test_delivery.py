@@ -16,10 +16,11 @@ from aiohttp import web
 from kvorum.core.errors import KvorumError
 from kvorum.notifications import Event
 from kvorum.notifications.delivery import Deliveries
-from kvorum.notifications.notifier import Notifier
+from kvorum.notifications.notifier import Notifier, configuration
 from kvorum.notifications.senders import DEADLINE_S, Senders
 from kvorum.notifications.service import full_name
 from kvorum.notifications.waiting import Waiting
+from kvorum.notifications.wording import notification
 from kvorum.store.memory import MemoryStore
 
 aiosmtplib = pytest.importorskip("aiosmtplib")
@@ -308,3 +309,37 @@ async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_onc
     work[0].cancel()
     await asyncio.gather(*work, return_exceptions=True)
     assert len(sent) == 1
+
+
+@pytest.mark.parametrize(
+    ("mode", "error"),
+    [
+        ("TLS", "can't use '127.0.0.1'"),
+        ("StartTLS", "STARTTLS extension not supported"),
+        ("ssl", "target 'relay' has the unknown mode 'ssl'; set it to tls, starttls or insecure"),
+    ],
+)
+async def test_a_mode_written_by_hand_never_sends_in_clear_text(
+    tmp_path: Path, mode: str, error: str
+) -> None:
+    box = Mailbox()
+    async with mail_server(box) as port:  # it offers no encryption
+        with pytest.raises(KvorumError, match=error):
+            await send_in_mode(tmp_path, port, mode)
+    assert not box.mails
+
+
+async def test_the_mode_insecure_may_have_any_letter_case(tmp_path: Path) -> None:
+    box = Mailbox()
+    async with mail_server(box) as port:
+        await send_in_mode(tmp_path, port, "Insecure")
+    assert len(box.mails) == 1
+
+
+async def send_in_mode(root: Path, port: int, mode: str) -> None:
+    """Sends one mail to the local mail server at ``port``, without the queue."""
+    store = MemoryStore("n1")
+    await store.write("notifications.cfg", relay(port).replace("mode insecure", f"mode {mode}"))
+    message, _ = notification(EVENT, 0, lambda name: None, {})
+    senders = Senders(store, "n1.example.com", root / "sendmail")
+    await senders.send(configuration(store).targets["relay"], message, "1")
