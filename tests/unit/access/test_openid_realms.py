@@ -173,3 +173,22 @@ async def test_a_missing_groups_claim_means_no_groups(
     provider.claims |= claims
     await log_in(world, provider)
     assert world.authority.config.groups_of("4711@sso") == remaining
+
+
+@pytest.mark.parametrize("verified", [False, "false", "False", 0, "0"])
+async def test_an_unverified_address_is_no_user_name(
+    world: World, provider: OpenIdProvider, verified: object
+) -> None:
+    await add(world, provider, username__claim="email", autocreate=1)
+    provider.claims |= {"email": "anna@example.com", "email_verified": verified}
+    with pytest.raises(AuthenticationError, match="has not verified the address anna@"):
+        await log_in(world, provider)
+
+
+@pytest.mark.parametrize("claims", [{}, {"email_verified": True}, {"email_verified": "true"}])
+async def test_an_address_is_a_user_name_unless_the_provider_calls_it_unverified(
+    world: World, provider: OpenIdProvider, claims: dict[str, object]
+) -> None:
+    await add(world, provider, username__claim="email", autocreate=1)
+    provider.claims |= {"email": "anna@example.com", **claims}
+    assert (await log_in(world, provider))["username"] == "anna@example.com@sso"

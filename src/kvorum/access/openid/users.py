@@ -30,7 +30,8 @@ def user_of(realm: str, entry: RealmEntry, claims: Mapping[str, Any]) -> str:
         raise AuthenticationError(
             f"the provider does not send the claim '{claim}', which contains the user name"
         )
-    if claim == "email" and claims.get("email_verified") is False:
+    # The standard demands a boolean, but some providers send a string or a number.
+    if claim == "email" and str(claims.get("email_verified")).lower() in ("false", "0"):
         raise AuthenticationError(f"the provider has not verified the address {name}")
     try:
         return names.user_id(f"{name}@{realm}")
