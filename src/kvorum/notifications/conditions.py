@@ -85,6 +85,7 @@ class Conditions:
         node, so that a matcher can choose by ``hostname``.
         """
         self._conditions[name] = _Condition(find_affected, make_event, node_of)
+        self._changed.set()
 
     async def run(self) -> None:
         """Check the conditions until cancelled."""
@@ -92,7 +93,8 @@ class Conditions:
             group.create_task(self._watch(), name="changes for notifications")
             while True:
                 self._changed.clear()
-                for name in self._conditions if is_reporter(self._store.membership, self._store.node) else ():
+                names = tuple(self._conditions)  # a copy, because ``add`` may be called during a check
+                for name in names if is_reporter(self._store.membership, self._store.node) else ():
                     try:
                         await self.check(name)
                     except KvorumError as error:

@@ -179,3 +179,26 @@ async def test_full_storages_get_one_event_for_each_node(
     monkeypatch.setattr(service, "read_records", lambda store: records)
     await daemon.services.get(Conditions).check("storage-full")
     assert daemon.notified == [storage_full(keys, records) for keys in (["a n1", "b n1"], ["a n3"], ["nas"])]
+
+
+async def test_a_condition_that_is_added_during_a_check_is_checked_at_once() -> None:
+    events: asyncio.Queue[Event] = asyncio.Queue()
+    conditions = Conditions(MemoryStore("n1", cluster("n1", "n2", "n3")), events.put)
+    checking, added = asyncio.Event(), asyncio.Event()
+
+    async def find_slowly(reported: Collection[str], now: float) -> Collection[str]:
+        checking.set()
+        await added.wait()
+        return ()
+
+    async def find_one(reported: Collection[str], now: float) -> Collection[str]:
+        return ("a",)
+
+    conditions.add("early", find_slowly, lambda new: Event("early", "info", {}))
+    async with asyncio.timeout(10), asyncio.TaskGroup() as group:
+        running = group.create_task(conditions.run())
+        await checking.wait()
+        conditions.add("late", find_one, lambda new: Event("late", "info", {}))
+        added.set()
+        assert await events.get() == Event("late", "info", {})
+        running.cancel()
