@@ -243,6 +243,10 @@ class Systemd:
             raise SystemdError(
                 f"systemd did not answer {member} within {_REPLY_TIMEOUT_S:g} s; see 'journalctl _PID=1'"
             ) from None
+        except (OSError, EOFError) as error:
+            raise SystemdError(
+                f"systemd: {member}: the connection to D-Bus is lost; see 'journalctl -u dbus'"
+            ) from error
         if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
             text = reply.body[0] if reply is not None and reply.body else "no answer"
             raise SystemdError(f"systemd: {member}: {text}")
