@@ -31,6 +31,11 @@ If the permissions are revoked, the client's console is closed within this time.
 PROTOCOLS = ("binary",)
 REASON_BYTES = 120
 """The length to which a close reason is cut. RFC 6455, 5.5 allows at most 123 bytes."""
+_SENDABLE_CODES = (range(1000, 1004), range(1007, 1015), range(3000, 5000))
+"""The codes that a close frame may contain (RFC 6455, 7.4, and IANA's registry).
+
+Other codes only describe a local state. For example, aiohttp reports a lost connection as 1006.
+"""
 
 
 def is_websocket_request(request: web.BaseRequest) -> bool:
@@ -120,7 +125,8 @@ async def _recheck_access(check_access: Callable[[], None]) -> None:
 async def exchange(client: web.WebSocketResponse, server: aiohttp.ClientWebSocketResponse) -> None:
     """Forward messages both ways until one side closes.
 
-    The other side is then closed with the same close code and reason.
+    The other side is then closed with the same close code and reason. If the first side sent no valid code,
+    for example because its connection was lost, the code is 1001 (going away).
     """
     to_server = asyncio.create_task(_forward_messages(client, server))
     to_client = asyncio.create_task(_forward_messages(server, client))
@@ -142,7 +148,8 @@ async def _forward_messages(source: Any, target: Any) -> tuple[int, bytes]:
                 await send(message.data)
         if message.type is WSMsgType.CLOSE:
             reason = _close_reason(message.extra or "")
-    return source.close_code or aiohttp.WSCloseCode.GOING_AWAY, reason
+    is_sendable = any(source.close_code in codes for codes in _SENDABLE_CODES)
+    return source.close_code if is_sendable else aiohttp.WSCloseCode.GOING_AWAY, reason
 
 
 def _close_reason(text: str) -> bytes:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -84,3 +85,40 @@ async def test_the_server_sends_its_reason_and_waits_for_the_answer(
         await socket.close(code=ANSWER)
         response = await served[0]
         assert isinstance(response, web.WebSocketResponse) and response.close_code == ANSWER
+
+
+@pytest.mark.parametrize("closing_side", ["client", "server"])
+@pytest.mark.parametrize(
+    ("received", "sent"),
+    [(None, 1001), (0, 1001), (1005, 1001), (1006, 1001), (1015, 1001), (5000, 1001), (1000, 1000),
+     (1011, 1011), (4999, 4999)],
+)  # fmt: skip
+async def test_a_relay_sends_only_close_codes_that_a_frame_may_have(
+    closing_side: str, received: int | None, sent: int
+) -> None:
+    closed = AsyncMock(close_code=received)
+    closed.receive.return_value = aiohttp.WSMessage(WSMsgType.CLOSED, None, None)
+    waiting = AsyncMock(receive=asyncio.Event().wait)
+    await (exchange(closed, waiting) if closing_side == "client" else exchange(waiting, closed))
+    waiting.close.assert_awaited_once_with(code=sent, message=b"")
+
+
+async def test_a_client_is_told_going_away_if_the_relay_loses_its_connection() -> None:
+    async def disconnects(request: web.BaseRequest) -> web.StreamResponse:
+        socket = websocket_response(request)
+        await socket.prepare(request)
+        await socket.receive()
+        assert request.transport is not None
+        request.transport.abort()
+        return socket
+
+    async with (
+        asyncio.timeout(15),
+        relay_to(disconnects) as relay,
+        RawTestServer(relay) as server,
+        aiohttp.ClientSession() as session,
+        session.ws_connect(server.make_url("/")) as socket,
+    ):
+        await socket.send_bytes(b"key")
+        end = await socket.receive()
+    assert (end.type, end.data) == (WSMsgType.CLOSE, 1001)
