@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import random
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+import zstandard
 from sample_archives import write_archive
 from saved_guest import needs_qemu
 
@@ -125,3 +127,19 @@ async def test_qemu_reads_the_disks_and_their_holes(tmp_path: Path) -> None:
             holes = [part for part in json.loads(told.stdout) if part["zero"]]
             assert all(not any(disk[part["start"] :][: part["length"]]) for part in holes)
             assert holes or name == "drive-scsi1"
+
+
+@pytest.mark.parametrize("compressed", [False, True])
+@pytest.mark.parametrize("index", [0, 1])
+def test_data_for_an_unknown_disk_is_reported_as_damage(tmp_path: Path, compressed: bool, index: int) -> None:
+    writer = ExtentWriter(bytes(16))
+    writer.add(7, index, b"\1" * CLUSTER_BYTES)
+    devices = (Device(1, "drive-scsi0", CLUSTER_BYTES),)
+    parts = [header.render(Header(bytes(16), 0, {}, devices)), writer.finish() or b""]
+    path = tmp_path / "a.vma"
+    path.write_bytes(b"".join(zstandard.compress(part) if compressed else part for part in parts))
+    with (
+        pytest.raises(DamagedArchive, match="data for an unknown disk"),
+        closing(ArchiveWindows(path)) as archive,
+    ):
+        archive.read(1, 0, 512)

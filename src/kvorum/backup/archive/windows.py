@@ -190,7 +190,9 @@ class ArchiveWindows:
         Extent 0 must list clusters 0 to 58, extent 1 clusters 59 to 117, and so on. Raises ``BackupError``.
         """
         for expected, (_, device, index) in enumerate(head.entries, number * MAX_CLUSTERS):
-            if self._first_clusters.get(device, -1) + index != expected:
+            if device not in self._first_clusters:
+                raise DamagedArchive("is damaged: it has data for an unknown disk")
+            if self._first_clusters[device] + index != expected:
                 raise BackupError(NO_RANDOM_ACCESS)
 
     def _find_plain_extents(self) -> None:
