@@ -11,7 +11,7 @@ from pydantic import Field
 
 from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs, coverage
-from kvorum.backup.methods.options import BackupParameters
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.calendar_event import CalendarEvent
@@ -67,7 +67,7 @@ class JobParameters(BackupParameters):
             raise ParameterError({"dow": f"'{days}' needs 'starttime'; set both, or use 'schedule'"})
         if start is not None:
             options.setdefault("schedule", f"{days} {start}" if days else start)
-        return {name: _format_value(value) for name, value in options.items()}
+        return {name: format_value(value) for name, value in options.items()}
 
 
 class CreateParameters(JobParameters):
@@ -240,17 +240,4 @@ def _check_selection(settings: Mapping[str, str]) -> None:
     Raises ``ParameterError``.
     """
     if coverage.selections(settings) != 1:
-        raise ParameterError(
-            {
-                "vmid": (
-                    "choose the guests by their ids, by 'pool' or by 'all' (with 'exclude'), not "
-                    "by several of these"
-                )
-            }
-        )
-
-
-def _format_value(value: object) -> str:
-    if isinstance(value, bool):
-        return str(int(value))
-    return ",".join(value) if isinstance(value, tuple) else str(value)
+        raise ParameterError({"vmid": CHOOSE_GUESTS})

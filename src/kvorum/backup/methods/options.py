@@ -30,6 +30,17 @@ def _check_prune_rules(text: str) -> str:
 
 Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: it applies only to containers."
+CHOOSE_GUESTS = (
+    "choose the guests by their ids, by 'pool' or by 'all' (with 'exclude'), not by several of these"
+)
+"""The error for a backup that does not select its guests in exactly one way."""
+
+
+def format_value(value: object) -> str:
+    """Returns an option's value as text, as it is written in a job or on the command line of ``vzdump``."""
+    if isinstance(value, bool):
+        return str(int(value))
+    return ",".join(value) if isinstance(value, tuple) else str(value)
 
 
 class BackupParameters(Parameters):

@@ -11,7 +11,7 @@ from pydantic import Field
 
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
-from kvorum.backup.methods.options import BackupParameters
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
 from kvorum.backup.methods.restore import find_archive
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
@@ -98,7 +98,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     if not vmids:
         return "OK"
     arguments = " ".join(
-        f"--{name} {_format_value(value)}"
+        f"--{name} {format_value(value)}"
         for name, value in requested.items()
         if name not in _UNLOGGED_OPTIONS
     )
@@ -183,14 +183,7 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     owner_of, node = owners(ctx.store.guests()), ctx.store.node
     selectors = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]
     if sum(selectors) != 1:
-        raise ParameterError(
-            {
-                "vmid": (
-                    "choose the guests by their ids, by 'pool' or by 'all' (with 'exclude'), not "
-                    "by several of these"
-                )
-            }
-        )
+        raise ParameterError({"vmid": CHOOSE_GUESTS})
     if p.vmid is not None:
         for vmid in p.vmid:
             ctx.require(f"/vms/{vmid}", "VM.Backup")
@@ -220,9 +213,3 @@ async def _stop(ctx: Context) -> str:
         if record.upid.type == "vzdump":
             await tasks.stop(str(record.upid), ctx.identity.name)
     return "OK"
-
-
-def _format_value(value: object) -> str:
-    if isinstance(value, bool):
-        return str(int(value))
-    return ",".join(value) if isinstance(value, tuple) else str(value)
