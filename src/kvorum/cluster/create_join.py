@@ -22,12 +22,13 @@ from kvorum.cluster.certificates import CertificateError
 from kvorum.cluster.host import Host
 from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.page_certificate import keep_page_certificate, page_certificate
+from kvorum.cluster.quorum_wait import wait_quorate
 from kvorum.cluster.saga import C, Journal, Plan, State, Step, carry_out, interrupted
 from kvorum.cluster.storage_secrets import keep_storage_secrets, storage_secrets
 from kvorum.cluster.vmid_remap import Renumbering
 from kvorum.cluster.vmid_remap import carry_out as move_guests
 from kvorum.cluster.withdrawal import Withdrawal, Withdrawals
-from kvorum.core.errors import AuthenticationError, Conflict, DeadlineExceeded, KvorumError, Unreachable
+from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
 from kvorum.storage import Storages
@@ -148,7 +149,7 @@ class Creation:
     async def remove_local(self) -> None:
         self.cluster.host.remove_configuration()
         await self.cluster.host.restart_store()
-        await _wait_quorate(self.cluster.store, cluster=False)
+        await wait_quorate(self.cluster.store, QUORUM_WAIT_S, cluster=False)
 
     async def node_files(self) -> None:
         await ensure_node_files(self.cluster.store, self.cluster.paths)
@@ -166,7 +167,7 @@ CREATE: Plan[Creation] = Plan(
             lambda steps: steps.cluster.host.stop_corosync(),
         ),
         Step("restart pve-cluster", lambda steps: steps.cluster.host.restart_store()),
-        Step("wait for quorum", lambda steps: _wait_quorate(steps.cluster.store, cluster=True)),
+        Step("wait for quorum", lambda steps: wait_quorate(steps.cluster.store, QUORUM_WAIT_S, cluster=True)),
         Step("generate node files", Creation.node_files),
     ),
     commit="generate node files",
@@ -242,7 +243,7 @@ class Joining:
         await self._renumber(Renumbering.read(self.notes["renumbering"]))
 
     async def renumber_back(self) -> None:
-        await _wait_quorate(self.cluster.store, cluster=False)
+        await wait_quorate(self.cluster.store, QUORUM_WAIT_S, cluster=False)
         await self._renumber(Renumbering.read(self.notes["renumbering"]).back)
 
     async def _renumber(self, renumbering: Renumbering) -> None:
@@ -271,7 +272,7 @@ JOIN: Plan[Joining] = Plan(
             lambda steps: steps.cluster.host.restart_store(),
             lambda steps: steps.cluster.host.stop_store(),
         ),
-        Step("wait for quorum", lambda steps: _wait_quorate(steps.cluster.store, cluster=True)),
+        Step("wait for quorum", lambda steps: wait_quorate(steps.cluster.store, QUORUM_WAIT_S, cluster=True)),
         Step("(re)generate node files", Joining.node_files),
         Step("restart pveproxy", lambda steps: steps.cluster.host.restart_proxy()),
     ),
@@ -336,22 +337,6 @@ def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:
         return JOIN
     renumber = Step(RENUMBER, Joining.renumber, Joining.renumber_back)
     return replace(JOIN, actions=(renumber, *JOIN.actions))
-
-
-async def _wait_quorate(store: Store, *, cluster: bool) -> None:
-    """Wait until the store is writable and in the expected mode.
-
-    The expected mode is cluster mode if ``cluster`` is true, and local mode otherwise.
-    """
-    try:
-        async with asyncio.timeout(QUORUM_WAIT_S):
-            async for membership in store.watch_membership():
-                if membership.quorate and (membership.cluster is not None) == cluster:
-                    return
-    except TimeoutError:
-        pass
-    reason = store.membership.reason or "the store is not in sync yet"
-    raise DeadlineExceeded(f"no quorum within {QUORUM_WAIT_S:g} s: {reason}")
 
 
 def _decode_key(encoded: str) -> bytes:

@@ -1,24 +1,8 @@
-"""Changes the number of votes that Corosync expects, and then waits for quorum."""
+"""Changes the number of votes that Corosync expects."""
 
 from __future__ import annotations
 
-import asyncio
-
-from kvorum.core.errors import DeadlineExceeded
 from kvorum.corosync import Votequorum
-from kvorum.store import Store
-
-
-async def wait_quorate(store: Store) -> None:
-    """Wait until the store accepts changes. Raises ``DeadlineExceeded`` after 10 s."""
-    try:
-        async with asyncio.timeout(10):
-            async for membership in store.watch_membership():
-                if membership.quorate:
-                    return
-    except TimeoutError:
-        pass
-    raise DeadlineExceeded(f"no quorum within 10 s: {store.membership.reason}")
 
 
 def expect_votes(count: int) -> None:
