@@ -246,3 +246,29 @@ def _io(path: Path, format: str, command: str) -> None:
         ["qemu-io", *flags, "-f", format, "-c", command, path], check=True, capture_output=True, text=True
     )
     assert "verification failed" not in done.stdout, done.stdout
+
+
+async def test_a_guest_that_qemu_cannot_migrate_is_refused_before_the_target_is_prepared(
+    world: World,
+) -> None:
+    """QEMU can't migrate an NVMe controller. Unlike ``clipboard=vnc``, this is so in QEMU 7.2 to 10."""
+    await begin(world, "local")
+    monitor = world.nodes["n1"].manager.need_running(100).monitor
+    await monitor.execute("device_add", {"driver": "nvme", "id": "blocker", "serial": "1"})
+    with pytest.raises(MigrationFailed) as refusal:
+        await world.migration(with_local_disks=True).run()
+    assert not world.log.lines
+    assert re.search(r"while it runs: QEMU does not allow it \(.*nvme.*\); ", str(refusal.value))
+    assert_still_at_source(world)
+
+
+async def test_the_refusal_for_a_shared_clipboard_names_the_setting(world: World) -> None:
+    await create(world)
+    manager = world.nodes["n1"].manager
+    await manager.registry.edit(100, {"vga": "std,clipboard=vnc"}, who="root@pam")
+    await manager.start(100)
+    if not (await manager.need_running(100).monitor.execute("query-migrate")).get("blocked-reasons"):
+        pytest.skip("this QEMU can migrate the clipboard")
+    with pytest.raises(MigrationFailed, match="remove 'clipboard=vnc' from 'vga' and restart the VM"):
+        await world.migration().run()
+    assert_still_at_source(world)

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import guests_world
 import pytest
@@ -13,7 +14,7 @@ from guests_world import QEMU, Node, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
@@ -175,3 +176,14 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
     await replication.write(9, at_mib=11)
     assert (await replication.run()).bytes == 2 * 2 * MIB
     assert replication.holds() == [[1] * 4 + [0] * 6 + [8, 9] + [0] * 4] * 2
+
+
+async def test_nothing_is_replicated_for_a_migration_that_qemu_does_not_allow(replication: BothWays) -> None:
+    await replication.source.manager.start(100)
+    await replication.run()
+    monitor = replication.source.manager.need_running(100).monitor
+    await monitor.execute("device_add", {"driver": "nvme", "id": "blocker", "serial": "1"})
+    replication.copies._run = run_job = AsyncMock()
+    with pytest.raises(GuestError, match="QEMU does not allow it"):
+        await replication.migrate(online=True)
+    run_job.assert_not_called()

@@ -79,6 +79,22 @@ class Outgoing:
                 f"can't migrate VM {options.vmid} while it runs: {serial[0]} is a device of this node; "
                 "remove it first, or shut the VM down before you migrate it"
             )
+        await self.check_qemu_allows()
+
+    async def check_qemu_allows(self) -> None:
+        """Raise ``GuestError`` if the guest runs and its QEMU would refuse to migrate it.
+
+        QEMU itself refuses only when it is told to send the memory, which is after the disks were copied.
+        """
+        vmid = self._options.vmid
+        if (guest := self._manager.running(vmid)) is None:
+            return
+        if reasons := ", ".join((await guest.monitor.execute("query-migrate")).get("blocked-reasons", ())):
+            cause = "'clipboard=vnc' from 'vga' and restart the VM" if "vdagent" in reasons else "the cause"
+            raise GuestError(
+                f"can't migrate VM {vmid} while it runs: QEMU does not allow it ({reasons}); remove {cause}, "
+                "or shut the VM down before you migrate it"
+            )
 
     async def _check_no_linked_clones(self, request: Request) -> None:
         """Raise ``GuestError`` if the template has a local disk on which linked clones depend."""

@@ -109,6 +109,7 @@ class Migration:
         vmid = self._options.vmid
         target_path = config_path(self._options.target, vmid)
         if self._services.copies is not None and any(not disk.shared for disk in self._request.disks):
+            await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
             self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
