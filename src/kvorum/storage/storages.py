@@ -47,8 +47,8 @@ class Storages:
         self._config = Memo(StorageConfig.parse)
         self._probes: dict[StorageEntryKey, Probe[StorageStatus]] = {}
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
-        self._mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
-        self._resources = NodeResources(partial(password_of, store), paths.state, self._mounts)
+        mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
+        self._resources = NodeResources(partial(password_of, store), paths.state, mounts)
         self._release_probe = Probe("the mounts", self._release)
 
     @property
@@ -189,7 +189,7 @@ class Storages:
 
     def _release(self) -> None:
         entries = (entry for entry in self.config().entries if entry.available_on(self._store.node))
-        self._mounts.release({(entry.id, entry.path) for entry in entries})
+        self._resources.mounts.release({(entry.id, entry.path) for entry in entries})
 
     async def change(
         self,

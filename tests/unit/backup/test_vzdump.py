@@ -7,6 +7,7 @@ import re
 import resource
 import shutil
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -197,9 +198,8 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
 ) -> None:
     node, server = saved.node, FileServer(saved.world.root)
     monkeypatch.setattr(directory, "CHECK_EVERY_S", 0.01)
-    monkeypatch.setattr(
-        node.storages, "_mounts", Mounts(saved.world.root / "notes", table=server.table, run=server.run)
-    )
+    mounts = Mounts(saved.world.root / "notes", table=server.table, run=server.run)
+    monkeypatch.setattr(node.storages, "_resources", replace(node.storages._resources, mounts=mounts))
     config = (saved.world.shared.read("storage.cfg") or pytest.fail("gone")).text
     nas = f"nfs: nas\n\tserver 192.0.2.10\n\texport /x\n\tpath {saved.dump.parent}\n\tcontent backup\n"
     await saved.world.shared.write("storage.cfg", f"{config}\n{nas}")
