@@ -6,11 +6,11 @@ import { userPath } from "./paths";
 import { createKey, type NewKeyOptions } from "./securityKeys";
 import type { ApiToken, Factor } from "./types";
 
-const ACCOUNT = "account";
+const QUERY_KEY = "account";
 
-export const useFactors = (user: string) => useLive<Factor[]>([ACCOUNT, "tfa", user], userPath("tfa", user));
+export const useFactors = (user: string) => useLive<Factor[]>([QUERY_KEY, "tfa", user], userPath("tfa", user));
 export const useTokens = (user: string) =>
-  useLive<ApiToken[]>([ACCOUNT, "token", user], `${userPath("users", user)}/token`);
+  useLive<ApiToken[]>([QUERY_KEY, "token", user], `${userPath("users", user)}/token`);
 
 /** Returns whether the user must confirm a change with their password. Everyone except root@pam must. */
 export const mustConfirm = (user: string): boolean => user !== "root@pam";
@@ -48,8 +48,8 @@ export async function addGenerator(
 /** Registers a security key or passkey. The browser prompts the user for it. */
 export async function addSecurityKey(user: string, description: string, password: string | undefined): Promise<void> {
   const path = userPath("tfa", user);
-  const asked = await call<{ challenge: string }>("POST", path, { type: "webauthn", password });
-  const options = JSON.parse(asked.challenge) as NewKeyOptions;
+  const registration = await call<{ challenge: string }>("POST", path, { type: "webauthn", password });
+  const options = JSON.parse(registration.challenge) as NewKeyOptions;
   const value = await createKey(options);
   const { challenge } = options.publicKey;
   await change("POST", path, { type: "webauthn", description, challenge, value, password });
@@ -66,12 +66,12 @@ export async function removeFactor(user: string, id: string, password: string | 
 }
 
 /** Sets a new password for a user in the realm pve. */
-export async function changePassword(user: string, password: string, present: string): Promise<void> {
-  await change("PUT", "/access/password", { userid: user, password, "confirmation-password": present });
+export async function changePassword(user: string, password: string, oldPassword: string): Promise<void> {
+  await change("PUT", "/access/password", { userid: user, password, "confirmation-password": oldPassword });
 }
 
 async function change<T>(verb: Verb, path: string, parameters: Record<string, string | number | undefined> = {}): Promise<T> {
   const answer = await call<T>(verb, path, parameters);
-  void liveData.invalidateQueries({ queryKey: [ACCOUNT] });
+  void liveData.invalidateQueries({ queryKey: [QUERY_KEY] });
   return answer;
 }

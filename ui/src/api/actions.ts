@@ -14,14 +14,14 @@ export interface Migration {
 
 /** Changes a guest's power state. "stop" is like a power cut, and "reset" is like pressing the reset button. */
 export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
-  if (action === "hibernate") return task(`${guestPath(node, vmid)}/status/suspend`, { todisk: 1 });
-  if (action === "stop") return task(`${guestPath(node, vmid)}/status/stop`, { "overrule-shutdown": 1 });
-  return task(`${guestPath(node, vmid)}/status/${action}`);
+  if (action === "hibernate") return startTask(`${guestPath(node, vmid)}/status/suspend`, { todisk: 1 });
+  if (action === "stop") return startTask(`${guestPath(node, vmid)}/status/stop`, { "overrule-shutdown": 1 });
+  return startTask(`${guestPath(node, vmid)}/status/${action}`);
 }
 
 /** Migrates a guest to another node. */
 export async function migrate(node: string, vmid: number, migration: Migration): Promise<string> {
-  return task(`${guestPath(node, vmid)}/migrate`, {
+  return startTask(`${guestPath(node, vmid)}/migrate`, {
     target: migration.target,
     online: migration.online ? 1 : undefined,
     "with-local-disks": migration.withLocalDisks ? 1 : undefined,
@@ -34,7 +34,7 @@ export async function stopTask(node: string, upid: string): Promise<void> {
   void refreshAll();
 }
 
-async function task(path: string, parameters: Record<string, string | number | undefined> = {}): Promise<string> {
+async function startTask(path: string, parameters: Record<string, string | number | undefined> = {}): Promise<string> {
   const upid = await call<string>("POST", path, parameters);
   void refreshAll();
   return upid;

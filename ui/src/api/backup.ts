@@ -7,9 +7,9 @@ import { refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
 import type { Flag } from "./types";
 
-const LOOK_MS = 15_000;
+const POLL_MS = 15_000;
 
-/** A storage as one node sees it. */
+/** A storage, and the node through which the page reads it. */
 export interface Place {
   node: string;
   storage: string;
@@ -40,41 +40,41 @@ export const takesBackups = (storages: readonly StorageRow[]): readonly string[]
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
 /** Returns a guest's backups on the given storages. If one storage does not answer, the others are still listed. */
-export const useBackups = (vmid: number, places: readonly Place[]) =>
+export const useBackups = (vmid: number, locations: readonly Place[]) =>
   useQuery({
-    queryKey: ["backups", vmid, places],
+    queryKey: ["backups", vmid, locations],
     queryFn: async (): Promise<Backups> => {
-      const answers = await Promise.allSettled(places.map((place) => backupsIn(vmid, place)));
+      const answers = await Promise.allSettled(locations.map((location) => listBackups(vmid, location)));
       const rows = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
-      const found = new Map<string, BackupRow>();
+      const byVolid = new Map<string, BackupRow>();
       // Several nodes may list the same file if a shared storage is not marked as shared. Keep the first row.
-      for (const row of rows) if (!found.has(row.volid)) found.set(row.volid, row);
+      for (const row of rows) if (!byVolid.has(row.volid)) byVolid.set(row.volid, row);
       return {
-        rows: [...found.values()].sort((a, b) => (b.ctime ?? 0) - (a.ctime ?? 0)),
-        silent: places.filter((_, at) => answers[at]?.status === "rejected"),
+        rows: [...byVolid.values()].sort((a, b) => (b.ctime ?? 0) - (a.ctime ?? 0)),
+        silent: locations.filter((_, index) => answers[index]?.status === "rejected"),
       };
     },
-    refetchInterval: LOOK_MS,
+    refetchInterval: POLL_MS,
   });
 
-async function backupsIn(vmid: number, { node, storage }: Place): Promise<BackupRow[]> {
+async function listBackups(vmid: number, { node, storage }: Place): Promise<BackupRow[]> {
   const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`;
   const rows = await call<BackupVolume[]>("GET", path, { content: "backup", vmid });
   return rows.map((row) => ({ ...row, node }));
 }
 
 /** Backs a guest up. Returns the UPID of the task. */
-export const backUp = (node: string, vmid: number, wanted: Parameters): Promise<string> =>
-  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...wanted }).finally(() => void refreshAll());
+export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
+  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(() => void refreshAll());
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>
   call<string>("POST", `/kvorum${nodePath(node)}/restore-test`, { volume }).finally(() => void refreshAll());
 
-export async function protect(node: string, volid: string, on: boolean): Promise<void> {
+export async function protect(node: string, volid: string, isProtected: boolean): Promise<void> {
   const storage = encodeURIComponent(volid.split(":")[0] ?? "");
   const path = `${nodePath(node)}/storage/${storage}/content/${encodeURIComponent(volid)}`;
-  await call<null>("PUT", path, { protected: on ? 1 : 0 });
+  await call<null>("PUT", path, { protected: isProtected ? 1 : 0 });
   void refreshAll();
 }
 

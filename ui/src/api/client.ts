@@ -20,7 +20,8 @@ export class ApiError extends Error {
 export const isEdited = (error: unknown): boolean => error instanceof ApiError && error.message === words().errors.edited;
 
 /** Returns whether a request got no answer, either from this server or from the node to which it was forwarded. */
-export const isSilent = (error: unknown): boolean => error instanceof ApiError && (error.status === 0 || SILENT.has(error.status));
+export const isSilent = (error: unknown): boolean =>
+  error instanceof ApiError && (error.status === 0 || UNREACHABLE_STATUSES.has(error.status));
 
 export type Verb = "GET" | "POST" | "PUT" | "DELETE";
 /** The parameters of a request. An array is sent by repeating the name: `a=1&a=2`. */
@@ -28,11 +29,11 @@ export type Parameters = Readonly<Record<string, string | number | readonly stri
 
 const SENDS_PASSWORD = /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
 /** The status codes with which a proxy or a node reports that it could not reach the next server. */
-const SILENT = new Set([502, 504, 595, 596]);
+const UNREACHABLE_STATUSES = new Set([502, 504, 595, 596]);
 /** The server's error message when a save carries an outdated digest of the file. */
-const EDITED = /detected modified configuration/;
+const OUTDATED_DIGEST = /detected modified configuration/;
 /** How long to wait for an answer. Changes get more time than reads, because the server may have to ask other nodes. */
-const DEADLINE_MS = { asked: 30_000, changed: 90_000 };
+const DEADLINE_MS = { read: 30_000, write: 90_000 };
 
 let csrfToken = "";
 let onUnauthorized: (reason: string) => void = () => undefined;
@@ -58,14 +59,14 @@ export async function call<T>(verb: Verb, path: string, parameters: Parameters =
 }
 
 /** Like `call`, but returns the whole answer and not only its data. */
-export async function readWhole<Answer extends Body>(path: string): Promise<Answer> {
+export async function readAnswer<Answer extends Body>(path: string): Promise<Answer> {
   return (await exchange("GET", path, {})) as Answer;
 }
 
 /** Downloads a file with a POST request, and throws like `call`. A plain link won't do, because each answer may differ. */
 export async function readFile(format: string, path: string, parameters: Parameters = {}): Promise<Blob> {
   const response = await send("POST", path, encode(parameters), format);
-  return response.ok ? response.blob() : refused(response, path, await readBody(response));
+  return response.ok ? response.blob() : throwApiError(response, path, await readBody(response));
 }
 
 /** Returns the CSRF header for a change that is sent without `call`, such as an upload. */
@@ -74,7 +75,7 @@ export function csrfHeaders(): Readonly<Record<string, string>> {
 }
 
 /** Parses the answer to a request that was sent without `call`. Returns its data, or the error message as `failure`. */
-export function refusalIn(status: number, reason: string, text: string): { data?: unknown; failure?: string } {
+export function parseAnswer(status: number, reason: string, text: string): { data?: unknown; failure?: string } {
   let body: Body = {};
   try {
     body = (JSON.parse(text) as Body | null) ?? {};
@@ -83,36 +84,36 @@ export function refusalIn(status: number, reason: string, text: string): { data?
   }
   if (status >= 200 && status < 300) return { data: body.data };
   const response = { status, statusText: reason } as Response;
-  return { failure: inWords(status, headOf(response, body), "") ?? sentence(response, body) };
+  return { failure: translateError(status, mainMessage(response, body), "") ?? fullMessage(response, body) };
 }
 
 async function exchange(verb: Verb, path: string, parameters: Parameters): Promise<Body> {
   const response = await send(verb, path, encode(parameters));
   const body = await readBody(response);
-  return response.ok ? body : refused(response, path, body);
+  return response.ok ? body : throwApiError(response, path, body);
 }
 
-function refused(response: Response, path: string, body: Body): never {
-  const known = inWords(response.status, headOf(response, body), path);
-  const message = known ?? sentence(response, body);
+function throwApiError(response: Response, path: string, body: Body): never {
+  const translated = translateError(response.status, mainMessage(response, body), path);
+  const message = translated ?? fullMessage(response, body);
   if (response.status === 401 && !SENDS_PASSWORD.test(path)) onUnauthorized(message);
-  throw new ApiError(response.status, message, body.errors ?? {}, known ?? headOf(response, body));
+  throw new ApiError(response.status, message, body.errors ?? {}, translated ?? mainMessage(response, body));
 }
 
 async function send(verb: Verb, path: string, form: URLSearchParams, format = "json"): Promise<Response> {
   // Only GET puts its parameters into the URL. A DELETE may carry a password, and URLs end up in logs.
-  const query = verb === "GET";
-  const suffix = query && form.size > 0 ? `?${form.toString()}` : "";
+  const isGet = verb === "GET";
+  const queryString = isGet && form.size > 0 ? `?${form.toString()}` : "";
   const request: RequestInit = {
     method: verb,
     credentials: "same-origin",
     cache: "no-store",
-    signal: AbortSignal.timeout(query ? DEADLINE_MS.asked : DEADLINE_MS.changed),
+    signal: AbortSignal.timeout(isGet ? DEADLINE_MS.read : DEADLINE_MS.write),
   };
   if (verb !== "GET") request.headers = { CSRFPreventionToken: csrfToken };
-  if (!query) request.body = form;
+  if (!isGet) request.body = form;
   try {
-    return await fetch(`/api2/${format}${path}${suffix}`, request);
+    return await fetch(`/api2/${format}${path}${queryString}`, request);
   } catch {
     throw new ApiError(0, words().errors.silent); // The browser's own message, "Failed to fetch", adds nothing.
   }
@@ -121,8 +122,8 @@ async function send(verb: Verb, path: string, form: URLSearchParams, format = "j
 function encode(parameters: Parameters): URLSearchParams {
   const form = new URLSearchParams();
   for (const [name, value] of Object.entries(parameters)) {
-    for (const each of Array.isArray(value) ? (value as readonly string[]) : [value]) {
-      if (each !== undefined) form.append(name, String(each));
+    for (const item of Array.isArray(value) ? (value as readonly string[]) : [value]) {
+      if (item !== undefined) form.append(name, String(item));
     }
   }
   return form;
@@ -145,22 +146,22 @@ async function readBody(response: Response): Promise<Body> {
 }
 
 /** Returns the page's translated message for a known error. Returns undefined if the server's message should be shown. */
-export function inWords(status: number, head: string, path: string): string | undefined {
+export function translateError(status: number, head: string, path: string): string | undefined {
   const { errors } = words();
   if (status === 401 && /invalid (PVE ticket|csrf token)|^no ticket/i.test(head)) return errors.expired;
-  if (EDITED.test(head)) return errors.edited;
-  if (!SILENT.has(status)) return undefined;
+  if (OUTDATED_DIGEST.test(head)) return errors.edited;
+  if (!UNREACHABLE_STATUSES.has(status)) return undefined;
   const node = /^\/nodes\/([^/]+)/.exec(path)?.[1];
   return node === undefined ? errors.silent : errors.silentNode(decodeURIComponent(node));
 }
 
 /** Returns the server's error message (or the HTTP reason phrase), followed by one line for each invalid parameter. */
-function sentence(response: Response, body: Body): string {
+function fullMessage(response: Response, body: Body): string {
   const fields = Object.entries(body.errors ?? {}).map(([name, text]) => `${name}: ${text.trim()}`);
-  return [headOf(response, body), ...fields].join("\n");
+  return [mainMessage(response, body), ...fields].join("\n");
 }
 
-function headOf(response: Response, body: Body): string {
+function mainMessage(response: Response, body: Body): string {
   const message = body.message?.trim();
   return message ? message : response.statusText || `HTTP ${response.status}`;
 }

@@ -14,12 +14,12 @@ import type {
   VotesForecast,
 } from "./types";
 
-const TOKENS = "/kvorum/cluster/tokens";
-const DEVICE = "/kvorum/cluster/qdevice";
+const TOKENS_PATH = "/kvorum/cluster/tokens";
+const DEVICE_PATH = "/kvorum/cluster/qdevice";
 
 export const useNetwork = (node: string) => useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
 export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/config/join");
-export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS);
+export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS_PATH);
 /** Returns the QDevice's status. It is polled, because no event reports that its daemon has started or has lost QNetd. */
 export const useDevice = () =>
   useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
@@ -48,15 +48,15 @@ export interface Joining {
   links: Parameters;
 }
 
-export const joinCluster = ({ keepGuests, links, ...who }: Joining): Promise<string> =>
-  change("POST", "/cluster/config/join", { ...who, ...links, "keep-guests": keepGuests ? 1 : undefined });
+export const joinCluster = ({ keepGuests, links, ...target }: Joining): Promise<string> =>
+  change("POST", "/cluster/config/join", { ...target, ...links, "keep-guests": keepGuests ? 1 : undefined });
 
 /** Returns the fingerprint of a host's certificate, for the user to compare. */
 export const shownFingerprint = (hostname: string): Promise<string> =>
   call("GET", "/kvorum/cluster/fingerprint", { hostname });
 
-export const makeToken = (minutes: number): Promise<NewJoinToken> => change("POST", TOKENS, { minutes });
-export const revokeToken = (id: string): Promise<void> => change("DELETE", `${TOKENS}/${encodeURIComponent(id)}`);
+export const makeToken = (minutes: number): Promise<NewJoinToken> => change("POST", TOKENS_PATH, { minutes });
+export const revokeToken = (id: string): Promise<void> => change("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
 
 export const setVotes = (node: string, votes: number): Promise<string> =>
   change("POST", "/kvorum/cluster/votes", { node, votes });
@@ -71,7 +71,7 @@ export const leaveCluster = (): Promise<string> => change("POST", "/kvorum/clust
 export const takeCertificate = (node: string): Promise<boolean> => change("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
-export const shownHostKey = (address: string): Promise<string> => call("GET", `${DEVICE}/hostkey`, { address });
+export const shownHostKey = (address: string): Promise<string> => call("GET", `${DEVICE_PATH}/hostkey`, { address });
 
 export interface DeviceSetup {
   address: string;
@@ -87,15 +87,15 @@ export interface DeviceSetup {
   answer?: string;
 }
 
-export const setUpDevice = ({ install, manual, algorithm, heuristics, ...given }: DeviceSetup): Promise<string> =>
-  change("POST", DEVICE, {
-    ...given,
+export const setUpDevice = ({ install, manual, algorithm, heuristics, ...access }: DeviceSetup): Promise<string> =>
+  change("POST", DEVICE_PATH, {
+    ...access,
     install: install ? 1 : undefined,
     manual: manual ? 1 : undefined,
     algorithm: algorithm || undefined,
     heuristics: heuristics || undefined,
   });
-export const removeDevice = (): Promise<string> => change("DELETE", DEVICE);
+export const removeDevice = (): Promise<string> => change("DELETE", DEVICE_PATH);
 
 async function change<T>(verb: "POST" | "DELETE", path: string, parameters: Parameters = {}): Promise<T> {
   const answer = await call<T>(verb, path, parameters);

@@ -10,13 +10,13 @@ type Save = (digest: string | undefined) => Promise<unknown>;
  *
  * The hook reads the digest of the settings at `path` when the dialog opens, and passes it to the save. If the settings have
  * changed since then, the server refuses the save and the user sees an error. The hook then reads the new digest, so a second
- * save overwrites the other change. A caller that already has the digest passes it as `first`.
+ * save overwrites the other change. A caller that already has the digest passes it as `initialDigest`.
  */
-export function useDigest(path: string | undefined, first?: string): (save: Save) => Promise<void> {
+export function useDigest(path: string | undefined, initialDigest?: string): (save: Save) => Promise<void> {
   const digest = useRef<Promise<string | undefined>>(undefined);
   useEffect(() => {
-    digest.current = first === undefined ? readDigest(path) : Promise.resolve(first);
-  }, [path, first]);
+    digest.current = initialDigest === undefined ? readDigest(path) : Promise.resolve(initialDigest);
+  }, [path, initialDigest]);
   return async (save) => {
     try {
       await save(await digest.current);

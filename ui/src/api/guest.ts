@@ -103,17 +103,17 @@ export async function setOptions(node: string, vmid: number, settings: Settings)
 
 /** Changes settings in a task, which may create or remove volumes. Returns its UPID. */
 export async function setDevices(node: string, vmid: number, settings: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/config`, settings);
+  return startTask("POST", `${guestPath(node, vmid)}/config`, settings);
 }
 
 /** Enlarges a disk. `size` has the form `+SIZE`. */
 export async function growDisk(node: string, vmid: number, disk: string, size: string, digest?: string): Promise<string> {
-  return changed("PUT", `${guestPath(node, vmid)}/resize`, { disk, size, digest });
+  return startTask("PUT", `${guestPath(node, vmid)}/resize`, { disk, size, digest });
 }
 
 /** Moves a disk to another storage, even while the guest runs. `delete` removes the old volume. */
-export async function moveDisk(node: string, vmid: number, disk: string, wanted: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...wanted });
+export async function moveDisk(node: string, vmid: number, disk: string, options: Settings): Promise<string> {
+  return startTask("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...options });
 }
 
 /** Returns the settings that are on the cloud-init drive now, and the changes that regenerating the drive would apply. */
@@ -126,31 +126,31 @@ export async function renewCloudInit(node: string, vmid: number): Promise<void> 
 }
 
 export async function createGuest(node: string, settings: Settings): Promise<string> {
-  return changed("POST", `${nodePath(node)}/qemu`, settings);
+  return startTask("POST", `${nodePath(node)}/qemu`, settings);
 }
 
 export async function destroyGuest(node: string, vmid: number): Promise<string> {
-  return changed("DELETE", guestPath(node, vmid));
+  return startTask("DELETE", guestPath(node, vmid));
 }
 
-export async function cloneGuest(node: string, vmid: number, wanted: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/clone`, wanted);
+export async function cloneGuest(node: string, vmid: number, options: Settings): Promise<string> {
+  return startTask("POST", `${guestPath(node, vmid)}/clone`, options);
 }
 
 export async function makeTemplate(node: string, vmid: number): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/template`);
+  return startTask("POST", `${guestPath(node, vmid)}/template`);
 }
 
-export async function takeSnapshot(node: string, vmid: number, wanted: Settings): Promise<string> {
-  return changed("POST", `${guestPath(node, vmid)}/snapshot`, wanted);
+export async function takeSnapshot(node: string, vmid: number, options: Settings): Promise<string> {
+  return startTask("POST", `${guestPath(node, vmid)}/snapshot`, options);
 }
 
 export async function rollBack(node: string, vmid: number, name: string, start: boolean): Promise<string> {
-  return changed("POST", `${snapshotPath(node, vmid, name)}/rollback`, { start: start ? 1 : undefined });
+  return startTask("POST", `${snapshotPath(node, vmid, name)}/rollback`, { start: start ? 1 : undefined });
 }
 
 export async function deleteSnapshot(node: string, vmid: number, name: string): Promise<string> {
-  return changed("DELETE", snapshotPath(node, vmid, name));
+  return startTask("DELETE", snapshotPath(node, vmid, name));
 }
 
 export async function describeSnapshot(node: string, vmid: number, name: string, text: string): Promise<void> {
@@ -162,7 +162,7 @@ function snapshotPath(node: string, vmid: number, name: string): string {
   return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}`;
 }
 
-async function changed(verb: "POST" | "PUT" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
+async function startTask(verb: "POST" | "PUT" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
   // Refresh after a refusal, too. The cause may be a change that the page does not show yet.
   return call<string>(verb, path, parameters).finally(() => void refreshAll());
 }

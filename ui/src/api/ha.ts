@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters, type Verb } from "./client";
-import { refreshAll, POLLED_MS, useLive } from "./live";
+import { refreshAll, POLL_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
 /** A row of GET /cluster/ha/status/current. A daemon's state has no field of its own; it is part of the text `status`. */
@@ -105,13 +105,13 @@ export const useOutlook = () =>
 const NO_OUTLOOK: NodeOutlook[] = [];
 
 /** The polling interval while a node is being fenced. The HA status must be polled, because it has no events. */
-const FENCING_MS = 2_000;
+const FENCING_POLL_MS = 2_000;
 
 export const useHaStatus = () =>
   useQuery({
     queryKey: ["ha", "status"],
     queryFn: () => call<HaRow[]>("GET", "/cluster/ha/status/current"),
-    refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_MS : POLLED_MS),
+    refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_POLL_MS : POLL_MS),
   });
 
 /** Returns the HA resources. They leave the cache as soon as no component uses them, so a form starts with current values. */
@@ -125,22 +125,23 @@ export const useHaResources = () =>
 export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules");
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
-export async function addResource(sid: string, wanted: Parameters): Promise<readonly string[]> {
-  const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...wanted });
+export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {
+  const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...settings });
   return answer?.warnings ?? [];
 }
 
-export const changeResource = (sid: string, wanted: Parameters): Promise<null> => change("PUT", resourcePath(sid), wanted);
+export const changeResource = (sid: string, settings: Parameters): Promise<null> => change("PUT", resourcePath(sid), settings);
 /** Confirms that an unreachable node is powered off, so that HA can start its guests elsewhere. */
 export const confirmOff = (node: string): Promise<null> => change("POST", "/kvorum/cluster/ha/fence-confirm", { node });
 export const removeResource = (sid: string): Promise<null> => change("DELETE", resourcePath(sid));
 
-export const addRule = (rule: string, wanted: Parameters): Promise<null> => change("POST", "/cluster/ha/rules", { rule, ...wanted });
-export const changeRule = (rule: string, wanted: Parameters): Promise<null> => change("PUT", rulePath(rule), wanted);
+export const addRule = (rule: string, settings: Parameters): Promise<null> =>
+  change("POST", "/cluster/ha/rules", { rule, ...settings });
+export const changeRule = (rule: string, settings: Parameters): Promise<null> => change("PUT", rulePath(rule), settings);
 export const removeRule = (rule: string): Promise<null> => change("DELETE", rulePath(rule));
 
-async function change<T>(verb: Verb, path: string, wanted: Parameters = {}): Promise<T> {
-  const answer = await call<T>(verb, path, wanted);
+async function change<T>(verb: Verb, path: string, settings: Parameters = {}): Promise<T> {
+  const answer = await call<T>(verb, path, settings);
   void refreshAll();
   return answer;
 }

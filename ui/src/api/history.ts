@@ -8,7 +8,7 @@ import { nodePath } from "./paths";
 import type { TaskRow } from "./types";
 
 /** Selects the tasks to list: all tasks of `nodes`, or only those of the guest `vmid`. */
-export interface Whose {
+export interface TaskScope {
   nodes: readonly string[];
   /** Offline nodes, which are not asked. */
   offline?: readonly string[];
@@ -18,38 +18,38 @@ export interface Whose {
 export interface History {
   tasks: TaskRow[] | undefined;
   /** Whether there are older tasks. */
-  more: boolean;
+  hasOlder: boolean;
   /** The nodes that did not answer, so their tasks are missing. */
-  silent: readonly string[];
+  unreachableNodes: readonly string[];
   error: Error | null;
 }
 
-/** Returns the newest `count` tasks, leaving out console sessions. If `failed` is true, returns only failed tasks. */
-export function useHistory({ nodes, offline = [], vmid }: Whose, count: number, failed: boolean): History {
-  const live = useTasks().data ?? [];
-  const asked = useQuery({
-    queryKey: ["history", vmid ?? "", nodes.join(), count, failed],
+/** Returns the newest `count` tasks, leaving out console sessions. If `onlyFailed` is true, returns only failed tasks. */
+export function useHistory({ nodes, offline = [], vmid }: TaskScope, count: number, onlyFailed: boolean): History {
+  const liveTasks = useTasks().data ?? [];
+  const query = useQuery({
+    queryKey: ["history", vmid ?? "", nodes.join(), count, onlyFailed],
     queryFn: async () => {
-      const wanted = { vmid, limit: count, source: "all", errors: failed ? 1 : undefined };
-      const answers = await Promise.allSettled(nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, wanted)));
-      const told = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
-      const refused = answers.find((answer) => answer.status === "rejected");
-      if (told.length === 0 && refused) throw refused.reason as Error;
-      const silent = nodes.filter((_, at) => {
-        const answer = answers[at];
+      const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
+      const answers = await Promise.allSettled(nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, parameters)));
+      const taskLists = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
+      const rejection = answers.find((answer) => answer.status === "rejected");
+      if (taskLists.length === 0 && rejection) throw rejection.reason as Error;
+      const unreachable = nodes.filter((_, index) => {
+        const answer = answers[index];
         return answer?.status === "rejected" && isSilent(answer.reason);
       });
-      return { tasks: told.flat(), more: told.some((rows) => rows.length >= count), silent };
+      return { tasks: taskLists.flat(), hasOlder: taskLists.some((rows) => rows.length >= count), unreachable };
     },
-    placeholderData: (before) => before,
+    placeholderData: (previous) => previous,
   });
-  const own = live.filter((task) => nodes.includes(task.node) && (vmid === undefined || task.id === String(vmid)));
-  const known = asked.data?.tasks;
-  const all = newest([...(known ?? []), ...own], count, failed);
+  const liveInScope = liveTasks.filter((task) => nodes.includes(task.node) && (vmid === undefined || task.id === String(vmid)));
+  const fetched = query.data?.tasks;
+  const merged = newest([...(fetched ?? []), ...liveInScope], count, onlyFailed);
   return {
-    tasks: known === undefined && !asked.error ? undefined : all.filter((task) => !isConsole(task)),
-    more: asked.data?.more ?? false,
-    silent: [...offline, ...(asked.data?.silent ?? [])],
-    error: asked.error,
+    tasks: fetched === undefined && !query.error ? undefined : merged.filter((task) => !isConsole(task)),
+    hasOlder: query.data?.hasOlder ?? false,
+    unreachableNodes: [...offline, ...(query.data?.unreachable ?? [])],
+    error: query.error,
   };
 }

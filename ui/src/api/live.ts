@@ -10,7 +10,7 @@ import {
   useQuery,
   type UseQueryResult,
 } from "@tanstack/react-query";
-import { applyMembership, applyResources, applyTasks, madeStale, readChange, type Change } from "./changes";
+import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call } from "./client";
 import { pollMs } from "./feed";
 import { guestPath, nodePath } from "./paths";
@@ -32,15 +32,15 @@ import type {
 } from "./types";
 
 /** The polling interval for an API method that this server doesn't have. The method may appear when the node joins a cluster. */
-const ABSENT_MS = 30_000;
+const UNAVAILABLE_POLL_MS = 30_000;
 /** The polling interval for a node's load average and swap usage, which are not part of any event. */
 const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
-export const POLLED_MS = 10_000;
-const REALMS = "realms";
+export const POLL_MS = 10_000;
+const REALMS_KEY = "realms";
 /** How often a failed request about a guest is retried. During a migration, the guest's node may briefly be unknown. */
-const MOVING_TRIES = 4;
-const MOVING_MS = 700;
+const GUEST_RETRIES = 4;
+const GUEST_RETRY_MS = 700;
 
 export type Live<T> = UseQueryResult<T>;
 
@@ -51,12 +51,12 @@ export const liveData = new QueryClient({
 
 /** Keeps all data up to date until the returned function is called. */
 export function keepFresh(): () => void {
-  return listen({ events: hear, refetch: () => void refreshAll(), retry: retryFailed });
+  return listen({ events: applyEvents, refetch: () => void refreshAll(), retry: retryFailed });
 }
 
 /** Requests all visible data again, after a change or when events may have been missed. */
 export async function refreshAll(): Promise<void> {
-  await liveData.invalidateQueries({ predicate: (query) => query.queryKey[0] !== REALMS });
+  await liveData.invalidateQueries({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
 }
 
 function retryFailed(): void {
@@ -65,12 +65,12 @@ function retryFailed(): void {
 
 /** Removes the previous user's data from the cache. The list of realms stays, because it is public and the login needs it. */
 export function forgetAll(): void {
-  liveData.removeQueries({ predicate: (query) => query.queryKey[0] !== REALMS });
+  liveData.removeQueries({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
 }
 
 /** Returns the rows of /cluster/status. The list is empty for users who may not see the cluster. */
 export const useClusterStatus = () =>
-  useEventList<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NOT_SHOWN });
+  useEventList<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NO_STATUS_ROWS });
 export const useResources = () => useEventList<Resource>("resources", "/cluster/resources", applyResources);
 export const useTasks = () => useEventList<TaskRow>("tasks", "/cluster/tasks", applyTasks);
 export const useConfiguredNodes = () =>
@@ -82,7 +82,7 @@ export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
     queryFn: () => call<LinksAnswer>("GET", "/kvorum/links"),
-    refetchInterval: POLLED_MS,
+    refetchInterval: POLL_MS,
   });
 
 export const useNodeStatus = (node: string) => useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
@@ -109,7 +109,7 @@ export const useMigrationCheck = (node: string, vmid: number) =>
 
 /** Returns the realms for the login. Requested once. */
 export const useRealms = () =>
-  useQuery({ queryKey: [REALMS], queryFn: () => call<Realm[]>("GET", "/access/domains"), retry: 2 });
+  useQuery({ queryKey: [REALMS_KEY], queryFn: () => call<Realm[]>("GET", "/access/domains"), retry: 2 });
 
 /** Returns the version of the node that serves this page. Requested once. */
 export const useVersion = () =>
@@ -126,22 +126,22 @@ export const useVersion = () =>
 export function useLive<T>(
   key: readonly unknown[],
   path: string,
-  optional?: { missing: T; polled?: boolean },
+  options?: { missing: T; polled?: boolean },
 ): Live<T> {
-  const poll = useFeed(pollMs);
+  const interval = useFeed(pollMs);
   return useQuery({
     queryKey: key,
     queryFn: async () => {
       try {
         return await call<T>("GET", path);
       } catch (error) {
-        if (optional && error instanceof ApiError && NOT_THERE.has(error.status)) return optional.missing;
+        if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status)) return options.missing;
         throw error;
       }
     },
     refetchInterval: (query) => {
-      if (optional && query.state.data === optional.missing && poll !== false) return ABSENT_MS;
-      return optional?.polled && poll === false ? POLLED_MS : poll;
+      if (options && query.state.data === options.missing && interval !== false) return UNAVAILABLE_POLL_MS;
+      return options?.polled && interval === false ? POLL_MS : interval;
     },
   });
 }
@@ -149,44 +149,44 @@ export function useLive<T>(
 type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
 
 /** Returns a list that is kept up to date by events. Events that arrive during the request are applied to its answer, too. */
-function useEventList<Row>(key: string, path: string, apply: Apply<Row>, instead?: { forbidden: Row[] }): Live<Row[]> {
-  const poll = useFeed(pollMs);
+function useEventList<Row>(key: string, path: string, apply: Apply<Row>, fallback?: { forbidden: Row[] }): Live<Row[]> {
+  const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key],
     queryFn: async () => {
-      const meanwhile: Change[] = [];
-      underway.add(meanwhile);
+      const queuedChanges: Change[] = [];
+      changeQueues.add(queuedChanges);
       try {
-        return apply(await call<Row[]>("GET", path), meanwhile);
+        return apply(await call<Row[]>("GET", path), queuedChanges);
       } catch (error) {
-        if (instead && error instanceof ApiError && error.status === 403) return instead.forbidden;
+        if (fallback && error instanceof ApiError && error.status === 403) return fallback.forbidden;
         throw error;
       } finally {
-        underway.delete(meanwhile);
+        changeQueues.delete(queuedChanges);
       }
     },
-    refetchInterval: poll,
+    refetchInterval: interval,
     structuralSharing: false,
   });
 }
 
 /** One list for each request in flight. It collects the events that arrive until the request is answered. */
-const underway = new Set<Change[]>();
+const changeQueues = new Set<Change[]>();
 
-function hear(events: ServerEvent[]): void {
+function applyEvents(events: ServerEvent[]): void {
   const changes = events.flatMap(({ name, data }) => readChange(name, data) ?? []);
   if (changes.length === 0) return;
-  for (const meanwhile of underway) meanwhile.push(...changes);
-  const before = liveData.getQueryData<Resource[]>(["resources"]) ?? [];
+  for (const queuedChanges of changeQueues) queuedChanges.push(...changes);
+  const oldRows = liveData.getQueryData<Resource[]>(["resources"]) ?? [];
   update<Resource>("resources", (rows) => applyResources(rows, changes));
   update<TaskRow>("tasks", (rows) => applyTasks(rows, changes));
   update<ClusterStatusRow>("status", (rows) => applyMembership(rows, changes));
-  for (const queryKey of madeStale(before, changes, toldStatus)) void liveData.invalidateQueries({ queryKey });
+  for (const queryKey of staleKeys(oldRows, changes, reportedStatus)) void liveData.invalidateQueries({ queryKey });
   for (const change of changes) if (change.name === "resource") refreshNodeStatus(change.data.id);
 }
 
 /** Returns the status that a guest's own node last reported for it, if the cache has one. */
-function toldStatus(vmid: number): GuestStatus["status"] | undefined {
+function reportedStatus(vmid: number): GuestStatus["status"] | undefined {
   const answers = liveData.getQueriesData<GuestStatus>({ queryKey: ["guest", vmid] });
   return answers.find(([, status]) => status !== undefined)?.[1]?.status;
 }
@@ -197,8 +197,8 @@ function update<Row>(key: string, apply: (rows: Row[]) => Row[]): void {
 
 function refreshNodeStatus(id: string): void {
   const [kind, node] = id.split("/");
-  const asked = kind === "node" ? liveData.getQueryState(["node", node])?.dataUpdatedAt : undefined;
-  if (asked !== undefined && Date.now() - asked > NODE_STATUS_MS) {
+  const updatedAt = kind === "node" ? liveData.getQueryState(["node", node])?.dataUpdatedAt : undefined;
+  if (updatedAt !== undefined && Date.now() - updatedAt > NODE_STATUS_MS) {
     void liveData.invalidateQueries({ queryKey: ["node", node] });
   }
 }
@@ -207,23 +207,23 @@ function refreshNodeStatus(id: string): void {
  * Requests data about a guest from its node. While the guest migrates, the previous answer stays visible. If a request fails, the
  * guest may have moved, so the page looks up its node and retries before it shows an error.
  */
-export function useGuest<T>(what: string, node: string, vmid: number, path: string, ask = call<T>): Live<T> {
-  const poll = useFeed(pollMs);
+export function useGuest<T>(key: string, node: string, vmid: number, path: string, request = call<T>): Live<T> {
+  const interval = useFeed(pollMs);
   return useQuery({
-    queryKey: [what, vmid, node],
-    queryFn: () => ask("GET", `${guestPath(node, vmid)}/${path}`),
-    refetchInterval: poll,
+    queryKey: [key, vmid, node],
+    queryFn: () => request("GET", `${guestPath(node, vmid)}/${path}`),
+    refetchInterval: interval,
     placeholderData: keepPreviousData,
-    retryDelay: MOVING_MS,
+    retryDelay: GUEST_RETRY_MS,
     retry: (tries) => {
       void liveData.invalidateQueries({ queryKey: ["resources"] });
-      return tries < MOVING_TRIES;
+      return tries < GUEST_RETRIES;
     },
   });
 }
 
 const NO_NODES: ConfiguredNode[] = [];
-const NOT_SHOWN: ClusterStatusRow[] = [];
+const NO_STATUS_ROWS: ClusterStatusRow[] = [];
 
 /** Status codes that mean "this method is not available", for example because the node is not in a cluster. */
-const NOT_THERE = new Set([403, 404, 424, 501]);
+const UNAVAILABLE_STATUSES = new Set([403, 404, 424, 501]);

@@ -1,6 +1,6 @@
 /** The requests that read a node's network configuration, change it, and apply the pending changes. */
 
-import { call, readWhole, type Body, type Parameters } from "./client";
+import { call, readAnswer, type Body, type Parameters } from "./client";
 import { useQuery } from "@tanstack/react-query";
 import { refreshAll, type Live } from "./live";
 import { nodePath, taskPath } from "./paths";
@@ -38,39 +38,39 @@ export interface NetworkAnswer extends Body {
   changes?: string;
 }
 
-const pathOf = (node: string) => `${nodePath(node)}/network`;
+const networkPath = (node: string) => `${nodePath(node)}/network`;
 
 /** Returns a node's interfaces. They have no events, so they are polled, and reloaded after each change on this page. */
 export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   useQuery({
     queryKey: ["interfaces", node],
-    queryFn: () => readWhole<NetworkAnswer>(pathOf(node)),
+    queryFn: () => readAnswer<NetworkAnswer>(networkPath(node)),
     refetchInterval: 15_000,
   });
 
 export async function makeInterface(node: string, settings: Parameters): Promise<void> {
-  await change("POST", pathOf(node), settings);
+  await change("POST", networkPath(node), settings);
 }
 
 export async function changeInterface(node: string, iface: string, settings: Parameters): Promise<void> {
-  await change("PUT", `${pathOf(node)}/${encodeURIComponent(iface)}`, settings);
+  await change("PUT", `${networkPath(node)}/${encodeURIComponent(iface)}`, settings);
 }
 
 export async function removeInterface(node: string, iface: string): Promise<void> {
-  await change("DELETE", `${pathOf(node)}/${encodeURIComponent(iface)}`);
+  await change("DELETE", `${networkPath(node)}/${encodeURIComponent(iface)}`);
 }
 
 /** Discards the pending changes. */
 export async function revertNetwork(node: string): Promise<void> {
-  await change("DELETE", pathOf(node));
+  await change("DELETE", networkPath(node));
 }
 
 /** Applies the pending changes, and returns the task's UPID. The node reverts them unless `confirmNetwork` follows. */
 export async function applyNetwork(node: string): Promise<string> {
-  return call<string>("PUT", pathOf(node));
+  return call<string>("PUT", networkPath(node));
 }
 
-const CONFIRM_EACH_MS = 2_000;
+const CONFIRM_INTERVAL_MS = 2_000;
 /** How long `confirmNetwork` keeps trying. It is longer than the node needs to time out and restore its old configuration. */
 const GIVE_UP_MS = 200_000;
 
@@ -80,19 +80,19 @@ const GIVE_UP_MS = 200_000;
  * Failed requests are ignored, because the node may be unreachable for a while. Throws after `GIVE_UP_MS`.
  */
 export async function confirmNetwork(node: string, upid: string): Promise<string> {
-  const until = Date.now() + GIVE_UP_MS;
-  while (Date.now() < until) {
+  const deadline = Date.now() + GIVE_UP_MS;
+  while (Date.now() < deadline) {
     try {
       const task = await call<{ status: string; exitstatus?: string }>("GET", `${taskPath(node, upid)}/status`);
       if (task.status === "stopped") {
         void refreshAll();
         return task.exitstatus ?? "";
       }
-      await call<null>("POST", `/kvorum${pathOf(node)}/confirm`);
+      await call<null>("POST", `/kvorum${networkPath(node)}/confirm`);
     } catch {
       // The node is unreachable at the moment, or has already made the new configuration permanent.
     }
-    await new Promise((resolve) => setTimeout(resolve, CONFIRM_EACH_MS));
+    await new Promise((resolve) => setTimeout(resolve, CONFIRM_INTERVAL_MS));
   }
   throw new Error("");
 }

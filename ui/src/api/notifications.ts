@@ -63,17 +63,18 @@ export const matcherPath = (name: string): string => `${PATH}/matchers/${encodeU
 
 export const readTarget = ({ type, name }: TargetRow): Promise<TargetSettings> => call("GET", targetPath(type, name));
 export const readMatcher = (name: string): Promise<MatcherRow> => call("GET", matcherPath(name));
-export const addTarget = (type: TargetType, wanted: Parameters) => change("POST", endpoint(type), wanted);
-export const changeTarget = (type: TargetType, name: string, wanted: Parameters) => change("PUT", targetPath(type, name), wanted);
+export const addTarget = (type: TargetType, settings: Parameters) => change("POST", endpoint(type), settings);
+export const changeTarget = (type: TargetType, name: string, settings: Parameters) =>
+  change("PUT", targetPath(type, name), settings);
 export const removeTarget = (type: TargetType, name: string) => change("DELETE", targetPath(type, name));
 export const testTarget = (name: string) => change("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
 
-export const addMatcher = (wanted: Parameters) => change("POST", `${PATH}/matchers`, wanted);
-export const changeMatcher = (name: string, wanted: Parameters) => change("PUT", matcherPath(name), wanted);
+export const addMatcher = (settings: Parameters) => change("POST", `${PATH}/matchers`, settings);
+export const changeMatcher = (name: string, settings: Parameters) => change("PUT", matcherPath(name), settings);
 export const removeMatcher = (name: string) => change("DELETE", matcherPath(name));
 
-async function change(verb: Verb, path: string, wanted: Parameters = {}): Promise<void> {
-  await call<null>(verb, path, wanted);
+async function change(verb: Verb, path: string, settings: Parameters = {}): Promise<void> {
+  await call<null>(verb, path, settings);
   void refreshAll();
 }
 

@@ -2,10 +2,10 @@
 
 import { words } from "../i18n/current";
 import { call } from "./client";
-import { enter, type Challenge } from "./session";
+import { acceptLogin, type Challenge } from "./session";
 import type { Ticket } from "./types";
 
-const STATE = "kvorum-openid-state";
+const STATE_KEY = "kvorum-openid-state";
 
 export interface ProviderAnswer {
   code: string;
@@ -14,46 +14,46 @@ export interface ProviderAnswer {
 
 /** Sends the browser to the realm's provider. Throws ApiError with the server's message. */
 export async function goToProvider(realm: string): Promise<void> {
-  const url = await call<string>("POST", "/access/openid/auth-url", { realm, "redirect-url": here() });
-  sessionStorage.setItem(STATE, new URL(url).searchParams.get("state") ?? "");
+  const url = await call<string>("POST", "/access/openid/auth-url", { realm, "redirect-url": redirectUrl() });
+  sessionStorage.setItem(STATE_KEY, new URL(url).searchParams.get("state") ?? "");
   location.assign(url);
 }
 
-let ending: Promise<Challenge | undefined> | undefined;
+let pendingLogin: Promise<Challenge | undefined> | undefined;
 
 /**
  * Completes the login if the browser has just come back from the provider. On any other page load, returns undefined.
  *
  * Only a login that began in this tab is accepted. Without that check, a link could log the user in as somebody else.
  */
-export function comeBack(): Promise<Challenge | undefined> | undefined {
-  if (ending) return ending;
-  const answer = answerIn(location.search, sessionStorage.getItem(STATE));
+export function finishProviderLogin(): Promise<Challenge | undefined> | undefined {
+  if (pendingLogin) return pendingLogin;
+  const answer = parseProviderAnswer(location.search, sessionStorage.getItem(STATE_KEY));
   if (!answer) return undefined;
-  sessionStorage.removeItem(STATE);
+  sessionStorage.removeItem(STATE_KEY);
   history.replaceState(null, "", location.pathname + location.hash);
-  ending = logInWith(answer).finally(() => (ending = undefined));
-  return ending;
+  pendingLogin = logInWith(answer).finally(() => (pendingLogin = undefined));
+  return pendingLogin;
 }
 
 /**
- * Parses the provider's answer from a URL's query string. `begun` is the `state` that this tab saved when it began the login.
+ * Parses the provider's answer from a URL's query string. `savedState` is the `state` that this tab saved when it began the login.
  * Returns undefined if the query has a different `state`, or none.
  */
-export function answerIn(query: string, begun: string | null): ProviderAnswer | { refusal: string } | undefined {
-  const found = new URLSearchParams(query);
-  const state = found.get("state");
-  if (!state || state !== begun) return undefined;
-  const code = found.get("code");
-  return code ? { code, state } : { refusal: found.get("error_description") ?? found.get("error") ?? "" };
+export function parseProviderAnswer(query: string, savedState: string | null): ProviderAnswer | { refusal: string } | undefined {
+  const parameters = new URLSearchParams(query);
+  const state = parameters.get("state");
+  if (!state || state !== savedState) return undefined;
+  const code = parameters.get("code");
+  return code ? { code, state } : { refusal: parameters.get("error_description") ?? parameters.get("error") ?? "" };
 }
 
 async function logInWith(answer: ProviderAnswer | { refusal: string }): Promise<Challenge | undefined> {
   if ("refusal" in answer) throw new Error(words().login.refused(answer.refusal));
   const { code, state } = answer;
-  return enter(await call<Ticket>("POST", "/access/openid/login", { code, state, "redirect-url": here() }));
+  return acceptLogin(await call<Ticket>("POST", "/access/openid/login", { code, state, "redirect-url": redirectUrl() }));
 }
 
-function here(): string {
+function redirectUrl(): string {
   return `${location.origin}/`;
 }

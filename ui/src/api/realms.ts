@@ -5,9 +5,9 @@ import { call, type Parameters } from "./client";
 import { refreshAll } from "./live";
 import type { Flag } from "./types";
 
-const JOBS = "/cluster/jobs/realm-sync";
+const JOBS_PATH = "/cluster/jobs/realm-sync";
 /** The polling interval for sync jobs, whose runs have no events. */
-const RUNS_MS = 10_000;
+const POLL_MS = 10_000;
 
 /** A row of GET /cluster/jobs/realm-sync. Times are Unix seconds. */
 export interface SyncJob {
@@ -24,25 +24,25 @@ export interface SyncJob {
 }
 
 export const useSyncJobs = () =>
-  useQuery({ queryKey: ["realm-sync"], queryFn: () => call<SyncJob[]>("GET", JOBS), refetchInterval: RUNS_MS });
+  useQuery({ queryKey: ["realm-sync"], queryFn: () => call<SyncJob[]>("GET", JOBS_PATH), refetchInterval: POLL_MS });
 
-export const addSyncJob = (id: string, wanted: Parameters): Promise<void> => change("POST", id, wanted);
+export const addSyncJob = (id: string, settings: Parameters): Promise<void> => change("POST", id, settings);
 export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promise<void> =>
   change("PUT", id, { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => change("DELETE", id, {});
 
-/** Runs a sync job now, and returns the task's UPID. With `dry`, the task only reports what it would change. */
-export function syncNow(job: SyncJob, dry: boolean): Promise<string> {
-  const { scope, "remove-vanished": removed, "enable-new": enable } = job;
+/** Runs a sync job now, and returns the task's UPID. With `dryRun`, the task only reports what it would change. */
+export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
+  const { scope, "remove-vanished": removeVanished, "enable-new": enableNew } = job;
   return call<string>("POST", `/access/domains/${encodeURIComponent(job.realm)}/sync`, {
     scope,
-    "remove-vanished": removed,
-    "enable-new": enable === undefined ? undefined : Number(enable),
-    "dry-run": dry ? 1 : 0,
+    "remove-vanished": removeVanished,
+    "enable-new": enableNew === undefined ? undefined : Number(enableNew),
+    "dry-run": dryRun ? 1 : 0,
   });
 }
 
-async function change(verb: "POST" | "PUT" | "DELETE", id: string, wanted: Parameters): Promise<void> {
-  await call<unknown>(verb, `${JOBS}/${encodeURIComponent(id)}`, wanted);
+async function change(verb: "POST" | "PUT" | "DELETE", id: string, settings: Parameters): Promise<void> {
+  await call<unknown>(verb, `${JOBS_PATH}/${encodeURIComponent(id)}`, settings);
   void refreshAll();
 }

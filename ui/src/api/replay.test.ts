@@ -3,7 +3,7 @@ import { Replay } from "./replay";
 
 const event = (id: string) => ({ name: "task", data: "{}", id });
 
-test("a listener goes on after the event or the sign of life that it heard last", () => {
+test("a listener resumes after the last event or heartbeat that it received", () => {
   const replay = new Replay("a-1");
   replay.add([event("a-2"), event("a-3")], "a-3");
   replay.add([], "a-7");
@@ -14,7 +14,7 @@ test("a listener goes on after the event or the sign of life that it heard last"
   expect(replay.since("a-8")).toEqual([]);
 });
 
-test("a new listener is greeted, and one whose place is not known asks for everything", () => {
+test("a new listener gets hello, and a listener with an unknown id gets reset", () => {
   const replay = new Replay("a-1");
   expect(replay.since("")).toEqual([{ name: "hello", data: "{}", id: "a-1" }]);
   for (let n = 2; n < 1000; n++) replay.add([event(`a-${n}`)], `a-${n}`);

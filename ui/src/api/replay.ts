@@ -2,26 +2,26 @@
 
 import type { ServerEvent } from "./sse";
 
-const MOST = 500;
+const MAX_ENTRIES = 500;
 
 export class Replay {
   /** The events with their ids. An entry may have only an id, so that a window can resume from that id, too. */
-  private told: { id: string; event?: ServerEvent }[];
+  private entries: { id: string; event?: ServerEvent }[];
 
   /** `id` is the event id from which the stream is resumed. */
   constructor(id: string) {
-    this.told = [{ id }];
+    this.entries = [{ id }];
   }
 
   /** The most recent event id. */
   get id(): string {
-    return this.told.at(-1)?.id ?? "";
+    return this.entries.at(-1)?.id ?? "";
   }
 
   add(events: readonly ServerEvent[], id: string): void {
-    for (const event of events) this.told.push({ id: event.id, event });
-    if (id !== this.id) this.told.push({ id });
-    this.told.splice(0, this.told.length - MOST);
+    for (const event of events) this.entries.push({ id: event.id, event });
+    if (id !== this.id) this.entries.push({ id });
+    this.entries.splice(0, this.entries.length - MAX_ENTRIES);
   }
 
   /**
@@ -30,8 +30,8 @@ export class Replay {
    */
   since(id: string): ServerEvent[] {
     if (id === "") return [{ name: "hello", data: "{}", id: this.id }];
-    const place = this.told.findIndex((one) => one.id === id);
-    if (place < 0) return [{ name: "reset", data: "{}", id: this.id }];
-    return this.told.slice(place + 1).flatMap(({ event }) => event ?? []);
+    const index = this.entries.findIndex((entry) => entry.id === id);
+    if (index < 0) return [{ name: "reset", data: "{}", id: this.id }];
+    return this.entries.slice(index + 1).flatMap(({ event }) => event ?? []);
   }
 }

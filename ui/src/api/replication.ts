@@ -6,7 +6,7 @@ import { refreshAll } from "./live";
 import type { Flag } from "./types";
 
 /** The polling interval. Replication jobs have no events, and may run every few seconds. */
-const STATUS_MS = 3_000;
+const POLL_MS = 3_000;
 
 /** A row of GET /nodes/{node}/replication. Times are Unix seconds, and 0 means never. */
 export interface ReplicationRow {
@@ -46,7 +46,7 @@ export const usePoints = (id: string) =>
   useQuery({
     queryKey: ["replication", "points", id],
     queryFn: () => call<PointRow[]>("GET", `/kvorum/replication/${encodeURIComponent(id)}/points`),
-    refetchInterval: STATUS_MS,
+    refetchInterval: POLL_MS,
   });
 
 /** Rolls a stopped guest's disks back to a restore point. Returns the task's UPID. */
@@ -61,18 +61,18 @@ export const useReplication = (node: string, guest: number) =>
   useQuery({
     queryKey: ["replication", node, guest],
     queryFn: () => call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest }),
-    refetchInterval: STATUS_MS,
+    refetchInterval: POLL_MS,
   });
 
-export const addJob = (id: string, target: string, wanted: Parameters): Promise<null> =>
-  change("POST", "/cluster/replication", { id, target, type: "local", ...wanted });
-export const switchJob = (id: string, on: boolean): Promise<null> => change("PUT", jobPath(id), { disable: on ? 0 : 1 });
+export const addJob = (id: string, target: string, settings: Parameters): Promise<null> =>
+  change("POST", "/cluster/replication", { id, target, type: "local", ...settings });
+export const switchJob = (id: string, enabled: boolean): Promise<null> => change("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
 export const removeJob = (id: string): Promise<null> => change("DELETE", jobPath(id), {});
 export const runJob = (node: string, id: string): Promise<null> =>
   change("POST", `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`, {});
 
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, wanted: Parameters): Promise<null> {
-  await call<unknown>(verb, path, wanted);
+async function change(verb: "POST" | "PUT" | "DELETE", path: string, settings: Parameters): Promise<null> {
+  await call<unknown>(verb, path, settings);
   void refreshAll();
   return null;
 }

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { rightsIn, somewhere, type Granted } from "./rights";
+import { privilegeChecker, somewhere, type Granted } from "./rights";
 
 const FEW: Granted = { "/vms/100": { "VM.Audit": 1, "VM.Console": 0 } };
 const AUDITOR: Granted = { "/": { "Sys.Audit": 1 }, "/vms": { "VM.Audit": 1 }, "/vms/102": { "VM.PowerMgmt": 0 } };
@@ -17,12 +17,12 @@ test.each([
   [AUDITOR, "/vms/102", "VM.Audit", false],
   [{ "/": { "VM.Audit": 1 }, "/vms": { "VM.Console": 0 } }, "/vms/7", "VM.Audit", true],
 ] as const)("%j at %s: %s is %s", (granted, path, privilege, allowed) => {
-  expect(rightsIn(granted)(path, privilege)).toBe(allowed);
+  expect(privilegeChecker(granted)(path, privilege)).toBe(allowed);
 });
 
-test("without an answer the server decides", () => {
-  expect(rightsIn(null)("/vms/100", "VM.Allocate")).toBe(true);
-  expect(rightsIn(undefined)("/vms/100", "VM.Allocate")).toBe(true);
+test("if the privileges are unknown, the page allows everything and the server decides", () => {
+  expect(privilegeChecker(null)("/vms/100", "VM.Allocate")).toBe(true);
+  expect(privilegeChecker(undefined)("/vms/100", "VM.Allocate")).toBe(true);
 });
 
 test("a right may be held on a single guest", () => {

@@ -13,14 +13,14 @@ export type May = (path: string, ...privileges: string[]) => boolean;
  * Returns a function that checks privileges against `granted`. A path that is not listed inherits from its nearest parent with
  * inheritable privileges. If `granted` is unknown, the function allows everything and leaves the check to the server.
  */
-export function rightsIn(granted: Granted | null | undefined): May {
+export function privilegeChecker(granted: Granted | null | undefined): May {
   if (!granted) return () => true;
   return (path, ...privileges) => {
-    const own = granted[path];
-    if (own) return privileges.some((privilege) => privilege in own);
-    for (let at = above(path); at !== undefined; at = above(at)) {
-      const held = granted[at];
-      if (held && Object.values(held).includes(1)) return privileges.some((privilege) => held[privilege] === 1);
+    const onPath = granted[path];
+    if (onPath) return privileges.some((privilege) => privilege in onPath);
+    for (let ancestor = parentPath(path); ancestor !== undefined; ancestor = parentPath(ancestor)) {
+      const onAncestor = granted[ancestor];
+      if (onAncestor && Object.values(onAncestor).includes(1)) return privileges.some((privilege) => onAncestor[privilege] === 1);
     }
     return false;
   };
@@ -28,18 +28,18 @@ export function rightsIn(granted: Granted | null | undefined): May {
 
 /** Returns whether a privilege is granted on a path or anywhere below it. */
 export function somewhere(granted: Granted | null | undefined, path: string, privilege: string): boolean {
-  if (!granted || rightsIn(granted)(path, privilege)) return true;
-  return Object.entries(granted).some(([at, held]) => at.startsWith(`${path}/`) && privilege in held);
+  if (!granted || privilegeChecker(granted)(path, privilege)) return true;
+  return Object.entries(granted).some(([otherPath, privileges]) => otherPath.startsWith(`${path}/`) && privilege in privileges);
 }
 
 /** Returns the user's privileges, or null if the server does not provide them. */
 export const useGranted = () => useLive<Granted | null>(["rights"], "/access/permissions", { missing: null });
 
 export function useRights(): May {
-  return rightsIn(useGranted().data);
+  return privilegeChecker(useGranted().data);
 }
 
-function above(path: string): string | undefined {
+function parentPath(path: string): string | undefined {
   if (path === "/") return undefined;
   return path.slice(0, path.lastIndexOf("/")) || "/";
 }

@@ -12,26 +12,26 @@ export interface KeyOptions {
 
 /** Registers a key. Returns the new credential as JSON, for the server. */
 export async function createKey({ publicKey }: NewKeyOptions): Promise<string> {
-  return answer(() =>
+  return runWebAuthn(() =>
     navigator.credentials.create({ publicKey: PublicKeyCredential.parseCreationOptionsFromJSON(publicKey) }),
   );
 }
 
 /** Signs a login challenge with a registered key. Returns the signed response as JSON, for the server. */
-export async function askKey({ publicKey }: KeyOptions): Promise<string> {
-  return answer(() =>
+export async function signChallenge({ publicKey }: KeyOptions): Promise<string> {
+  return runWebAuthn(() =>
     navigator.credentials.get({ publicKey: PublicKeyCredential.parseRequestOptionsFromJSON(publicKey) }),
   );
 }
 
 /** Runs a WebAuthn call and returns its result as JSON. If it fails, throws an error with a message for the user. */
-async function answer(ask: () => Promise<Credential | null>): Promise<string> {
+async function runWebAuthn(request: () => Promise<Credential | null>): Promise<string> {
   const t = words().keyErrors;
   if (typeof PublicKeyCredential === "undefined" || !("parseCreationOptionsFromJSON" in PublicKeyCredential)) {
     throw new Error(t.unsupported);
   }
   try {
-    return JSON.stringify(await ask());
+    return JSON.stringify(await request());
   } catch (error) {
     const { name, message } = error as Error;
     if (name === "SecurityError") throw new Error(t.otherName(location.hostname));

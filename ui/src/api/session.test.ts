@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { accountIn, challengeIn, ticketInCookie, userOf } from "./session";
+import { qualifiedUser, parseChallenge, ticketInCookie, userOf } from "./session";
 
 const TICKET = "PVE:root@pam:5F000000::c2ln/+==";
 
@@ -24,9 +24,9 @@ test.each([
   ['{"totp":true,"recovery":"low"}', true, "low"],
   ['{"totp":true,"recovery":"unavailable"}', true, false],
   ["no JSON", true, true],
-])("the challenge %s asks for a password of the generator: %s, or a recovery key: %s", (asked, totp, recovery) => {
-  const ticket = `PVE:!tfa!${encodeURIComponent(asked)}:5F000000::c2ln`;
-  expect(challengeIn("anna@pve", ticket)).toEqual({ user: "anna@pve", ticket, totp, recovery });
+])("the challenge %s allows a one-time password: %s, and a recovery key: %s", (json, totp, recovery) => {
+  const ticket = `PVE:!tfa!${encodeURIComponent(json)}:5F000000::c2ln`;
+  expect(parseChallenge("anna@pve", ticket)).toEqual({ user: "anna@pve", ticket, totp, recovery });
 });
 
 test.each([
@@ -34,5 +34,5 @@ test.each([
   ["anna@pve", "anna@pve"],
   ["anna@example.org", "anna@example.org@pam"],
 ])("%j logs in as %s", (typed, account) => {
-  expect(accountIn(typed, "pam")).toBe(account);
+  expect(qualifiedUser(typed, "pam")).toBe(account);
 });

@@ -23,16 +23,16 @@ export type Session =
 const COOKIE = "PVEAuthCookie";
 const RENEW_MS = 15 * 60 * 1000;
 /** The pause before a refused renewal is retried, while the node's signing keys are changing. */
-const AGAIN_MS = 1000;
+const RETRY_MS = 1000;
 /** How long a refused ticket is tolerated after the node begins to join or leave a cluster. */
-const PATIENCE_MS = 180_000;
+const KEY_CHANGE_GRACE_MS = 180_000;
 
 let session: Session = { state: "checking" };
 let renewedAt = 0;
-let patientUntil = 0;
+let graceUntil = 0;
 /** Counts the logouts. A renewal drops its answer if this number has changed, so that it can't undo a logout. */
-let ended = 0;
-let again: ReturnType<typeof setTimeout> | undefined;
+let logoutCount = 0;
+let retryTimer: ReturnType<typeof setTimeout> | undefined;
 const listeners = new Set<() => void>();
 
 /** Returns the session, for components. */
@@ -51,43 +51,43 @@ export interface Challenge {
   webauthn?: KeyOptions | undefined;
 }
 
-export type Proof = "webauthn" | "totp" | "recovery";
+export type FactorType = "webauthn" | "totp" | "recovery";
 
 /** Returns the second factors that the user can use, the most convenient one first. */
-export function proofsFor(challenge: Challenge): Proof[] {
-  const ways: Proof[] = [];
-  if (challenge.webauthn) ways.push("webauthn");
-  if (challenge.totp) ways.push("totp");
-  if (challenge.recovery !== false) ways.push("recovery");
-  return ways;
+export function usableFactors(challenge: Challenge): FactorType[] {
+  const factors: FactorType[] = [];
+  if (challenge.webauthn) factors.push("webauthn");
+  if (challenge.totp) factors.push("totp");
+  if (challenge.recovery !== false) factors.push("recovery");
+  return factors;
 }
 
 /** Logs in, or returns the challenge for the second factor. Throws ApiError with the server's message. */
 export async function logIn({ username, realm, password }: Credentials): Promise<Challenge | undefined> {
-  const user = accountIn(username, realm);
-  return enter(await call<Ticket>("POST", "/access/ticket", { username: user, password }));
+  const user = qualifiedUser(username, realm);
+  return acceptLogin(await call<Ticket>("POST", "/access/ticket", { username: user, password }));
 }
 
 /** Starts the session from the server's answer to a login. If a second factor is needed, returns its challenge instead. */
-export function enter(answer: Ticket): Challenge | undefined {
-  if (answer.NeedTFA) return challengeIn(answer.username, answer.ticket);
-  begin(answer);
+export function acceptLogin(answer: Ticket): Challenge | undefined {
+  if (answer.NeedTFA) return parseChallenge(answer.username, answer.ticket);
+  beginSession(answer);
   return undefined;
 }
 
 /** Returns `name@realm` for a typed user name, without surrounding spaces. A realm in the typed name overrides `realm`. */
-export function accountIn(typed: string, realm: string): string {
-  const name = typed.trim();
+export function qualifiedUser(input: string, realm: string): string {
+  const name = input.trim();
   return /^[^@]+@[^@.]+$/.test(name) ? name : `${name}@${realm}`;
 }
 
 /** Logs in with the second factor. Throws ApiError with the server's message. */
-export async function answerChallenge(challenge: Challenge, proof: Proof, value: string): Promise<void> {
-  begin(
+export async function answerChallenge(challenge: Challenge, factor: FactorType, value: string): Promise<void> {
+  beginSession(
     await call<Ticket>("POST", "/access/ticket", {
       username: challenge.user,
       "tfa-challenge": challenge.ticket,
-      password: `${proof}:${value.replace(/\s/g, "")}`,
+      password: `${factor}:${value.replace(/\s/g, "")}`,
     }),
   );
 }
@@ -96,12 +96,12 @@ export async function answerChallenge(challenge: Challenge, proof: Proof, value:
  * Reads the allowed second factors from a challenge ticket, `PVE:!tfa!{"totp":true,…}:TIME::SIGNATURE`, whose JSON is
  * percent-encoded. If the ticket can't be parsed, one-time passwords and recovery keys are offered.
  */
-export function challengeIn(user: string, ticket: string): Challenge {
-  const asked = /^PVE:!tfa!([^:]*)/.exec(ticket)?.[1] ?? "";
+export function parseChallenge(user: string, ticket: string): Challenge {
+  const encoded = /^PVE:!tfa!([^:]*)/.exec(ticket)?.[1] ?? "";
   try {
-    const { totp, recovery, webauthn } = JSON.parse(decodeURIComponent(asked)) as Record<string, unknown>;
-    const left = recovery === "low" ? "low" : Boolean(recovery) && recovery !== "unavailable";
-    return { user, ticket, totp: Boolean(totp), recovery: left, webauthn: webauthn as KeyOptions | undefined };
+    const { totp, recovery, webauthn } = JSON.parse(decodeURIComponent(encoded)) as Record<string, unknown>;
+    const hasRecovery = recovery === "low" ? "low" : Boolean(recovery) && recovery !== "unavailable";
+    return { user, ticket, totp: Boolean(totp), recovery: hasRecovery, webauthn: webauthn as KeyOptions | undefined };
   } catch {
     return { user, ticket, totp: true, recovery: true };
   }
@@ -110,51 +110,51 @@ export function challengeIn(user: string, ticket: string): Challenge {
 /** Ends the session in all windows. The login form shows `reason`. */
 export function logOut(reason?: string): void {
   otherWindows?.postMessage({ kind: "out", reason });
-  end(reason);
+  endSession(reason);
 }
 
 /** A message to the browser's other windows. They share the cookie, so a login or logout applies to all of them. */
-type Word = { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
+type WindowMessage = { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
 
 const otherWindows = typeof BroadcastChannel === "undefined" ? undefined : new BroadcastChannel("kvorum session");
 
-function hear({ data: word }: MessageEvent<Word>): void {
-  if (word.kind === "in") accept(word.answer);
-  else if (word.kind === "out") end(word.reason);
-  else patientUntil = word.until;
+function onWindowMessage({ data: message }: MessageEvent<WindowMessage>): void {
+  if (message.kind === "in") storeTicket(message.answer);
+  else if (message.kind === "out") endSession(message.reason);
+  else graceUntil = message.until;
 }
 
-function begin(answer: Ticket): void {
-  accept(answer);
+function beginSession(answer: Ticket): void {
+  storeTicket(answer);
   otherWindows?.postMessage({ kind: "in", answer });
 }
 
-function end(reason?: string): void {
-  ended += 1;
+function endSession(reason?: string): void {
+  logoutCount += 1;
   document.cookie = `${COOKIE}=; path=/; max-age=0; SameSite=Strict; Secure`;
   setCsrfToken("");
-  become({ state: "out", reason });
+  setSession({ state: "out", reason });
 }
 
 /**
  * Keeps the session alive while the node joins or leaves a cluster. Call this before sending that request.
  *
- * The node's signing keys change, so it may refuse the ticket for a while. For `PATIENCE_MS`, a refusal does not log the user
- * out. Instead, the page resends the ticket until the node accepts it.
+ * The node's signing keys change, so it may refuse the ticket for a while. For `KEY_CHANGE_GRACE_MS`, a refusal does not log
+ * the user out. Instead, the page resends the ticket until the node accepts it.
  */
 export function expectNewKeys(): void {
-  patientUntil = Date.now() + PATIENCE_MS;
-  otherWindows?.postMessage({ kind: "patient", until: patientUntil });
+  graceUntil = Date.now() + KEY_CHANGE_GRACE_MS;
+  otherWindows?.postMessage({ kind: "patient", until: graceUntil });
 }
 
 /** Resumes the session from the cookie, if there is one, and starts the periodic renewal. Call this once. */
 export async function resumeSession(): Promise<void> {
   whenUnauthorized((reason) => {
     if (session.state !== "in") return;
-    if (Date.now() < patientUntil) tryAgain();
+    if (Date.now() < graceUntil) scheduleRenewal();
     else logOut(reason);
   });
-  otherWindows?.addEventListener("message", hear);
+  otherWindows?.addEventListener("message", onWindowMessage);
   setInterval(() => void renewSession(), RENEW_MS);
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden && Date.now() - renewedAt > RENEW_MS) void renewSession();
@@ -169,52 +169,52 @@ export async function resumeSession(): Promise<void> {
  * the next login, so the windows must not all try.
  */
 export async function renewSession(): Promise<void> {
-  const [asked, before] = [Date.now(), ended];
-  const renewed = () => ended !== before || (session.state === "in" && renewedAt > asked);
-  await inTurn(async () => (renewed() ? undefined : renew()));
+  const [requestedAt, oldLogoutCount] = [Date.now(), logoutCount];
+  const isSettled = () => logoutCount !== oldLogoutCount || (session.state === "in" && renewedAt > requestedAt);
+  await withTicketLock(async () => (isSettled() ? undefined : renew()));
 }
 
 /** How long a window waits for another window's renewal before it renews the ticket itself. */
-const TURN_MS = 5_000;
+const LOCK_TIMEOUT_MS = 5_000;
 
-async function inTurn(act: () => Promise<void>): Promise<void> {
-  if (!("locks" in navigator)) return act();
+async function withTicketLock(action: () => Promise<void>): Promise<void> {
+  if (!("locks" in navigator)) return action();
   try {
-    await navigator.locks.request("kvorum ticket", { signal: AbortSignal.timeout(TURN_MS) }, act);
+    await navigator.locks.request("kvorum ticket", { signal: AbortSignal.timeout(LOCK_TIMEOUT_MS) }, action);
   } catch {
-    await act();
+    await action();
   }
 }
 
 async function renew(): Promise<void> {
   const ticket = ticketInCookie(document.cookie);
   if (ticket === undefined) {
-    if (session.state !== "out") become({ state: "out" });
+    if (session.state !== "out") setSession({ state: "out" });
     return;
   }
-  const before = ended;
+  const oldLogoutCount = logoutCount;
   try {
     const answer = await call<Ticket>("POST", "/access/ticket", { username: userOf(ticket), password: ticket });
-    if (ended !== before) return;
+    if (logoutCount !== oldLogoutCount) return;
     if (answer.NeedTFA) logOut(words().errors.expired);
-    else begin(answer);
+    else beginSession(answer);
   } catch (error) {
     // If the server did not answer, the ticket may still be valid. The session then continues until the next renewal.
     const refused = error instanceof ApiError && error.status === 401;
-    if (session.state === "in" && Date.now() < patientUntil) tryAgain();
+    if (session.state === "in" && Date.now() < graceUntil) scheduleRenewal();
     else if (refused) logOut(session.state === "in" ? words().errors.expired : undefined);
-    else if (session.state === "checking") become({ state: "out", reason: (error as Error).message });
+    else if (session.state === "checking") setSession({ state: "out", reason: (error as Error).message });
   }
 }
 
-function tryAgain(): void {
-  again ??= setTimeout(() => {
-    again = undefined;
+function scheduleRenewal(): void {
+  retryTimer ??= setTimeout(() => {
+    retryTimer = undefined;
     void renewSession();
-  }, AGAIN_MS);
+  }, RETRY_MS);
 }
 
-function accept(answer: Ticket): void {
+function storeTicket(answer: Ticket): void {
   if (session.state === "in" && session.user !== answer.username) {
     location.reload(); // A different user has logged in from another window, and this page still shows the previous user's data.
     return;
@@ -222,7 +222,7 @@ function accept(answer: Ticket): void {
   document.cookie = `${COOKIE}=${encodeURIComponent(answer.ticket)}; path=/; SameSite=Strict; Secure`;
   setCsrfToken(answer.CSRFPreventionToken);
   renewedAt = Date.now();
-  if (session.state !== "in") become({ state: "in", user: answer.username });
+  if (session.state !== "in") setSession({ state: "in", user: answer.username });
 }
 
 /** Returns the ticket in the text of a cookie header, or undefined. */
@@ -249,7 +249,7 @@ export function userOf(ticket: string): string {
   return ticket.split(":")[1] ?? "";
 }
 
-function become(next: Session): void {
+function setSession(next: Session): void {
   session = next;
   for (const listener of listeners) listener();
 }

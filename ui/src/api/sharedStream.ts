@@ -8,25 +8,27 @@
  * block a worker's requests.
  */
 
-import { readStream, type OnPiece } from "./readStream";
+import { readStream, type OnChunk } from "./readStream";
 import { Replay } from "./replay";
 import { userInCookie } from "./session";
 import type { ServerEvent } from "./sse";
 
 /** How long a window waits for an answer from the reading window before it takes over the stream. */
-export const ANSWER_MS = 4_000;
+export const TAKEOVER_MS = 4_000;
 /** The locks that limit the browser to two streamed task logs. With the main stream, this leaves three connections free. */
-const LOGS = ["kvorum log 1", "kvorum log 2"];
+const LOG_LOCKS = ["kvorum log 1", "kvorum log 2"];
 /** The status that `readLog` returns when too many task logs are being streamed. */
 export const BUSY = 503;
 
-type Word =
+/** A message between windows. The windows may run different versions of the page, so keep these names unchanged. */
+type WindowMessage =
   /** A window asks for all events after `id`. */
   | { kind: "ask"; window: string; id: string }
   /** The reading window has not received anything yet. */
   | { kind: "wait" }
   /** Events from the reading window. `to` is set if they are meant for one window that has to catch up. */
   | { kind: "told"; reader: string; to?: string; events: ServerEvent[]; id: string }
+  /** The stream has ended. `status` is the result of `readStream`. */
   | { kind: "over"; status: number | undefined };
 
 type Read = typeof readStream;
@@ -36,83 +38,85 @@ export function readShared(
   path: string,
   lastId: string,
   signal: AbortSignal,
-  onPiece: OnPiece,
+  onChunk: OnChunk,
   read: Read = readStream,
 ): Promise<number | undefined> {
-  if (!("locks" in navigator)) return read(path, lastId, signal, onPiece);
+  if (!("locks" in navigator)) return read(path, lastId, signal, onChunk);
   return new Promise((resolve) => {
-    const window = crypto.randomUUID();
+    const windowId = crypto.randomUUID();
     const name = `kvorum ${userInCookie()} ${path}`;
     const channel = new BroadcastChannel(name);
-    const ending = new AbortController();
-    const say = (word: Word) => ending.signal.aborted || channel.postMessage(word);
+    const controller = new AbortController();
+    const broadcast = (message: WindowMessage) => controller.signal.aborted || channel.postMessage(message);
     let id = lastId;
     /** The reading window that this window follows. No event from it has been missed so far. */
     let reader: string | undefined;
-    let asked: string | undefined;
+    /** The reading window that this window last asked for missed events. */
+    let askedReader: string | undefined;
 
     const finish = (status?: number) => {
-      clearTimeout(patience);
-      ending.abort();
+      clearTimeout(takeoverTimer);
+      controller.abort();
       channel.close();
       resolve(status);
     };
-    const take: OnPiece = (events, at) => {
-      id = at;
-      onPiece(events, at);
+    const deliver: OnChunk = (events, newId) => {
+      id = newId;
+      onChunk(events, newId);
     };
-    const follow = ({ data: word }: MessageEvent<Word>) => {
-      if (word.kind === "ask") return;
-      clearTimeout(patience);
-      if (word.kind === "over") finish(word.status);
-      else if (word.kind === "told" && (word.to === window || (!word.to && word.reader === reader))) {
-        reader = word.reader;
-        take(word.events, word.id);
-      } else if (word.kind === "told" && word.reader !== reader && word.reader !== asked) {
-        asked = word.reader;
-        say({ kind: "ask", window, id });
+    const follow = ({ data: message }: MessageEvent<WindowMessage>) => {
+      if (message.kind === "ask") return;
+      clearTimeout(takeoverTimer);
+      if (message.kind === "over") finish(message.status);
+      else if (message.kind === "told" && (message.to === windowId || (!message.to && message.reader === reader))) {
+        reader = message.reader;
+        deliver(message.events, message.id);
+      } else if (message.kind === "told" && message.reader !== reader && message.reader !== askedReader) {
+        askedReader = message.reader;
+        broadcast({ kind: "ask", window: windowId, id });
       }
     };
     const lead = async () => {
-      clearTimeout(patience);
+      clearTimeout(takeoverTimer);
       const replay = new Replay(id);
-      let began = false;
-      channel.onmessage = ({ data: word }: MessageEvent<Word>) => {
-        if (word.kind !== "ask") return;
-        if (began) say({ kind: "told", reader: window, to: word.window, events: replay.since(word.id), id: replay.id });
-        else say({ kind: "wait" });
+      let hasData = false;
+      channel.onmessage = ({ data: message }: MessageEvent<WindowMessage>) => {
+        if (message.kind !== "ask") return;
+        if (hasData) {
+          broadcast({ kind: "told", reader: windowId, to: message.window, events: replay.since(message.id), id: replay.id });
+        } else broadcast({ kind: "wait" });
       };
-      const status = await read(path, id, ending.signal, (events, at) => {
-        began = true;
-        replay.add(events, at);
-        say({ kind: "told", reader: window, events, id: at });
-        take(events, at);
+      const status = await read(path, id, controller.signal, (events, newId) => {
+        hasData = true;
+        replay.add(events, newId);
+        broadcast({ kind: "told", reader: windowId, events, id: newId });
+        deliver(events, newId);
       });
-      if (ending.signal.aborted) return;
-      say({ kind: "over", status });
+      if (controller.signal.aborted) return;
+      broadcast({ kind: "over", status });
       finish(status);
     };
-    const queue = (options: LockOptions) => {
+    const requestLock = (options: LockOptions) => {
       // The request fails if this window has stopped listening, or if another window has stolen the lock.
       navigator.locks.request(name, options, lead).catch(() => finish());
     };
 
     channel.onmessage = follow;
-    const patience = setTimeout(() => queue({ steal: true }), ANSWER_MS);
+    const takeoverTimer = setTimeout(() => requestLock({ steal: true }), TAKEOVER_MS);
     signal.addEventListener("abort", () => finish());
-    queue({ signal: ending.signal });
-    say({ kind: "ask", window, id });
+    requestLock({ signal: controller.signal });
+    broadcast({ kind: "ask", window: windowId, id });
   });
 }
 
 /** Streams a task's log. Returns `BUSY` if the browser is already streaming as many logs as it may. */
-export const readLog: Read = async (path, lastId, signal, onPiece) => {
-  if (!("locks" in navigator)) return readStream(path, lastId, signal, onPiece);
-  for (const name of LOGS) {
-    const status = await navigator.locks.request(name, { ifAvailable: true }, async (lock) =>
-      lock === null ? null : { status: await readStream(path, lastId, signal, onPiece) },
+export const readLog: Read = async (path, lastId, signal, onChunk) => {
+  if (!("locks" in navigator)) return readStream(path, lastId, signal, onChunk);
+  for (const name of LOG_LOCKS) {
+    const result = await navigator.locks.request(name, { ifAvailable: true }, async (lock) =>
+      lock === null ? null : { status: await readStream(path, lastId, signal, onChunk) },
     );
-    if (status !== null) return status.status;
+    if (result !== null) return result.status;
   }
   return BUSY;
 };

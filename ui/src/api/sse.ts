@@ -1,4 +1,4 @@
-/** Parses a stream of server-sent events (WHATWG HTML, 9.2) piece by piece. Pure. */
+/** Parses a stream of server-sent events (WHATWG HTML, 9.2) chunk by chunk. Pure. */
 
 export interface ServerEvent {
   name: string;
@@ -7,20 +7,20 @@ export interface ServerEvent {
   id: string;
 }
 
-export interface Reading {
+export interface ParserState {
   /** The beginning of a block that is still incomplete. */
   rest: string;
   id: string;
 }
 
-export const BEGINNING: Reading = { rest: "", id: "" };
+export const INITIAL_STATE: ParserState = { rest: "", id: "" };
 
 /** Parses the next chunk of the stream, and returns the events that it completes. A block without data only sets the id. */
-export function readPiece(reading: Reading, piece: string): { reading: Reading; events: ServerEvent[] } {
-  const blocks = (reading.rest + piece.replaceAll("\r", "")).split("\n\n");
+export function parseChunk(state: ParserState, chunk: string): { state: ParserState; events: ServerEvent[] } {
+  const blocks = (state.rest + chunk.replaceAll("\r", "")).split("\n\n");
   const rest = blocks.pop() ?? "";
   const events: ServerEvent[] = [];
-  let id = reading.id;
+  let id = state.id;
   for (const block of blocks) {
     let name = "message";
     const data: string[] = [];
@@ -32,5 +32,5 @@ export function readPiece(reading: Reading, piece: string): { reading: Reading; 
     }
     if (data.length > 0) events.push({ name, data: data.join("\n"), id });
   }
-  return { reading: { rest, id }, events };
+  return { state: { rest, id }, events };
 }

@@ -22,16 +22,16 @@ export async function lookAt(node: string, url: string, verify: boolean): Promis
 }
 
 /** Makes a node download a file. Returns the UPID of the task. */
-export async function download(node: string, storage: string, wanted: Parameters): Promise<string> {
-  return changed("POST", `${storagePath(node, storage)}/download-url`, wanted);
+export async function download(node: string, storage: string, parameters: Parameters): Promise<string> {
+  return startTask("POST", `${storagePath(node, storage)}/download-url`, parameters);
 }
 
 export async function deleteVolume(node: string, storage: string, volid: string): Promise<string> {
-  return changed("DELETE", `${storagePath(node, storage)}/content/${encodeURIComponent(volid)}`);
+  return startTask("DELETE", `${storagePath(node, storage)}/content/${encodeURIComponent(volid)}`);
 }
 
-async function changed(verb: "POST" | "DELETE", path: string, wanted: Parameters = {}): Promise<string> {
-  return call<string>(verb, path, wanted).finally(() => void refreshAll());
+async function startTask(verb: "POST" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
+  return call<string>(verb, path, parameters).finally(() => void refreshAll());
 }
 
 function storagePath(node: string, storage: string): string {

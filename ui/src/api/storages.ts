@@ -22,8 +22,8 @@ export interface StorageEntry {
 export const useStorageEntries = () =>
   useQuery({ queryKey: ["storage entries"], queryFn: () => call<StorageEntry[]>("GET", "/storage") });
 
-export async function addStorage(wanted: Parameters): Promise<void> {
-  await call<unknown>("POST", "/storage", wanted);
+export async function addStorage(settings: Parameters): Promise<void> {
+  await call<unknown>("POST", "/storage", settings);
   void refreshAll();
 }
 
@@ -39,7 +39,7 @@ export async function exportsOf(node: string, server: string): Promise<string[]>
 }
 
 /** Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access. */
-export async function sharesOf(node: string, server: string, user: Parameters): Promise<string[]> {
-  const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, { server, ...user });
+export async function sharesOf(node: string, server: string, credentials: Parameters): Promise<string[]> {
+  const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, { server, ...credentials });
   return rows.map(({ share }) => share);
 }

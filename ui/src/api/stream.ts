@@ -1,21 +1,21 @@
 /** Reads the server's event stream and passes the events on. `feed.ts` decides when to open and close the stream. */
 
 import { useSyncExternalStore } from "react";
-import { NO_FEED, step, type Effect, type Feed, type Happening } from "./feed";
+import { INITIAL_FEED, step, type Effect, type Feed, type FeedInput } from "./feed";
 import { readShared } from "./sharedStream";
 import { renewSession } from "./session";
 import type { ServerEvent } from "./sse";
 
-export const EVENTS = "/api2/events";
+export const EVENTS_PATH = "/api2/events";
 const TICK_MS = 1000;
 /** Events that arrive within this time are passed on together. */
-const GATHER_MS = 100;
+const BATCH_MS = 100;
 
-let feed: Feed = NO_FEED;
-let open: AbortController | undefined;
+let feed: Feed = INITIAL_FEED;
+let connection: AbortController | undefined;
 const listeners = new Set<() => void>();
 
-export interface Hearer {
+export interface StreamHandlers {
   /** Called with new events, in order. */
   events: (events: ServerEvent[]) => void;
   /** Called when events may have been missed. */
@@ -24,9 +24,9 @@ export interface Hearer {
   retry: () => void;
 }
 
-/** Returns the value that `ask` derives from the stream's state. The component is rendered again when the value changes. */
-export function useFeed<T extends string | number | boolean>(ask: (feed: Feed) => T): T {
-  return useSyncExternalStore(subscribe, () => ask(feed));
+/** Returns the value that `select` derives from the stream's state. The component is rendered again when the value changes. */
+export function useFeed<T extends string | number | boolean>(select: (feed: Feed) => T): T {
+  return useSyncExternalStore(subscribe, () => select(feed));
 }
 
 /** Returns the stream's current state. */
@@ -40,55 +40,55 @@ function subscribe(listener: () => void): () => void {
 }
 
 /** Reads the stream until the returned function is called. Only one listener may be active at a time. */
-export function listen(hearer: Hearer): () => void {
-  let gathered: ServerEvent[] = [];
-  let flushing: ReturnType<typeof setTimeout> | undefined;
+export function listen(handlers: StreamHandlers): () => void {
+  let batch: ServerEvent[] = [];
+  let flushTimer: ReturnType<typeof setTimeout> | undefined;
   const flush = () => {
-    flushing = undefined;
-    const events = gathered;
-    gathered = [];
-    hearer.events(events);
+    flushTimer = undefined;
+    const events = batch;
+    batch = [];
+    handlers.events(events);
   };
-  const happen = (happening: Happening) => {
-    const [next, effects] = step(feed, happening, performance.now());
-    become(next);
-    effects.forEach(carryOut);
+  const dispatch = (input: FeedInput) => {
+    const [next, effects] = step(feed, input, performance.now());
+    setFeed(next);
+    effects.forEach(runEffect);
   };
-  const carryOut = (effect: Effect) => {
-    if (effect === "close") open?.abort();
-    else if (effect === "refetch") hearer.refetch();
-    else if (effect === "retry") hearer.retry();
+  const runEffect = (effect: Effect) => {
+    if (effect === "close") connection?.abort();
+    else if (effect === "refetch") handlers.refetch();
+    else if (effect === "retry") handlers.retry();
     else if (effect === "renew") void renewSession();
     else read();
   };
   const read = () => {
-    const own = new AbortController();
-    open = own;
-    const say = (happening: Happening) => open === own && !own.signal.aborted && happen(happening);
-    void readShared(EVENTS, feed.lastId, own.signal, (events, id) => {
-      say({ kind: "heard", id });
-      for (const event of events) say({ kind: "told", name: event.name });
-      gathered.push(...events);
-      if (events.length > 0) flushing ??= setTimeout(flush, GATHER_MS);
-    }).then((status) => say({ kind: "ended", status, luck: Math.random() }));
+    const controller = new AbortController();
+    connection = controller;
+    const dispatchIfCurrent = (input: FeedInput) => connection === controller && !controller.signal.aborted && dispatch(input);
+    void readShared(EVENTS_PATH, feed.lastId, controller.signal, (events, id) => {
+      dispatchIfCurrent({ kind: "data", id });
+      for (const event of events) dispatchIfCurrent({ kind: "event", name: event.name });
+      batch.push(...events);
+      if (events.length > 0) flushTimer ??= setTimeout(flush, BATCH_MS);
+    }).then((status) => dispatchIfCurrent({ kind: "ended", status, jitter: Math.random() }));
   };
-  const onVisibility = () => happen({ kind: document.hidden ? "hidden" : "shown" });
-  const onOnline = () => document.hidden || happen({ kind: "shown" });
-  const ticking = setInterval(() => happen({ kind: "tick" }), TICK_MS);
+  const onVisibility = () => dispatch({ kind: document.hidden ? "hidden" : "shown" });
+  const onOnline = () => document.hidden || dispatch({ kind: "shown" });
+  const tickTimer = setInterval(() => dispatch({ kind: "tick" }), TICK_MS);
   document.addEventListener("visibilitychange", onVisibility);
   window.addEventListener("online", onOnline);
-  if (!document.hidden) happen({ kind: "shown" });
+  if (!document.hidden) dispatch({ kind: "shown" });
   return () => {
-    clearInterval(ticking);
-    clearTimeout(flushing);
+    clearInterval(tickTimer);
+    clearTimeout(flushTimer);
     document.removeEventListener("visibilitychange", onVisibility);
     window.removeEventListener("online", onOnline);
-    open?.abort();
-    become(NO_FEED);
+    connection?.abort();
+    setFeed(INITIAL_FEED);
   };
 }
 
-function become(next: Feed): void {
+function setFeed(next: Feed): void {
   if (next === feed) return;
   feed = next;
   for (const listener of listeners) listener();

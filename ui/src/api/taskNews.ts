@@ -3,7 +3,7 @@
 import type { ServerEvent } from "./sse";
 import type { LogLine, TaskStatus } from "./types";
 
-export interface TaskNews {
+export interface TaskReport {
   lines: LogLine[];
   /** The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them. */
   progress: number | undefined;
@@ -12,38 +12,38 @@ export interface TaskNews {
   exit: string | undefined;
 }
 
-export const NO_NEWS: TaskNews = { lines: [], progress: undefined, doing: undefined, exit: undefined };
+export const EMPTY_REPORT: TaskReport = { lines: [], progress: undefined, doing: undefined, exit: undefined };
 
-/** Returns `news` with the log lines appended. Lines that it already contains are skipped. */
-export function withLines(news: TaskNews, lines: LogLine[]): TaskNews {
-  const fresh = lines.filter((line) => line.n > news.lines.length);
-  return fresh.length === 0 ? news : { ...news, lines: [...news.lines, ...fresh] };
+/** Returns `report` with the log lines appended. Lines that it already contains are skipped. */
+export function withLines(report: TaskReport, lines: LogLine[]): TaskReport {
+  const newLines = lines.filter((line) => line.n > report.lines.length);
+  return newLines.length === 0 ? report : { ...report, lines: [...report.lines, ...newLines] };
 }
 
-/** Returns `news` updated from the task's status. */
-export function withStatus(news: TaskNews, status: TaskStatus): TaskNews {
-  if (status.status === "stopped") return ended(news, status.exitstatus);
-  return { ...news, progress: status.progress ?? news.progress, doing: status.doing ?? news.doing };
+/** Returns `report` updated from the task's status. */
+export function withStatus(report: TaskReport, status: TaskStatus): TaskReport {
+  if (status.status === "stopped") return withExit(report, status.exitstatus);
+  return { ...report, progress: status.progress ?? report.progress, doing: status.doing ?? report.doing };
 }
 
-/** Returns `news` updated from the events `log`, `progress` and `end` of the task's stream. */
-export function withEvents(news: TaskNews, events: readonly ServerEvent[]): TaskNews {
+/** Returns `report` updated from the events `log`, `progress` and `end` of the task's stream. */
+export function withEvents(report: TaskReport, events: readonly ServerEvent[]): TaskReport {
   const lines: LogLine[] = [];
-  let now = news;
+  let updated = report;
   for (const event of events) {
-    const data = read(event.data);
+    const data = parseObject(event.data);
     if (event.name === "log") lines.push(data as unknown as LogLine);
-    else if (event.name === "progress") now = { ...now, ...(data as Pick<TaskNews, "progress" | "doing">) };
-    else if (event.name === "end") now = ended(now, data["exitstatus"] as string | undefined);
+    else if (event.name === "progress") updated = { ...updated, ...(data as Pick<TaskReport, "progress" | "doing">) };
+    else if (event.name === "end") updated = withExit(updated, data["exitstatus"] as string | undefined);
   }
-  return withLines(now, lines);
+  return withLines(updated, lines);
 }
 
-function ended(news: TaskNews, exit: string | undefined): TaskNews {
-  return { ...news, progress: undefined, doing: undefined, exit: exit ?? "" };
+function withExit(report: TaskReport, exit: string | undefined): TaskReport {
+  return { ...report, progress: undefined, doing: undefined, exit: exit ?? "" };
 }
 
-function read(data: string): Record<string, unknown> {
+function parseObject(data: string): Record<string, unknown> {
   try {
     const value: unknown = JSON.parse(data);
     return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : {};

@@ -2,101 +2,101 @@
 
 import { useEffect, useState } from "react";
 import { call } from "./client";
-import { isHeld, SILENT_MS } from "./feed";
+import { isBuffered, SILENCE_TIMEOUT_MS } from "./feed";
 import { taskPath } from "./paths";
-import type { OnPiece } from "./readStream";
+import type { OnChunk } from "./readStream";
 import { BUSY, readLog, readShared } from "./sharedStream";
-import { currentFeed, EVENTS } from "./stream";
-import { NO_NEWS, withEvents, withLines, withStatus, type TaskNews } from "./taskNews";
+import { currentFeed, EVENTS_PATH } from "./stream";
+import { EMPTY_REPORT, withEvents, withLines, withStatus, type TaskReport } from "./taskNews";
 import type { LogLine, TaskStatus } from "./types";
 
-const LINES_A_CALL = 500;
+const LINES_PER_REQUEST = 500;
 const FIRST_PAUSE_MS = 500;
 const LONGEST_PAUSE_MS = 10_000;
 /** The polling interval while other task logs occupy all available streams, in ms. */
 const BUSY_PAUSE_MS = 2_000;
 
-export interface Followed extends TaskNews {
+export interface FollowedTask extends TaskReport {
   /** The error of the last request, if it failed. */
   error: Error | undefined;
 }
 
 /** Returns a task's whole log, progress and result, and keeps them up to date. Starts over when `upid` changes. */
-export function useTaskNews(node: string, upid: string): Followed {
-  const [followed, setFollowed] = useState<Followed>({ ...NO_NEWS, error: undefined });
+export function useTaskNews(node: string, upid: string): FollowedTask {
+  const [followed, setFollowed] = useState<FollowedTask>({ ...EMPTY_REPORT, error: undefined });
   useEffect(() => {
-    const ending = new AbortController();
-    void follow(node, upid, ending.signal, (news, error) => {
-      if (!ending.signal.aborted) setFollowed({ ...news, error });
+    const controller = new AbortController();
+    void follow(node, upid, controller.signal, (report, error) => {
+      if (!controller.signal.aborted) setFollowed({ ...report, error });
     });
-    return () => ending.abort();
+    return () => controller.abort();
   }, [node, upid]);
   return followed;
 }
 
-type Tell = (news: TaskNews, error?: Error) => void;
+type OnUpdate = (report: TaskReport, error?: Error) => void;
 
-/** Calls `tell` with each update until the task ends or `signal` aborts. Lines that the stream missed are fetched separately. */
-async function follow(node: string, upid: string, signal: AbortSignal, tell: Tell): Promise<void> {
-  let news = NO_NEWS;
+/** Calls `onUpdate` until the task ends or `signal` aborts. Lines that the stream missed are fetched separately. */
+async function follow(node: string, upid: string, signal: AbortSignal, onUpdate: OnUpdate): Promise<void> {
+  let report = EMPTY_REPORT;
   let pause = FIRST_PAUSE_MS;
-  let streams = true;
-  const become = (next: TaskNews) => {
-    if (next === news) return;
-    news = next;
-    tell(news);
+  let canStream = true;
+  const update = (next: TaskReport) => {
+    if (next === report) return;
+    report = next;
+    onUpdate(report);
   };
   while (!signal.aborted) {
     let status: number | undefined;
     try {
-      become(await ask(node, upid, news));
+      update(await poll(node, upid, report));
       pause = FIRST_PAUSE_MS;
     } catch (error) {
-      tell(news, error as Error);
+      onUpdate(report, error as Error);
       pause = Math.min(pause * 2, LONGEST_PAUSE_MS);
     }
-    if (news.exit !== undefined) return;
-    if (streams && pause === FIRST_PAUSE_MS && !isHeld(currentFeed())) {
-      status = await stream(upid, news, signal, (events) => become(withEvents(news, events)));
-      streams = status !== 501 && status !== 404;
+    if (report.exit !== undefined) return;
+    if (canStream && pause === FIRST_PAUSE_MS && !isBuffered(currentFeed())) {
+      status = await stream(upid, report, signal, (events) => update(withEvents(report, events)));
+      canStream = status !== 501 && status !== 404;
     }
     await sleep(status === BUSY ? BUSY_PAUSE_MS : pause, signal);
   }
 }
 
-async function ask(node: string, upid: string, known: TaskNews): Promise<TaskNews> {
+async function poll(node: string, upid: string, previous: TaskReport): Promise<TaskReport> {
   const status = await call<TaskStatus>("GET", `${taskPath(node, upid)}/status`);
-  let news = known;
+  let report = previous;
   for (;;) {
-    const more = await call<LogLine[]>("GET", `${taskPath(node, upid)}/log`, {
-      start: news.lines.length,
-      limit: LINES_A_CALL,
+    const lines = await call<LogLine[]>("GET", `${taskPath(node, upid)}/log`, {
+      start: report.lines.length,
+      limit: LINES_PER_REQUEST,
     });
-    const before = news.lines.length;
-    news = withLines(news, more);
-    if (news.lines.length - before < LINES_A_CALL) return withStatus(news, status);
+    const oldCount = report.lines.length;
+    report = withLines(report, lines);
+    if (report.lines.length - oldCount < LINES_PER_REQUEST) return withStatus(report, status);
   }
 }
 
 /** Reads the task's stream until it ends, or has been silent for too long. */
 async function stream(
   upid: string,
-  from: TaskNews,
+  report: TaskReport,
   signal: AbortSignal,
-  hear: (events: Parameters<typeof withEvents>[1]) => void,
+  onEvents: (events: Parameters<typeof withEvents>[1]) => void,
 ): Promise<number | undefined> {
-  const dead = new AbortController();
-  let timer = setTimeout(() => dead.abort(), SILENT_MS);
+  const timeout = new AbortController();
+  let timer = setTimeout(() => timeout.abort(), SILENCE_TIMEOUT_MS);
   try {
-    const path = `${EVENTS}?task=${encodeURIComponent(upid)}`;
-    const ending = AbortSignal.any([signal, dead.signal]);
-    const onPiece: OnPiece = (events) => {
+    const path = `${EVENTS_PATH}?task=${encodeURIComponent(upid)}`;
+    const combinedSignal = AbortSignal.any([signal, timeout.signal]);
+    const onChunk: OnChunk = (events) => {
       clearTimeout(timer);
-      timer = setTimeout(() => dead.abort(), SILENT_MS);
-      if (events.some(({ name }) => name === "reset")) dead.abort();
-      else hear(events);
+      timer = setTimeout(() => timeout.abort(), SILENCE_TIMEOUT_MS);
+      if (events.some(({ name }) => name === "reset")) timeout.abort();
+      else onEvents(events);
     };
-    return await readShared(path, String(from.lines.length), ending, onPiece, readLog);
+    return await readShared(path, String(report.lines.length), combinedSignal, onChunk, readLog);
   } finally {
     clearTimeout(timer);
   }

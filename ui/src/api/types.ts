@@ -19,7 +19,7 @@ export interface Ticket {
   NeedTFA?: Flag;
 }
 
-/** A second factor, as GET /access/tfa/USER lists them. */
+/** A row of GET /access/tfa/USER: one second factor. */
 export interface Factor {
   id: string;
   type: string;
@@ -28,7 +28,7 @@ export interface Factor {
   enable?: Flag | boolean;
 }
 
-/** An API token, as GET /access/users/USER/token lists them. */
+/** A row of GET /access/users/USER/token: one API token. */
 export interface ApiToken {
   tokenid: string;
   comment?: string;

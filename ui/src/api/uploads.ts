@@ -2,7 +2,7 @@
 
 import { useSyncExternalStore } from "react";
 import { words } from "../i18n/current";
-import { csrfHeaders, refusalIn } from "./client";
+import { csrfHeaders, parseAnswer } from "./client";
 import { refreshAll } from "./live";
 import { nodePath } from "./paths";
 
@@ -26,10 +26,10 @@ export interface FileForm {
 }
 
 let uploads: readonly Upload[] = [];
-let number = 0;
-const running = new Map<number, XMLHttpRequest>();
+let lastId = 0;
+const requests = new Map<number, XMLHttpRequest>();
 /** For each upload, the function that starts it again. */
-const repeats = new Map<number, () => void>();
+const restarts = new Map<number, () => void>();
 const listeners = new Set<() => void>();
 
 export function useUploads(): readonly Upload[] {
@@ -43,70 +43,70 @@ export function useUploads(): readonly Upload[] {
 }
 
 /** Starts an upload. `onTask` gets the UPID of the task that stores the file. */
-export function beginUpload(node: string, storage: string, chosen: FileForm, onTask: (upid: string) => void): void {
-  const id = ++number;
+export function beginUpload(node: string, storage: string, source: FileForm, onTask: (upid: string) => void): void {
+  const id = ++lastId;
   const form = new FormData();
-  for (const [name, value] of Object.entries({ content: chosen.content, ...chosen.more })) form.append(name, value);
-  form.append("filename", chosen.file, chosen.name); // The file comes last, because the server needs the other fields first.
+  for (const [name, value] of Object.entries({ content: source.content, ...source.more })) form.append(name, value);
+  form.append("filename", source.file, source.name); // The file comes last, because the server needs the other fields first.
   const request = new XMLHttpRequest(); // fetch can't report an upload's progress.
   request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);
-  request.upload.onprogress = ({ loaded, total }) => change(id, { share: total > 0 ? loaded / total : 0 });
+  request.upload.onprogress = ({ loaded, total }) => updateUpload(id, { share: total > 0 ? loaded / total : 0 });
   request.onerror = () => fail(words().errors.silent);
   request.onload = () => {
-    const answer = refusalIn(request.status, request.statusText, request.responseText);
+    const answer = parseAnswer(request.status, request.statusText, request.responseText);
     if (answer.failure !== undefined) { fail(answer.failure); return; }
-    end(id);
+    removeUpload(id);
     onTask(String(answer.data));
     void refreshAll();
   };
   const fail = (failure: string) => {
-    running.delete(id);
-    change(id, { failure });
-    watchLeaving();
+    requests.delete(id);
+    updateUpload(id, { failure });
+    updateUnloadGuard();
   };
-  running.set(id, request);
-  repeats.set(id, () => beginUpload(node, storage, chosen, onTask));
-  become([...uploads, { id, node, storage, name: chosen.name, share: 0 }]);
-  watchLeaving();
+  requests.set(id, request);
+  restarts.set(id, () => beginUpload(node, storage, source, onTask));
+  setUploads([...uploads, { id, node, storage, name: source.name, share: 0 }]);
+  updateUnloadGuard();
   request.send(form);
 }
 
 /** Repeats a failed upload from the beginning. */
 export function repeatUpload(id: number): void {
-  const repeat = repeats.get(id);
+  const restart = restarts.get(id);
   endUpload(id);
-  repeat?.();
+  restart?.();
 }
 
 /** Stops an upload, or removes a failed one from the list. The server keeps no incomplete file. */
 export function endUpload(id: number): void {
-  running.get(id)?.abort();
-  end(id);
+  requests.get(id)?.abort();
+  removeUpload(id);
 }
 
-function end(id: number): void {
-  running.delete(id);
-  repeats.delete(id);
-  become(uploads.filter((each) => each.id !== id));
-  watchLeaving();
+function removeUpload(id: number): void {
+  requests.delete(id);
+  restarts.delete(id);
+  setUploads(uploads.filter((upload) => upload.id !== id));
+  updateUnloadGuard();
 }
 
-function change(id: number, part: Partial<Upload>): void {
-  become(uploads.map((each) => (each.id === id ? { ...each, ...part } : each)));
+function updateUpload(id: number, changes: Partial<Upload>): void {
+  setUploads(uploads.map((upload) => (upload.id === id ? { ...upload, ...changes } : upload)));
 }
 
-function become(next: readonly Upload[]): void {
+function setUploads(next: readonly Upload[]): void {
   uploads = next;
   for (const listener of listeners) listener();
 }
 
 /** Makes the browser ask for confirmation if the user leaves the page during an upload. */
-function watchLeaving(): void {
-  window.removeEventListener("beforeunload", ask);
-  if (running.size > 0) window.addEventListener("beforeunload", ask);
+function updateUnloadGuard(): void {
+  window.removeEventListener("beforeunload", confirmUnload);
+  if (requests.size > 0) window.addEventListener("beforeunload", confirmUnload);
 }
 
-function ask(event: BeforeUnloadEvent): void {
+function confirmUnload(event: BeforeUnloadEvent): void {
   event.preventDefault();
 }

@@ -36,27 +36,27 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
   }
   if (config === undefined) return null;
   const consoles = consolesOf(config);
-  const shown = consoles.find((name) => name === picked) ?? consoles[0];
-  if (shown === undefined) return <p className="kv-quiet">{t.console.none}</p>;
+  const active = consoles.find((name) => name === picked) ?? consoles[0];
+  if (active === undefined) return <p className="kv-quiet">{t.console.none}</p>;
   const name = `${guest.vmid} ${guest.name}`;
   return (
     <>
       {consoles.length > 1 && (
         <ToggleGroup className="kv-consoles" aria-label={t.console.which} isCompact>
-          {consoles.map((each) => (
+          {consoles.map((consoleName) => (
             <ToggleGroupItem
-              key={each}
-              text={each === "display" ? t.console.display : t.console.serial(each)}
-              isSelected={each === shown}
-              onChange={() => setPicked(each)}
+              key={consoleName}
+              text={consoleName === "display" ? t.console.display : t.console.serial(consoleName)}
+              isSelected={consoleName === active}
+              onChange={() => setPicked(consoleName)}
             />
           ))}
         </ToggleGroup>
       )}
-      {shown === "display" ? (
+      {active === "display" ? (
         <DisplayConsole key={guest.node} node={guest.node} vmid={guest.vmid} name={name} spice={hasSpice(config)} />
       ) : (
-        <TerminalConsole key={`${guest.node} ${shown}`} path={guestPath(guest.node, guest.vmid)} serial={shown} label={name} />
+        <TerminalConsole key={`${guest.node} ${active}`} path={guestPath(guest.node, guest.vmid)} serial={active} label={name} />
       )}
     </>
   );

@@ -10,7 +10,7 @@ import { loadDisplay } from "./clients";
 import { KEYS, keysymOf } from "./keys";
 import { Screen } from "./Screen";
 import { SpiceFile } from "./SpiceFile";
-import { askConsole, openSocket } from "./socket";
+import { requestConsole, openSocket } from "./socket";
 import { useConsole, type Open, type Session } from "./useConsole";
 
 interface Display extends Session {
@@ -27,36 +27,36 @@ interface Props {
 
 export function DisplayConsole({ node, vmid, name, spice }: Props) {
   const t = useText();
-  const typed = useRef<HTMLInputElement>(null);
+  const keyboardInput = useRef<HTMLInputElement>(null);
   const path = guestPath(node, vmid);
   const open = useCallback<Open<Display>>(
-    async (screen, ended, opened) => {
-      const [Client, offer] = await Promise.all([loadDisplay(), askConsole(path, "vncproxy")]);
+    async (screen, onEnded, onOpened) => {
+      const [Client, offer] = await Promise.all([loadDisplay(), requestConsole(path, "vncproxy")]);
       const socket = openSocket(path, offer);
-      let why = "";
-      let over = false;
-      socket.addEventListener("close", (event) => (why = event.reason));
+      let reason = "";
+      let disconnected = false;
+      socket.addEventListener("close", (event) => (reason = event.reason));
       const rfb = new Client(screen, socket, { shared: true, credentials: { password: offer.ticket } });
       rfb.scaleViewport = true;
       rfb.background = "transparent";
       rfb.addEventListener("connect", () => {
-        opened();
+        onOpened();
         rfb.focus();
       });
       rfb.addEventListener("disconnect", () => {
-        over = true;
-        ended(why);
+        disconnected = true;
+        onEnded(reason);
       });
       return {
         rfb,
         close: () => {
-          if (!over) rfb.disconnect();
+          if (!disconnected) rfb.disconnect();
         },
       };
     },
     [path],
   );
-  const { session, ...console } = useConsole(open);
+  const { session, reconnect, ...connection } = useConsole(open);
   const press = (keys: readonly string[]) => {
     const rfb = session.current?.rfb;
     for (const key of keys) rfb?.sendKey(keysymOf(key), null, true);
@@ -64,33 +64,33 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
     rfb?.focus();
   };
   /** Sends text as key presses. A phone's on-screen keyboard produces text instead of key events. */
-  const type = (text: string) => {
+  const typeText = (text: string) => {
     for (const character of text) session.current?.rfb.sendKey(keysymOf(character), null);
   };
   return (
-    <Screen {...console} kind="display" label={t.console.displayOf(name)}>
+    <Screen {...connection} onReconnect={reconnect} kind="display" label={t.console.displayOf(name)}>
       <input
         className="kv-sr"
-        ref={typed}
+        ref={keyboardInput}
         tabIndex={-1}
         aria-label={t.console.keyboard}
         autoCapitalize="off"
         autoComplete="off"
         onInput={(event) => {
-          type(event.currentTarget.value);
+          typeText(event.currentTarget.value);
           event.currentTarget.value = "";
         }}
         onKeyDown={(event) => {
           if (event.key.length > 1 && event.key in KEYS) press([event.key]);
         }}
       />
-      <Button className="kv-touch" size="sm" variant="secondary" onClick={() => typed.current?.focus()}>
+      <Button className="kv-touch" size="sm" variant="secondary" onClick={() => keyboardInput.current?.focus()}>
         {t.console.keyboard}
       </Button>
-      <Button size="sm" variant="secondary" isDisabled={console.state.kind !== "open"} onClick={() => press(COMBINATIONS[0])}>
+      <Button size="sm" variant="secondary" isDisabled={connection.state.kind !== "open"} onClick={() => press(COMBINATIONS[0])}>
         {t.console.combination(COMBINATIONS[0])}
       </Button>
-      <MoreKeys disabled={console.state.kind !== "open"} onPress={press} />
+      <MoreKeys disabled={connection.state.kind !== "open"} onPress={press} />
       {spice && <SpiceFile path={path} vmid={vmid} />}
       <Button
         component="a"

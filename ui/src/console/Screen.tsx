@@ -9,17 +9,17 @@ import "./console.css";
 interface Props {
   screen: RefObject<HTMLDivElement | null>;
   state: State;
-  again: () => void;
+  onReconnect: () => void;
   label: string;
   kind: "display" | "terminal";
   /** The buttons for this kind of console. */
   children?: ReactNode;
 }
 
-export function Screen({ screen, state, again, label, kind, children }: Props) {
+export function Screen({ screen, state, onReconnect, label, kind, children }: Props) {
   const t = useText();
   const frame = useRef<HTMLElement>(null);
-  const whole = () => {
+  const toggleFullscreen = () => {
     if (document.fullscreenElement) void document.exitFullscreen();
     else void frame.current?.requestFullscreen();
   };
@@ -31,7 +31,7 @@ export function Screen({ screen, state, again, label, kind, children }: Props) {
         </span>
         <span className="kv-grow" />
         {children}
-        <Button size="sm" variant="secondary" onClick={whole}>
+        <Button size="sm" variant="secondary" onClick={toggleFullscreen}>
           {t.console.fullScreen}
         </Button>
       </header>
@@ -39,8 +39,8 @@ export function Screen({ screen, state, again, label, kind, children }: Props) {
         <div className="kv-screen-content" data-kind={kind} ref={screen} />
         {state.kind === "ended" && (
           <div className="kv-screen-over" role="alert">
-            <p>{state.why === "" ? t.console.lost : state.why}</p>
-            <Button onClick={again}>{t.console.again}</Button>
+            <p>{state.reason === "" ? t.console.lost : state.reason}</p>
+            <Button onClick={onReconnect}>{t.console.again}</Button>
           </div>
         )}
       </div>

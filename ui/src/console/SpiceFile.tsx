@@ -10,23 +10,23 @@ import { useText } from "../i18n/text";
 
 export function SpiceFile({ path, vmid }: { path: string; vmid: number }) {
   const t = useText();
-  const [asking, setAsking] = useState(false);
-  const [why, setWhy] = useState("");
-  const ask = async () => {
-    setAsking(true);
-    setWhy("");
+  const [loading, setLoading] = useState(false);
+  const [failure, setFailure] = useState("");
+  const download = async () => {
+    setLoading(true);
+    setFailure("");
     try {
       save(await readFile("spiceconfig", `${path}/spiceproxy`, { proxy: location.hostname }), `vm-${vmid}.vv`);
     } catch (error) {
-      setWhy((error as Error).message);
+      setFailure((error as Error).message);
     } finally {
-      setAsking(false);
+      setLoading(false);
     }
   };
   return (
     <>
-      {why !== "" && <span role="alert">{why}</span>}
-      <Button size="sm" variant="secondary" isDisabled={asking} title={t.console.spiceHint} onClick={() => void ask()}>
+      {failure !== "" && <span role="alert">{failure}</span>}
+      <Button size="sm" variant="secondary" isDisabled={loading} title={t.console.spiceHint} onClick={() => void download()}>
         SPICE
       </Button>
     </>

@@ -4,21 +4,21 @@ import { useCallback } from "react";
 import { useText } from "../i18n/text";
 import { loadTerminal } from "./clients";
 import { Screen } from "./Screen";
-import { askConsole, keysFrame, openSocket } from "./socket";
+import { requestConsole, keysFrame, openSocket } from "./socket";
 import { useConsole, type Open, type Session } from "./useConsole";
 
 /** The interval between keepalive messages. Without them, proxies close an idle connection. */
-const ALIVE_MS = 30_000;
+const KEEPALIVE_MS = 30_000;
 const OK = "OK";
 
 /** The terminal. `path` is the API path of a guest or a node. For a guest, `serial` names the port. */
 export function TerminalConsole({ path, serial, label }: { path: string; serial?: string; label: string }) {
   const t = useText();
   const open = useCallback<Open<Session>>(
-    async (screen, ended, opened) => {
-      const [{ Terminal, FitAddon, opened: openedStrictly, strictDocument }, offer] = await Promise.all([
+    async (screen, onEnded, onOpened) => {
+      const [{ Terminal, FitAddon, withStyleSubstitutes, strictDocument }, offer] = await Promise.all([
         loadTerminal(),
-        askConsole(path, "termproxy", { serial }),
+        requestConsole(path, "termproxy", { serial }),
       ]);
       const terminal = new Terminal({
         documentOverride: strictDocument(),
@@ -29,36 +29,36 @@ export function TerminalConsole({ path, serial, label }: { path: string; serial?
       });
       const fit = new FitAddon();
       terminal.loadAddon(fit);
-      openedStrictly(() => terminal.open(screen));
+      withStyleSubstitutes(() => terminal.open(screen));
       fit.fit();
       const socket = openSocket(path, offer);
-      let taken = false;
+      let authenticated = false;
       const send = (data: string | Uint8Array<ArrayBuffer>) => {
-        if (taken && socket.readyState === WebSocket.OPEN) socket.send(data);
+        if (authenticated && socket.readyState === WebSocket.OPEN) socket.send(data);
       };
-      const size = () => send(`1:${terminal.cols}:${terminal.rows}:`);
+      const sendSize = () => send(`1:${terminal.cols}:${terminal.rows}:`);
       socket.addEventListener("open", () => socket.send(`${offer.user}:${offer.ticket}\n`));
       socket.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
-        if (!taken && new TextDecoder().decode(data) === OK) {
-          taken = true;
-          opened();
-          size();
+        if (!authenticated && new TextDecoder().decode(data) === OK) {
+          authenticated = true;
+          onOpened();
+          sendSize();
           terminal.focus();
         } else terminal.write(new Uint8Array(data));
       });
-      const alive = setInterval(() => send("2"), ALIVE_MS);
-      const watch = new ResizeObserver(() => fit.fit());
-      watch.observe(screen);
-      terminal.onResize(size);
+      const keepaliveTimer = setInterval(() => send("2"), KEEPALIVE_MS);
+      const observer = new ResizeObserver(() => fit.fit());
+      observer.observe(screen);
+      terminal.onResize(sendSize);
       terminal.onData((keys) => send(keysFrame(keys)));
       socket.addEventListener("close", ({ reason }) => {
-        clearInterval(alive);
-        ended(reason);
+        clearInterval(keepaliveTimer);
+        onEnded(reason);
       });
       return {
         close: () => {
-          clearInterval(alive);
-          watch.disconnect();
+          clearInterval(keepaliveTimer);
+          observer.disconnect();
           socket.close();
           terminal.dispose();
         },
@@ -66,6 +66,6 @@ export function TerminalConsole({ path, serial, label }: { path: string; serial?
     },
     [path, serial],
   );
-  const { screen, state, again } = useConsole(open);
-  return <Screen {...{ screen, state, again }} kind="terminal" label={t.console.terminalOf(label)} />;
+  const { screen, state, reconnect } = useConsole(open);
+  return <Screen screen={screen} state={state} onReconnect={reconnect} kind="terminal" label={t.console.terminalOf(label)} />;
 }

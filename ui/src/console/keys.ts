@@ -16,13 +16,13 @@ export const KEYS: Readonly<Record<string, number>> = {
   ...Object.fromEntries(Array.from({ length: 12 }, (_, number) => [`F${number + 1}`, 0xffbe + number])),
 };
 
-const LATIN_1 = 0xff;
-const UNICODE = 0x0100_0000;
+const LATIN_1_MAX = 0xff;
+const UNICODE_OFFSET = 0x0100_0000;
 
 /** Returns the keysym for a key's name or for a character. */
 export function keysymOf(key: string): number {
-  const named = KEYS[key];
-  if (named !== undefined) return named;
-  const point = key.codePointAt(0) ?? 0;
-  return point <= LATIN_1 ? point : UNICODE + point;
+  const keysym = KEYS[key];
+  if (keysym !== undefined) return keysym;
+  const codePoint = key.codePointAt(0) ?? 0;
+  return codePoint <= LATIN_1_MAX ? codePoint : UNICODE_OFFSET + codePoint;
 }

@@ -6,9 +6,13 @@ import { call } from "../api/client";
 export type Kind = "vncproxy" | "termproxy";
 
 /** Requests a console of the node or guest at `path`. */
-export async function askConsole(path: string, kind: Kind, more: Record<string, string | undefined> = {}): Promise<ConsoleOffer> {
+export async function requestConsole(
+  path: string,
+  kind: Kind,
+  parameters: Record<string, string | undefined> = {},
+): Promise<ConsoleOffer> {
   const websocket = kind === "vncproxy" ? 1 : undefined;
-  return call<ConsoleOffer>("POST", `${path}/${kind}`, { websocket, ...more });
+  return call<ConsoleOffer>("POST", `${path}/${kind}`, { websocket, ...parameters });
 }
 
 /** Opens a console's websocket. The browser sends the login cookie by itself. */

@@ -3,23 +3,23 @@
  * hidden `<span>` instead. The CSS that xterm writes into the span goes into an adopted style sheet of the page.
  */
 
-/** Creates an element without calling `document.createElement`, which `opened` replaces temporarily. */
-function made(tag: string): HTMLElement {
+/** Creates an element without calling `document.createElement`, which `withStyleSubstitutes` replaces temporarily. */
+function createPlainElement(tag: string): HTMLElement {
   return document.createElementNS("http://www.w3.org/1999/xhtml", tag);
 }
 
-class Rules {
+class StyleSubstitute {
   readonly sheet = new CSSStyleSheet();
 
   /** Returns the element that takes the place of xterm's style element. */
   element(): HTMLElement {
-    const element = made("span");
+    const element = createPlainElement("span");
     element.hidden = true;
     const { sheet } = this;
     Object.defineProperty(element, "textContent", { set: (text: string) => sheet.replaceSync(text), get: () => "" });
     const remove = element.remove.bind(element);
     element.remove = () => {
-      document.adoptedStyleSheets = document.adoptedStyleSheets.filter((each) => each !== sheet);
+      document.adoptedStyleSheets = document.adoptedStyleSheets.filter((other) => other !== sheet);
       remove();
     };
     document.adoptedStyleSheets = [...document.adoptedStyleSheets, sheet];
@@ -31,8 +31,8 @@ class Rules {
  * Calls `open` with `document.createElement` temporarily replaced. This is needed because xterm 6.0.0 creates one of its style
  * elements through the real document, even when it is given `strictDocument()`.
  */
-export function opened(open: () => void): void {
-  const value = (tag: string) => (tag === "style" ? new Rules().element() : made(tag));
+export function withStyleSubstitutes(open: () => void): void {
+  const value = (tag: string) => (tag === "style" ? new StyleSubstitute().element() : createPlainElement(tag));
   Object.defineProperty(document, "createElement", { value, configurable: true });
   try {
     open();
@@ -46,7 +46,7 @@ export function strictDocument(): Document {
   return new Proxy(document, {
     get(target, name) {
       if (name === "createElement") {
-        return (tag: string) => (tag === "style" ? new Rules().element() : target.createElement(tag));
+        return (tag: string) => (tag === "style" ? new StyleSubstitute().element() : target.createElement(tag));
       }
       const value: unknown = Reflect.get(target, name, target);
       return typeof value === "function" ? (value.bind(target) as unknown) : value;

@@ -8,7 +8,7 @@ import { cdValue } from "../hardware/drives";
 import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
-import { Failure, isUnread, useAttempt } from "../shell/form";
+import { Failure, hasUnparsableField, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
@@ -74,7 +74,7 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
             id="create-form"
             onSubmit={(event) => {
               event.preventDefault();
-              if (stepProblem(step, draft, usedIds) === undefined && !working && !isUnread(event.currentTarget)) next();
+              if (stepProblem(step, draft, usedIds) === undefined && !working && !hasUnparsableField(event.currentTarget)) next();
             }}
           >
             {step === "confirm" ? (

@@ -16,25 +16,30 @@ export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Clust
   return (
     <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
       {choices
-        .filter(({ more }) => !more)
+        .filter(({ inMenu }) => !inMenu)
         .map((choice) => (
-          <Act key={choice.action} choice={choice} refused={refusal(choice.needs)} onClick={() => begin(guest, choice.action)} />
+          <ActionButton
+            key={choice.action}
+            choice={choice}
+            refused={refusal(choice.privilege)}
+            onClick={() => begin(guest, choice.action)}
+          />
         ))}
-      <More guest={guest} choices={choices.filter(({ more }) => more)} refusal={refusal} />
+      <MoreMenu guest={guest} choices={choices.filter(({ inMenu }) => inMenu)} refusal={refusal} />
     </div>
   );
 }
 
-function More({ guest, choices, refusal }: { guest: Guest; choices: Choice[]; refusal: Refusal }) {
+function MoreMenu({ guest, choices, refusal }: { guest: Guest; choices: Choice[]; refusal: Refusal }) {
   const t = useText();
   const { begin } = useGuestActions();
   return (
-    <Menu label={t.guest.moreWord} isDisabled={choices.every(({ needs }) => refusal(needs) !== undefined)}>
-      {choices.map(({ action, fits, needs }) => (
+    <Menu label={t.guest.moreWord} isDisabled={choices.every(({ privilege }) => refusal(privilege) !== undefined)}>
+      {choices.map(({ action, possible, privilege }) => (
         <DropdownItem
           key={action}
-          isDisabled={!fits || refusal(needs) !== undefined}
-          description={refusal(needs)}
+          isDisabled={!possible || refusal(privilege) !== undefined}
+          description={refusal(privilege)}
           isDanger={action === "remove"}
           onClick={() => begin(guest, action)}
         >
@@ -45,19 +50,19 @@ function More({ guest, choices, refusal }: { guest: Guest; choices: Choice[]; re
   );
 }
 
-interface ActProps {
+interface ActionButtonProps {
   choice: Choice;
   refused: string | undefined;
   onClick: () => void;
 }
 
-function Act({ choice, refused, onClick }: ActProps) {
+function ActionButton({ choice, refused, onClick }: ActionButtonProps) {
   const t = useText();
   const button = (
     <Button
       size="sm"
       variant={choice.primary ? "primary" : "secondary"}
-      isDisabled={!choice.fits && !refused}
+      isDisabled={!choice.possible && !refused}
       isAriaDisabled={refused !== undefined}
       onClick={onClick}
     >

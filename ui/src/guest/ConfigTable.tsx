@@ -3,12 +3,12 @@
 import type { GuestConfig } from "../api/types";
 import { useText } from "../i18n/text";
 
-const ELSEWHERE = new Set(["digest", "description"]);
+const HIDDEN_KEYS = new Set(["digest", "description"]);
 
 export function ConfigTable({ config }: { config: GuestConfig }) {
   const t = useText();
   const rows = Object.entries(config)
-    .filter(([key]) => !ELSEWHERE.has(key))
+    .filter(([key]) => !HIDDEN_KEYS.has(key))
     .sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
   return (
     <table className="kv-table kv-config">

@@ -22,17 +22,17 @@ export function ConfirmPower({ guest, action, onConfirm, onClose }: Props) {
     stop: { title: t.guest.confirmStop(name), text: t.guest.confirmStopText },
     reset: { title: t.guest.confirmReset(name), text: t.guest.confirmResetText },
   }[action];
-  const rude = action === "stop" || action === "reset";
+  const forced = action === "stop" || action === "reset";
   return (
     <Modal isOpen variant="small" aria-labelledby="confirm-title" onClose={onClose}>
       <ModalHeader
         title={title}
         labelId="confirm-title"
-        titleIconVariant={rude ? "warning" : undefined}
+        titleIconVariant={forced ? "warning" : undefined}
       />
       <ModalBody>{text}</ModalBody>
       <ModalFooter>
-        <Button variant={rude ? "danger" : "primary"} onClick={onConfirm}>
+        <Button variant={forced ? "danger" : "primary"} onClick={onConfirm}>
           {t.guest[action]}
         </Button>
         <Button variant="link" onClick={onClose}>

@@ -22,8 +22,8 @@ interface Props {
  */
 export function Edited({ settings, names, say = (value) => value }: Props) {
   const t = useText();
-  const [first] = useState(settings);
-  const changed = names.filter((name) => settings[name] !== first[name]);
+  const [initial] = useState(settings);
+  const changed = names.filter((name) => settings[name] !== initial[name]);
   if (changed.length === 0) return null;
   return (
     <Alert isInline variant="warning" role="alert" title={t.errors.editedNow}>

@@ -24,26 +24,26 @@ const Context = createContext<GuestActions | null>(null);
 export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; children: ReactNode }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const [asked, setAsked] = useState<{ guest: Guest; action: GuestAction }>();
-  const [failure, setFailure] = useState<{ what: string; why: string; silent: boolean }>();
-  const close = () => setAsked(undefined);
+  const [pending, setPending] = useState<{ guest: Guest; action: GuestAction }>();
+  const [failure, setFailure] = useState<{ subject: string; reason: string; unanswered: boolean }>();
+  const close = () => setPending(undefined);
   // Look the guest up again, so that an open dialog shows its current state.
-  const guest = asked && (cluster.guests.find(({ vmid }) => vmid === asked.guest.vmid) ?? asked.guest);
+  const guest = pending && (cluster.guests.find(({ vmid }) => vmid === pending.guest.vmid) ?? pending.guest);
 
-  const act = async (guest: Guest, action: PowerAction) => {
+  const runPowerAction = async (guest: Guest, action: PowerAction) => {
     close();
     setFailure(undefined);
     try {
       follow(await power(guest.node, guest.vmid, action));
     } catch (error) {
-      const silent = error instanceof ApiError && error.status === 0;
-      const why = silent ? t.errors.unansweredText : (error as Error).message;
-      setFailure({ what: `${guest.vmid} ${guest.name}: ${t.guest[action]}`, why, silent });
+      const unanswered = error instanceof ApiError && error.status === 0;
+      const reason = unanswered ? t.errors.unansweredText : (error as Error).message;
+      setFailure({ subject: `${guest.vmid} ${guest.name}: ${t.guest[action]}`, reason, unanswered });
     }
   };
   const begin = (guest: Guest, action: GuestAction) => {
-    if (action === "start" || action === "resume") void act(guest, action);
-    else setAsked({ guest, action });
+    if (action === "start" || action === "resume") void runPowerAction(guest, action);
+    else setPending({ guest, action });
   };
   const refusal = failure && (
     <Alert
@@ -51,27 +51,27 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
       isInline
       variant="danger"
       role="alert"
-      title={failure.silent ? t.errors.unanswered(failure.what) : t.guest.failed(failure.what)}
+      title={failure.unanswered ? t.errors.unanswered(failure.subject) : t.guest.failed(failure.subject)}
       actionClose={<AlertActionCloseButton onClose={() => setFailure(undefined)} />}
     >
-      {failure.why}
+      {failure.reason}
     </Alert>
   );
   return (
     <Context value={{ begin, refusal }}>
       {children}
-      {asked && guest && needsConfirmation(asked.action) && (
+      {pending && guest && needsConfirmation(pending.action) && (
         <ConfirmPower
           guest={guest}
-          action={asked.action}
-          onConfirm={() => needsConfirmation(asked.action) && void act(guest, asked.action)}
+          action={pending.action}
+          onConfirm={() => needsConfirmation(pending.action) && void runPowerAction(guest, pending.action)}
           onClose={close}
         />
       )}
-      {asked && guest && isMore(asked.action) && (
-        <More action={asked.action} guest={guest} onClose={close} />
+      {pending && guest && isMore(pending.action) && (
+        <MoreDialog action={pending.action} guest={guest} onClose={close} />
       )}
-      {asked?.action === "migrate" && guest && <MigrateDialog guest={guest} cluster={cluster} onClose={close} />}
+      {pending?.action === "migrate" && guest && <MigrateDialog guest={guest} cluster={cluster} onClose={close} />}
     </Context>
   );
 }
@@ -83,7 +83,7 @@ const DIALOGS = {
   remove: laterDialog(async () => (await import("./MoreDialogs")).RemoveDialog),
 };
 
-function More({ action, guest, onClose }: { action: MoreAction; guest: Guest; onClose: () => void }) {
+function MoreDialog({ action, guest, onClose }: { action: MoreAction; guest: Guest; onClose: () => void }) {
   const Dialog = DIALOGS[action];
   return <Dialog guest={guest} onClose={onClose} />;
 }

@@ -2,7 +2,7 @@
 
 import type { ReactNode } from "react";
 import { Alert } from "@patternfly/react-core";
-import { useHistory, type Whose } from "../api/history";
+import { useHistory, type TaskScope } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
@@ -21,9 +21,9 @@ import { ActionButtons } from "./ActionButtons";
 import { ConfigTable } from "./ConfigTable";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
 
-const RECENT = 6;
-/** How many tasks to request. It is more than `RECENT`, because console sessions are filtered out afterwards. */
-const ASKED = 25;
+const RECENT_TASKS = 6;
+/** How many tasks to request. It is more than `RECENT_TASKS`, because console sessions are filtered out afterwards. */
+const REQUESTED_TASKS = 25;
 const ConsoleTab = laterView(async () => (await import("../console/ConsoleTab")).default);
 const HardwareTab = laterView(async () => (await import("../hardware/HardwareTab")).default);
 const CloudInitTab = laterView(async () => (await import("../cloudinit/CloudInitTab")).default);
@@ -33,7 +33,7 @@ const BackupTab = laterView(async () => (await import("../backup/BackupTab")).de
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
 
 /** The privileges that allow changes in each tab. Any one of them is enough. */
-const CHANGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
+const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   hardware: HARDWARE_RIGHTS,
   cloudinit: ["VM.Config.Cloudinit"],
   options: ["VM.Config.Options"],
@@ -48,19 +48,20 @@ interface Props {
   tab?: Tab<"guest"> | undefined;
 }
 
-export function GuestView({ guest: listed, cluster, tab = "summary" }: Props) {
+export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Props) {
   const t = useText();
-  const status = useGuestStatus(listed.node, listed.vmid);
-  const config = useGuestConfig(listed.node, listed.vmid);
-  const guest = withLiveState(listed, status.isPlaceholderData || status.isError ? undefined : status.data);
-  const namesOf = (offline: boolean) => cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
-  const whose = { nodes: namesOf(false), offline: namesOf(true), vmid: guest.vmid };
+  const status = useGuestStatus(listedGuest.node, listedGuest.vmid);
+  const config = useGuestConfig(listedGuest.node, listedGuest.vmid);
+  const guest = withLiveState(listedGuest, status.isPlaceholderData || status.isError ? undefined : status.data);
+  const nodeNames = (offline: boolean) =>
+    cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
+  const scope = { nodes: nodeNames(false), offline: nodeNames(true), vmid: guest.vmid };
   const refusal = useRefusal(guest.vmid, cluster);
-  const noTasks = useNoTasks(guest.node);
-  const needed = CHANGES[tab] ?? [];
-  const readOnly = cluster.quorate && needed.length > 0 && refusal(...needed) !== undefined;
+  const emptyText = useEmptyTasksText(guest.node);
+  const privileges = EDIT_PRIVILEGES[tab] ?? [];
+  const readOnly = cluster.quorate && privileges.length > 0 && refusal(...privileges) !== undefined;
   const views: Record<Tab<"guest">, () => ReactNode> = {
-    summary: () => <Summary guest={guest} status={status.data} config={config} whose={whose} />,
+    summary: () => <Summary guest={guest} status={status.data} config={config} scope={scope} />,
     console: () => <ConsoleTab guest={guest} config={config.data} refused={refusal("VM.PowerMgmt")} />,
     hardware: () => <HardwareTab guest={guest} refusal={refusal} />,
     cloudinit: () => <CloudInitTab guest={guest} refused={refusal("VM.Config.Cloudinit")} />,
@@ -68,7 +69,7 @@ export function GuestView({ guest: listed, cluster, tab = "summary" }: Props) {
     snapshots: () => <SnapshotsTab guest={guest} refusal={refusal} />,
     backup: () => <BackupTab guest={guest} nodes={cluster.nodes} refusal={refusal} />,
     replication: () => <ReplicationTab guest={guest} cluster={cluster} refusal={refusal} />,
-    tasks: () => <TasksPanel whose={whose} none={noTasks} />,
+    tasks: () => <TasksPanel whose={scope} none={emptyText} />,
   };
   return (
     <>
@@ -82,14 +83,14 @@ export function GuestView({ guest: listed, cluster, tab = "summary" }: Props) {
       </header>
       {status.error && <Alert isInline variant="warning" title={status.error.message} />}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} />
-      {readOnly && <Alert className="kv-readonly" isInline isPlain variant="info" title={t.rights.readOnly(needed[0] ?? "")} />}
+      {readOnly && <Alert className="kv-readonly" isInline isPlain variant="info" title={t.rights.readOnly(privileges[0] ?? "")} />}
       {views[tab]()}
     </>
   );
 }
 
 /** Returns the text for an empty task list. Users without Sys.Audit on the node see only their own tasks. */
-function useNoTasks(node: string): string {
+function useEmptyTasksText(node: string): string {
   const t = useText();
   return useRights()(`/nodes/${node}`, "Sys.Audit") ? t.guest.noTasks : t.guest.noOwnTasks;
 }
@@ -98,13 +99,13 @@ interface SummaryProps {
   guest: Guest;
   status: GuestStatus | undefined;
   config: Live<GuestConfig>;
-  whose: Whose;
+  scope: TaskScope;
 }
 
-function Summary({ guest, status, config, whose }: SummaryProps) {
-  const noTasks = useNoTasks(guest.node);
-  const { tasks: known, silent } = useHistory(whose, ASKED, false);
-  const tasks = known?.slice(0, RECENT);
+function Summary({ guest, status, config, scope }: SummaryProps) {
+  const emptyText = useEmptyTasksText(guest.node);
+  const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false);
+  const tasks = history?.slice(0, RECENT_TASKS);
   const t = useText();
   const notes = config.data?.description;
   return (
@@ -124,7 +125,9 @@ function Summary({ guest, status, config, whose }: SummaryProps) {
               <TaskList tasks={tasks} compact />
             </div>
           )}
-          {tasks?.length === 0 && <p className="kv-quiet">{silent.length > 0 ? t.tasks.silent(silent.join(", ")) : noTasks}</p>}
+          {tasks?.length === 0 && (
+            <p className="kv-quiet">{unreachableNodes.length > 0 ? t.tasks.silent(unreachableNodes.join(", ")) : emptyText}</p>
+          )}
         </Panel>
       </div>
       <Panel title={t.guest.configuration}>
@@ -143,28 +146,28 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
 
 function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | undefined }) {
   const t = useText();
-  const live = guest.state === "running";
-  const now = { ...status, ...guest.resource };
-  const odd = status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
+  const running = guest.state === "running";
+  const figures = { ...status, ...guest.resource };
+  const differingQmpStatus = status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
   return (
     <Facts
       facts={[
-        [t.fact.state, [t.state[guest.state], odd && `(${odd})`].filter(Boolean).join(" ")],
+        [t.fact.state, [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" ")],
         [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
         [t.fact.ha, status?.ha?.managed ? stateLabel(status.ha.state ?? "-", t) : undefined],
         [t.fact.lock, guest.lock],
         [
           t.fact.cpu,
-          <CpuUsage share={live ? now.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />,
+          <CpuUsage share={running ? figures.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />,
         ],
         [
           t.fact.memory,
-          <ByteUsage name={t.fact.memory} used={live ? (now.mem ?? 0) : 0} total={now.maxmem} />,
+          <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />,
         ],
-        [t.fact.uptime, live && now.uptime !== undefined ? duration(now.uptime) : undefined],
+        [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
         [t.fact.machine, [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU ")],
         [t.fact.process, status?.pid],
-        [t.fact.tags, now.tags?.split(/[;, ]/).join(", ")],
+        [t.fact.tags, figures.tags?.split(/[;, ]/).join(", ")],
       ]}
     />
   );

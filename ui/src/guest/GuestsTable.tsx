@@ -1,4 +1,4 @@
-/** Guests in rows, with their state and load. */
+/** A table of guests, with their state and load. */
 
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
@@ -10,7 +10,7 @@ import type { Guest } from "../tree/model";
 /** A table of guests. If `placed` is true, it has a column for each guest's node. */
 export function GuestsTable({ guests, placed = false }: { guests: Guest[]; placed?: boolean }) {
   const t = useText();
-  const load = placed ? "kv-wide" : undefined;
+  const memoryClass = placed ? "kv-wide" : undefined;
   return (
     <div className="kv-scroll">
       <table className="kv-table">
@@ -22,7 +22,7 @@ export function GuestsTable({ guests, placed = false }: { guests: Guest[]; place
             <th scope="col" className="kv-wide">
               {t.column.cpu}
             </th>
-            <th scope="col" className={load}>
+            <th scope="col" className={memoryClass}>
               {t.column.memory}
             </th>
             <th scope="col" className="kv-wide">
@@ -43,7 +43,7 @@ export function GuestsTable({ guests, placed = false }: { guests: Guest[]; place
 function GuestRow({ guest, placed }: { guest: Guest; placed: boolean }) {
   const t = useText();
   const { cpu, maxcpu, mem, maxmem, uptime } = guest.resource;
-  const live = guest.state === "running";
+  const running = guest.state === "running";
   return (
     <tr>
       <th scope="row">
@@ -59,9 +59,9 @@ function GuestRow({ guest, placed }: { guest: Guest; placed: boolean }) {
           <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>
         </td>
       )}
-      <td className="kv-wide">{live && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
-      <td className={placed ? "kv-wide" : undefined}>{live && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
-      <td className="kv-wide">{live && uptime !== undefined && duration(uptime)}</td>
+      <td className="kv-wide">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
+      <td className={placed ? "kv-wide" : undefined}>{running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
+      <td className="kv-wide">{running && uptime !== undefined && duration(uptime)}</td>
     </tr>
   );
 }

@@ -30,13 +30,13 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const check = useMigrationCheck(guest.node, guest.vmid).data;
-  const [seen] = useState(cluster.nodes);
-  const [picked, setPicked] = useState<string>();
+  const [initialNodes] = useState(cluster.nodes);
+  const [pickedName, setPickedName] = useState<string>();
   const [failure, setFailure] = useState<string>();
   const [working, setWorking] = useState(false);
-  const targets = targetsFor(guest, cluster.nodes, check, t, seen);
-  const possible = targets.filter((target) => target.obstacle === undefined);
-  const target = possible.find(({ name }) => name === picked) ?? possible[0];
+  const targets = targetsFor(guest, cluster.nodes, check, t, initialNodes);
+  const possibleTargets = targets.filter((target) => target.obstacle === undefined);
+  const target = possibleTargets.find(({ name }) => name === pickedName) ?? possibleTargets[0];
   const online = guest.state === "running" || guest.state === "paused";
   const disks = localDisks(check);
   const resources = check?.local_resources ?? [];
@@ -54,9 +54,9 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
       setWorking(false);
     }
   };
-  const describe = (each: Target): string | undefined =>
-    each.obstacle ??
-    (each.freeMemory === undefined ? undefined : t.migrate.free(bytes(each.freeMemory, language)));
+  const describe = (candidate: Target): string | undefined =>
+    candidate.obstacle ??
+    (candidate.freeMemory === undefined ? undefined : t.migrate.free(bytes(candidate.freeMemory, language)));
   return (
     <Modal isOpen variant="small" aria-labelledby="migrate-title" onClose={onClose}>
       <ModalHeader title={t.migrate.title(`${guest.vmid} ${guest.name}`)} labelId="migrate-title" />
@@ -64,16 +64,16 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
         <Form id="migrate" onSubmit={(event) => event.preventDefault()}>
           {failure && <Alert isInline variant="danger" role="alert" title={failure} />}
           <FormGroup role="radiogroup" fieldId="target" label={t.migrate.target} isStack>
-            {targets.map((each) => (
+            {targets.map((candidate) => (
               <Radio
-                key={each.name}
-                id={`target-${each.name}`}
+                key={candidate.name}
+                id={`target-${candidate.name}`}
                 name="target"
-                label={each.name}
-                description={describe(each)}
-                isDisabled={each.obstacle !== undefined}
-                isChecked={each.name === target?.name}
-                onChange={() => setPicked(each.name)}
+                label={candidate.name}
+                description={describe(candidate)}
+                isDisabled={candidate.obstacle !== undefined}
+                isChecked={candidate.name === target?.name}
+                onChange={() => setPickedName(candidate.name)}
               />
             ))}
             {targets.length === 0 && <p className="kv-quiet">{t.migrate.noTarget}</p>}

@@ -21,7 +21,7 @@ interface Props {
 export function RemoveDialog({ guest, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const [typed, setTyped] = useState("");
+  const [typedId, setTypedId] = useState("");
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
@@ -35,12 +35,12 @@ export function RemoveDialog({ guest, onClose }: Props) {
       attempt={{ failure, working }}
       submit={t.guest.removeWord}
       danger
-      ready={typed === String(guest.vmid)}
+      ready={typedId === String(guest.vmid)}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
       <p>{t.guest.removeText}</p>
-      <Field id="typed" label={t.guest.typeId(guest.vmid)} holds="whole" value={typed} onChange={setTyped} />
+      <Field id="typed" label={t.guest.typeId(guest.vmid)} holds="whole" value={typedId} onChange={setTypedId} />
     </Dialog>
   );
 }
@@ -70,20 +70,20 @@ export function TemplateDialog({ guest, onClose }: Props) {
 export function CloneDialog({ guest, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const template = guest.state === "template";
+  const isTemplate = guest.state === "template";
   const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
   const [newid, setNewid] = useState("");
   const [name, setName] = useState("");
-  const [chosen, setFull] = useState<boolean>();
+  const [fullChoice, setFullChoice] = useState<boolean>();
   // The default is derived on each render, because the list of guests may be updated after the dialog opens.
-  const full = chosen ?? !template;
+  const full = fullChoice ?? !isTemplate;
   const [snapshot, setSnapshot] = useState("");
   const [storage, setStorage] = useState("");
   const [target, setTarget] = useState(guest.node);
   const nodes = (useResources().data ?? []).filter((row) => row.type === "node" && row.status === "online").map((row) => row.node ?? "");
   const { errors, attempt, ...state } = useAttempt("target", "newid", "name", "storage", "snapname", "full");
   useEffect(() => {
-    void nextId().then((id) => setNewid((before) => (before === "" ? id : before)));
+    void nextId().then((id) => setNewid((current) => (current === "" ? id : current)));
   }, []);
   const submit = () =>
     attempt(async () => {
@@ -121,7 +121,9 @@ export function CloneDialog({ guest, onClose }: Props) {
           error={errors.target}
         />
       )}
-      {template && <CheckField id="full" label={t.guest.full} description={t.guest.fullText} checked={full} onChange={setFull} />}
+      {isTemplate && (
+        <CheckField id="full" label={t.guest.full} description={t.guest.fullText} checked={full} onChange={setFullChoice} />
+      )}
       {snapshots.length > 0 && (
         <SelectField
           id="snapname"

@@ -11,7 +11,7 @@ const guest = (state: GuestState, lock?: string): Guest => ({
   resource: { id: "qemu/100", type: "qemu" },
 });
 
-const nodes = (count: number): Cluster => ({
+const clusterOf = (count: number): Cluster => ({
   name: "home",
   quorate: true,
   nodes: Array.from({ length: count }, (_, index) => ({
@@ -33,12 +33,12 @@ test.each([
   ["unknown", 2, "shutdown reboot stop reset migrate hibernate ha clone"],
   ["template", 2, "migrate clone remove"],
   ["running", 1, "shutdown reboot stop reset hibernate ha clone"],
-] as const)("a guest that is %s, of %i nodes: %s", (state, count, expected) => {
-  const fitting = choicesFor(guest(state), nodes(count)).filter(({ fits }) => fits);
-  expect(fitting.map(({ action }) => action).join(" ")).toBe(expected);
+] as const)("a guest that is %s, in a cluster of %i nodes, offers: %s", (state, count, expected) => {
+  const offered = choicesFor(guest(state), clusterOf(count)).filter(({ possible }) => possible);
+  expect(offered.map(({ action }) => action).join(" ")).toBe(expected);
 });
 
-test("a guest that lies on disk is resumed, managed by HA or removed, and nothing else", () => {
-  const fitting = choicesFor(guest("stopped", "suspended"), nodes(2)).filter(({ fits }) => fits);
-  expect(fitting.map(({ action, primary }) => `${action}${primary ? "!" : ""}`).join(" ")).toBe("resume! ha remove");
+test("a hibernated guest can only be resumed, managed by HA or removed", () => {
+  const offered = choicesFor(guest("stopped", "suspended"), clusterOf(2)).filter(({ possible }) => possible);
+  expect(offered.map(({ action, primary }) => `${action}${primary ? "!" : ""}`).join(" ")).toBe("resume! ha remove");
 });

@@ -10,33 +10,39 @@ export type MoreAction = "ha" | "clone" | "template" | "remove";
 export interface Choice {
   action: GuestAction;
   /** Whether the action is possible in the guest's state. */
-  fits: boolean;
-  /** Whether it is the most likely action now. */
+  possible: boolean;
+  /** Whether the user most likely wants this action now. */
   primary: boolean;
-  /** Whether it is in the menu "More" and not a button. */
-  more: boolean;
+  /** Whether the action is in the menu "More" instead of having a button. */
+  inMenu: boolean;
   /** The required privilege. */
-  needs: string;
+  privilege: string;
 }
 
 /** Returns all actions in the order of their buttons. */
 export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
-  const template = guest.state === "template";
-  const running = guest.state !== "stopped" && !template;
-  const asleep = isHibernated(guest);
-  const first = asleep || guest.state === "paused" ? "resume" : "start";
-  const choice = (action: GuestAction, fits: boolean) => ({ action, fits, primary: action === first && !running, more: MORE.has(action) || action === "hibernate", needs: NEEDS[action] ?? "VM.PowerMgmt" });
+  const isTemplate = guest.state === "template";
+  const running = guest.state !== "stopped" && !isTemplate;
+  const hibernated = isHibernated(guest);
+  const startAction = hibernated || guest.state === "paused" ? "resume" : "start";
+  const choice = (action: GuestAction, possible: boolean) => ({
+    action,
+    possible,
+    primary: action === startAction && !running,
+    inMenu: MORE_ACTIONS.has(action) || action === "hibernate",
+    privilege: PRIVILEGES[action] ?? "VM.PowerMgmt",
+  });
   return [
-    choice(first, first === "resume" || (!running && !template)),
+    choice(startAction, startAction === "resume" || (!running && !isTemplate)),
     choice("shutdown", running),
     choice("reboot", running),
     choice("stop", running),
     choice("reset", running),
-    choice("migrate", cluster.nodes.length > 1 && !asleep),
+    choice("migrate", cluster.nodes.length > 1 && !hibernated),
     choice("hibernate", running),
-    choice("ha", !template),
-    choice("clone", !asleep),
-    choice("template", guest.state === "stopped" && !asleep),
+    choice("ha", !isTemplate),
+    choice("clone", !hibernated),
+    choice("template", guest.state === "stopped" && !hibernated),
     choice("remove", !running),
   ];
 }
@@ -47,13 +53,13 @@ export function needsConfirmation(action: GuestAction): action is Exclude<PowerA
 }
 
 export function isMore(action: GuestAction): action is MoreAction {
-  return MORE.has(action);
+  return MORE_ACTIONS.has(action);
 }
 
-const MORE: ReadonlySet<GuestAction> = new Set(["ha", "clone", "template", "remove"]);
+const MORE_ACTIONS: ReadonlySet<GuestAction> = new Set(["ha", "clone", "template", "remove"]);
 
 /** The privilege that each action needs. Actions that are not listed need VM.PowerMgmt. */
-const NEEDS: Partial<Record<GuestAction, string>> = {
+const PRIVILEGES: Partial<Record<GuestAction, string>> = {
   migrate: "VM.Migrate",
   ha: "Sys.Console",
   clone: "VM.Clone",

@@ -25,11 +25,11 @@ test("every other node is a target, the one with most free memory first, offline
 });
 
 test("the list keeps its order while the use of memory changes", () => {
-  const nodes = cluster.nodes.map((each) => ({ ...each, resource: load(each.name, each.name === "b" ? 1 : 31) }));
+  const nodes = cluster.nodes.map((member) => ({ ...member, resource: load(member.name, member.name === "b" ? 1 : 31) }));
   expect(targetsFor(guest, nodes, null, en, cluster.nodes).map(({ name }) => name)).toEqual(["d", "b", "c"]);
 });
 
-test("what the server refuses is refused, with its reason", () => {
+test("a target that the server refuses shows the server's reason", () => {
   const check = { allowed_nodes: ["b"], not_allowed_nodes: { d: { unavailable_storages: ["tank", "ssd"] } } };
   const targets = targetsFor(guest, cluster.nodes, check, en);
   expect(targets.map(({ name, obstacle }) => [name, obstacle])).toEqual([
@@ -39,6 +39,6 @@ test("what the server refuses is refused, with its reason", () => {
   ]);
 });
 
-test("a CD drive is no disk that moves", () => {
+test("a CD drive does not count as a local disk", () => {
   expect(localDisks({ local_disks: [{ volid: "local:1" }, { volid: "none", cdrom: 1 }] })).toEqual(["local:1"]);
 });

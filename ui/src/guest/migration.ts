@@ -14,17 +14,17 @@ export interface Target {
 /**
  * Returns all nodes except the guest's own. Possible targets come first, with the most free memory at the top.
  *
- * The order uses the memory figures in `seen`, the nodes as they were when the dialog opened. This keeps the list from reordering
- * while the user looks at it.
+ * The order uses the memory figures in `initialNodes`, the nodes as they were when the dialog opened. This keeps the list from
+ * reordering while the user looks at it.
  */
 export function targetsFor(
   guest: Guest,
   nodes: Node[],
   check: MigrationCheck | null | undefined,
   t: Dictionary,
-  seen: Node[] = nodes,
+  initialNodes: Node[] = nodes,
 ): Target[] {
-  const room = new Map(seen.map((node) => [node.name, freeMemory(node)]));
+  const initialFreeMemory = new Map(initialNodes.map((node) => [node.name, freeMemory(node)]));
   return nodes
     .filter((node) => node.name !== guest.node)
     .map((node) => ({
@@ -35,7 +35,7 @@ export function targetsFor(
     .sort(
       (a, b) =>
         Number(a.obstacle !== undefined) - Number(b.obstacle !== undefined) ||
-        (room.get(b.name) ?? 0) - (room.get(a.name) ?? 0) ||
+        (initialFreeMemory.get(b.name) ?? 0) - (initialFreeMemory.get(a.name) ?? 0) ||
         a.name.localeCompare(b.name),
     );
 }
@@ -46,13 +46,13 @@ function obstacleAt(
   t: Dictionary,
 ): string | undefined {
   if (node.state !== "online") return t.migrate.isOffline;
-  const refused = check?.not_allowed_nodes?.[node.name];
-  if (refused) {
-    const storages = refused.unavailable_storages ?? [];
+  const refusal = check?.not_allowed_nodes?.[node.name];
+  if (refusal) {
+    const storages = refusal.unavailable_storages ?? [];
     return storages.length > 0 ? t.migrate.lacksStorage(storages.join(", ")) : t.migrate.notAllowed;
   }
-  const allowed = check?.allowed_nodes;
-  return allowed && !allowed.includes(node.name) ? t.migrate.notAllowed : undefined;
+  const allowedNodes = check?.allowed_nodes;
+  return allowedNodes && !allowedNodes.includes(node.name) ? t.migrate.notAllowed : undefined;
 }
 
 function freeMemory(node: Node): number | undefined {

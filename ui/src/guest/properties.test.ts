@@ -13,7 +13,7 @@ test.each([
   ["virtio=BC:24:11:00:00:01,bridge=vmbr0,link_down=1", "virtio", "BC:24:11:00:00:01"],
   ["model=e1000,macaddr=BC:24:11:00:00:01,bridge=vmbr0,link_down=1", "e1000", "BC:24:11:00:00:01"],
   ["virtio,bridge=vmbr0,link_down=1", "virtio", ""],
-])("a card written %s", (text, model, mac) => {
+])("the network card %s is parsed", (text, model, mac) => {
   expect(readNic(text)).toEqual({ model, mac, options: { bridge: "vmbr0", link_down: "1" } });
 });
 
@@ -22,6 +22,6 @@ test("a card is printed with and without an address", () => {
   expect(printNic({ model: "virtio", mac: "BC:24:11:00:00:01", options: { tag: "7" } })).toBe("virtio=BC:24:11:00:00:01,tag=7");
 });
 
-test("the first free number is taken", () => {
+test("a new key gets the lowest free number", () => {
   expect(freeKey("scsi", ["scsi0", "scsi2", "virtio1"])).toBe("scsi1");
 });

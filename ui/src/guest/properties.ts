@@ -2,21 +2,21 @@
 
 export type Properties = Readonly<Record<string, string>>;
 
-/** Parses a property string. A part without `=` is stored under the key that `first` names. */
-export function readProperties(text: string, first: string): Properties {
-  const found: Record<string, string> = {};
+/** Parses a property string. A part without `=` is stored under the key that `defaultKey` names. */
+export function readProperties(text: string, defaultKey: string): Properties {
+  const properties: Record<string, string> = {};
   for (const part of text.split(",")) {
-    const at = part.indexOf("=");
-    if (at > 0) found[part.slice(0, at)] = part.slice(at + 1);
-    else if (part !== "") found[first] = part;
+    const equalsIndex = part.indexOf("=");
+    if (equalsIndex > 0) properties[part.slice(0, equalsIndex)] = part.slice(equalsIndex + 1);
+    else if (part !== "") properties[defaultKey] = part;
   }
-  return found;
+  return properties;
 }
 
-/** Builds a property string. It begins with the bare value of the property `first`. Other properties are left out if empty. */
-export function printProperties(properties: Readonly<Record<string, string | undefined>>, first: string): string {
-  const rest = Object.entries(properties).filter(([key, value]) => key !== first && value !== undefined && value !== "");
-  const head = properties[first];
+/** Builds a property string. It begins with the bare value of the property `defaultKey`. Other properties are left out if empty. */
+export function printProperties(properties: Readonly<Record<string, string | undefined>>, defaultKey: string): string {
+  const rest = Object.entries(properties).filter(([key, value]) => key !== defaultKey && value !== undefined && value !== "");
+  const head = properties[defaultKey];
   return [...(head === undefined ? [] : [head]), ...rest.map(([key, value]) => `${key}=${value ?? ""}`)].join(",");
 }
 
@@ -31,9 +31,9 @@ const NIC_OPTIONS = new Set(["bridge", "firewall", "link_down", "mtu", "queues",
 /** Parses a network card, `MODEL=MAC,bridge=…` or `model=MODEL,macaddr=MAC,…`. */
 export function readNic(text: string): Nic {
   const { model, macaddr, ...rest } = readProperties(text, "model");
-  const named = Object.keys(rest).find((key) => !NIC_OPTIONS.has(key));
+  const modelKey = Object.keys(rest).find((key) => !NIC_OPTIONS.has(key));
   const options = Object.fromEntries(Object.entries(rest).filter(([key]) => NIC_OPTIONS.has(key)));
-  return { model: named ?? model ?? "", mac: macaddr ?? (named === undefined ? "" : (rest[named] ?? "")), options };
+  return { model: modelKey ?? model ?? "", mac: macaddr ?? (modelKey === undefined ? "" : (rest[modelKey] ?? "")), options };
 }
 
 export function printNic({ model, mac, options }: { model: string; mac: string; options: Record<string, string | undefined> }): string {
@@ -41,9 +41,9 @@ export function printNic({ model, mac, options }: { model: string; mac: string; 
 }
 
 /** Returns the first unused key with a prefix. For example, it returns `scsi1` for `scsi` if only `scsi0` is taken. */
-export function freeKey(family: string, taken: Iterable<string>): string {
+export function freeKey(prefix: string, taken: Iterable<string>): string {
   const used = new Set(taken);
   let number = 0;
-  while (used.has(`${family}${number}`)) number += 1;
-  return `${family}${number}`;
+  while (used.has(`${prefix}${number}`)) number += 1;
+  return `${prefix}${number}`;
 }

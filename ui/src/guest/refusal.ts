@@ -19,7 +19,7 @@ export function useRefusal(vmid: number, cluster: Cluster): Refusal {
 }
 
 /** The privilege that is needed to change each kind of device. */
-const OF_KIND: Partial<Record<DeviceKind, string>> = {
+const PRIVILEGE_BY_KIND: Partial<Record<DeviceKind, string>> = {
   memory: "VM.Config.Memory",
   cpu: "VM.Config.CPU",
   cd: "VM.Config.CDROM",
@@ -30,7 +30,7 @@ const OF_KIND: Partial<Record<DeviceKind, string>> = {
 };
 
 export function rightFor(kind: DeviceKind): string {
-  return OF_KIND[kind] ?? "VM.Config.HWType";
+  return PRIVILEGE_BY_KIND[kind] ?? "VM.Config.HWType";
 }
 
-export const HARDWARE_RIGHTS: readonly string[] = ["VM.Config.HWType", ...Object.values(OF_KIND)];
+export const HARDWARE_RIGHTS: readonly string[] = ["VM.Config.HWType", ...Object.values(PRIVILEGE_BY_KIND)];

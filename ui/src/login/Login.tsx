@@ -1,4 +1,4 @@
-/** The login. If it fails, it shows the server's own message. */
+/** The login form. If a login fails, the form shows the server's error message. */
 
 import { useEffect, useEffectEvent, useState } from "react";
 import {
@@ -12,7 +12,7 @@ import {
 } from "@patternfly/react-core";
 import { ApiError } from "../api/client";
 import { useRealms } from "../api/live";
-import { comeBack, goToProvider } from "../api/provider";
+import { finishProviderLogin, goToProvider } from "../api/provider";
 import { logIn, type Challenge } from "../api/session";
 import type { Realm } from "../api/types";
 import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
@@ -26,23 +26,23 @@ export function Login({ reason }: { reason?: string | undefined }) {
   const realms = useRealms().data ?? PAM;
   const [username, setUsername] = useState("root");
   const [password, setPassword] = useState("");
-  const [picked, setPicked] = useState<string>();
+  const [pickedRealm, setPickedRealm] = useState<string>();
   const [failure, setFailure] = useState(reason);
-  const [working, setWorking] = useState(() => comeBack() !== undefined);
+  const [working, setWorking] = useState(() => finishProviderLogin() !== undefined);
   const [challenge, setChallenge] = useState<Challenge>();
-  const realm = picked ?? (realms.find((each) => each.default) ?? realms[0] ?? PAM[0])?.realm ?? "pam";
+  const realm = pickedRealm ?? (realms.find((entry) => entry.default) ?? realms[0] ?? PAM[0])?.realm ?? "pam";
 
-  const atProvider = realms.find((each) => each.realm === realm)?.type === "openid";
+  const usesProvider = realms.find((entry) => entry.realm === realm)?.type === "openid";
 
-  const ask = (asked: Challenge | undefined) => {
-    if (!asked) return;
-    setChallenge(asked);
+  const showChallenge = (newChallenge: Challenge | undefined) => {
+    if (!newChallenge) return;
+    setChallenge(newChallenge);
     setPassword("");
     setWorking(false);
   };
   const fail = (error: unknown) => {
-    const silent = error instanceof ApiError && error.status === 0;
-    setFailure(silent ? t.login.unreachable : (error as Error).message);
+    const unreachable = error instanceof ApiError && error.status === 0;
+    setFailure(unreachable ? t.login.unreachable : (error as Error).message);
     setPassword("");
     setWorking(false);
   };
@@ -50,14 +50,14 @@ export function Login({ reason }: { reason?: string | undefined }) {
     setWorking(true);
     setFailure(undefined);
     try {
-      if (atProvider) await goToProvider(realm);
-      else ask(await logIn({ username, realm, password }));
+      if (usesProvider) await goToProvider(realm);
+      else showChallenge(await logIn({ username, realm, password }));
     } catch (error) {
       fail(error);
     }
   };
-  const returned = useEffectEvent(() => void comeBack()?.then(ask, fail));
-  useEffect(() => returned(), []);
+  const resumeLogin = useEffectEvent(() => void finishProviderLogin()?.then(showChallenge, fail));
+  useEffect(() => resumeLogin(), []);
   return (
     <main className="kv-login">
       <section className="kv-login-card">
@@ -75,7 +75,7 @@ export function Login({ reason }: { reason?: string | undefined }) {
             }}
           >
             {failure && <Alert isInline variant="danger" title={failure} role="alert" />}
-            {!atProvider && (
+            {!usesProvider && (
               <>
                 <FormGroup label={t.login.username} fieldId="username">
                   <TextInput
@@ -101,9 +101,9 @@ export function Login({ reason }: { reason?: string | undefined }) {
             )}
             <div className="kv-pair">
               <FormGroup label={t.login.realm} fieldId="realm">
-                <FormSelect id="realm" value={realm} onChange={(_, value) => setPicked(value)}>
-                  {realms.map((each) => (
-                    <FormSelectOption key={each.realm} value={each.realm} label={each.comment ?? each.realm} />
+                <FormSelect id="realm" value={realm} onChange={(_, value) => setPickedRealm(value)}>
+                  {realms.map((entry) => (
+                    <FormSelectOption key={entry.realm} value={entry.realm} label={entry.comment ?? entry.realm} />
                   ))}
                 </FormSelect>
               </FormGroup>
@@ -119,8 +119,8 @@ export function Login({ reason }: { reason?: string | undefined }) {
                 </FormSelect>
               </FormGroup>
             </div>
-            <Button type="submit" isBlock isLoading={working} isDisabled={working || (!atProvider && password === "")}>
-              {working ? t.login.working : atProvider ? t.login.atProvider : t.login.submit}
+            <Button type="submit" isBlock isLoading={working} isDisabled={working || (!usesProvider && password === "")}>
+              {working ? t.login.working : usesProvider ? t.login.atProvider : t.login.submit}
             </Button>
           </Form>
         )}

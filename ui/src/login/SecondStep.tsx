@@ -3,14 +3,14 @@
 import { useState } from "react";
 import { Alert, Button, Form, FormGroup, FormHelperText, TextInput } from "@patternfly/react-core";
 import { ApiError } from "../api/client";
-import { askKey } from "../api/securityKeys";
-import { answerChallenge, proofsFor, type Challenge, type Proof } from "../api/session";
+import { signChallenge } from "../api/securityKeys";
+import { answerChallenge, usableFactors, type Challenge, type FactorType } from "../api/session";
 import { useText } from "../i18n/text";
 
 export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack: () => void }) {
   const t = useText();
-  const ways = proofsFor(challenge);
-  const [proof, setProof] = useState<Proof>(ways[0] ?? "recovery");
+  const factors = usableFactors(challenge);
+  const [factor, setFactor] = useState<FactorType>(factors[0] ?? "recovery");
   const [value, setValue] = useState("");
   const [failure, setFailure] = useState<string>();
   const [working, setWorking] = useState(false);
@@ -19,11 +19,11 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
     setWorking(true);
     setFailure(undefined);
     try {
-      const key = proof === "webauthn" ? challenge.webauthn : undefined;
-      await answerChallenge(challenge, proof, key ? await askKey(key) : value);
+      const keyOptions = factor === "webauthn" ? challenge.webauthn : undefined;
+      await answerChallenge(challenge, factor, keyOptions ? await signChallenge(keyOptions) : value);
     } catch (error) {
-      const silent = error instanceof ApiError && error.status === 0;
-      setFailure(silent ? t.login.unreachable : (error as Error).message);
+      const unreachable = error instanceof ApiError && error.status === 0;
+      setFailure(unreachable ? t.login.unreachable : (error as Error).message);
       setValue("");
       setWorking(false);
     }
@@ -36,23 +36,23 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
       }}
     >
       {failure && <Alert isInline variant="danger" title={failure} role="alert" />}
-      {proof === "webauthn" ? (
+      {factor === "webauthn" ? (
         <p>{t.login.keyHint}</p>
       ) : (
-        <FormGroup label={t.login.proof[proof]} fieldId="proof">
+        <FormGroup label={t.login.proof[factor]} fieldId="proof">
           <TextInput
-            key={proof}
+            key={factor}
             id="proof"
             autoFocus
             isRequired
-            autoComplete={proof === "totp" ? "one-time-code" : "off"}
-            inputMode={proof === "totp" ? "numeric" : "text"}
+            autoComplete={factor === "totp" ? "one-time-code" : "off"}
+            inputMode={factor === "totp" ? "numeric" : "text"}
             spellCheck={false}
             value={value}
             onChange={(_, text) => setValue(text)}
           />
           <FormHelperText>
-            {proof === "totp" ? t.login.totpHint : challenge.recovery === "low" ? t.login.recoveryLow : t.login.recoveryHint}
+            {factor === "totp" ? t.login.totpHint : challenge.recovery === "low" ? t.login.recoveryLow : t.login.recoveryHint}
           </FormHelperText>
         </FormGroup>
       )}
@@ -60,25 +60,25 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
         type="submit"
         isBlock
         isLoading={working}
-        isDisabled={working || (proof !== "webauthn" && value.trim() === "")}
+        isDisabled={working || (factor !== "webauthn" && value.trim() === "")}
       >
-        {working ? t.login.working : proof === "webauthn" ? t.login.proof.webauthn : t.login.submit}
+        {working ? t.login.working : factor === "webauthn" ? t.login.proof.webauthn : t.login.submit}
       </Button>
       <div className="kv-ways">
-        {ways
-          .filter((way) => way !== proof)
-          .map((way) => (
+        {factors
+          .filter((other) => other !== factor)
+          .map((other) => (
             <Button
-              key={way}
+              key={other}
               variant="link"
               isInline
               onClick={() => {
-                setProof(way);
+                setFactor(other);
                 setValue("");
                 setFailure(undefined);
               }}
             >
-              {t.login.instead[way]}
+              {t.login.instead[other]}
             </Button>
           ))}
         <Button variant="link" isInline onClick={onBack}>

@@ -6,7 +6,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
-import type { Holds } from "../shell/reading";
+import type { ValueKind } from "../shell/reading";
 import { BOND_MODES, createParameters, updateParameters, newForm, HASH_POLICIES, formOf, type CreatableType, type InterfaceForm } from "./model";
 
 interface Props {
@@ -30,7 +30,7 @@ export function InterfaceDialog({ node, rows, subject, onClose }: Props) {
       else await makeInterface(node, createParameters(form));
       onClose();
     });
-  const textField = (key: keyof InterfaceForm, label: string, props: { hint?: string; holds?: Holds; placeholder?: string } = {}) => (
+  const textField = (key: keyof InterfaceForm, label: string, props: { hint?: string; holds?: ValueKind; placeholder?: string } = {}) => (
     <Field id={key} label={label} value={String(form[key])} onChange={(value) => set({ [key]: value })} error={errors[key]} {...props} />
   );
   const texts = t.network;

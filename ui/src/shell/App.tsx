@@ -11,10 +11,10 @@ import { Console } from "./Console";
 export function App() {
   const session = useSession();
   const t = useText();
-  const out = session.state === "out";
+  const loggedOut = session.state === "out";
   useEffect(() => {
-    if (out) forgetAll();
-  }, [out]);
+    if (loggedOut) forgetAll();
+  }, [loggedOut]);
   if (session.state === "checking") return <Spinner className="kv-checking" aria-label={t.loading} />;
   if (session.state === "out") return <Login reason={session.reason} />;
   return <Console user={session.user} />;

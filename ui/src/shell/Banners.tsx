@@ -2,7 +2,7 @@
 
 import { Alert } from "@patternfly/react-core";
 import { ApiError } from "../api/client";
-import { isHeld } from "../api/feed";
+import { isBuffered } from "../api/feed";
 import { useConfiguredNodes, useQuorum } from "../api/live";
 import { useFeed } from "../api/stream";
 import type { ClusterStatusRow } from "../api/types";
@@ -11,17 +11,17 @@ import { useText } from "../i18n/text";
 
 export function Banners({ failure, status }: { failure: Error | null; status: ClusterStatusRow[] | undefined }) {
   const t = useText();
-  const configured = useConfiguredNodes();
-  const answer = useQuorum();
-  const quorum = readQuorum(status ?? [], configured.data ?? [], answer.data ?? null);
-  const held = useFeed(isHeld);
-  const silent = failure instanceof ApiError && failure.status === 0;
+  const configuredNodes = useConfiguredNodes();
+  const quorumAnswer = useQuorum();
+  const quorum = readQuorum(status ?? [], configuredNodes.data ?? [], quorumAnswer.data ?? null);
+  const buffered = useFeed(isBuffered);
+  const unreachable = failure instanceof ApiError && failure.status === 0;
   return (
     <div className="kv-banners" aria-live="polite">
       {failure && (
-        <Alert isInline variant="warning" title={silent ? t.noAnswer : failure.message} />
+        <Alert isInline variant="warning" title={unreachable ? t.noAnswer : failure.message} />
       )}
-      {held && !failure && (
+      {buffered && !failure && (
         <Alert isInline variant="info" title={t.held.title}>
           {t.held.text}
         </Alert>

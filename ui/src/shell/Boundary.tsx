@@ -16,7 +16,7 @@ interface Props {
   /** Set if the part is a dialog. The message is then a dialog, too. */
   onClose?: (() => void) | undefined;
   /** Identifies the content. When the value changes, the error is cleared. */
-  place?: string;
+  resetKey?: string;
   children: ReactNode;
 }
 
@@ -27,25 +27,25 @@ export class Boundary extends Component<Props, { error?: unknown }> {
     return { error: error ?? new Error("unknown") };
   }
 
-  override componentDidUpdate(before: Props): void {
-    if (before.place !== this.props.place && this.state.error !== undefined) this.setState({ error: undefined });
+  override componentDidUpdate(oldProps: Props): void {
+    if (oldProps.resetKey !== this.props.resetKey && this.state.error !== undefined) this.setState({ error: undefined });
   }
 
   override render(): ReactNode {
     const { error } = this.state;
     if (error === undefined) return this.props.children;
-    return <Failed error={error} onClose={this.props.onClose} />;
+    return <CrashMessage error={error} onClose={this.props.onClose} />;
   }
 }
 
-function Failed({ error, onClose }: { error: unknown; onClose: Props["onClose"] }) {
+function CrashMessage({ error, onClose }: { error: unknown; onClose: Props["onClose"] }) {
   const t = useText();
-  const [silent, setSilent] = useState(false);
-  const missing = error instanceof NotLoaded;
-  const title = missing ? t.broken.notLoaded : t.broken.title;
-  const text = silent ? t.broken.silent : missing ? t.broken.notLoadedText : String(error);
+  const [unreachable, setUnreachable] = useState(false);
+  const notLoaded = error instanceof NotLoaded;
+  const title = notLoaded ? t.broken.notLoaded : t.broken.title;
+  const text = unreachable ? t.broken.silent : notLoaded ? t.broken.notLoadedText : String(error);
   const button = (
-    <Button size="sm" variant="primary" onClick={() => void reload().catch(() => setSilent(true))}>
+    <Button size="sm" variant="primary" onClick={() => void reload().catch(() => setUnreachable(true))}>
       {t.broken.reload}
     </Button>
   );
@@ -72,7 +72,7 @@ function Failed({ error, onClose }: { error: unknown; onClose: Props["onClose"] 
 
 /** Reloads the page, but only if the server answers. A failed reload would leave the user on the browser's error page. */
 async function reload(): Promise<void> {
-  const answer = await fetch(location.pathname, { cache: "no-store", signal: AbortSignal.timeout(5000) });
-  if (!answer.ok) throw new Error(answer.statusText);
+  const response = await fetch(location.pathname, { cache: "no-store", signal: AbortSignal.timeout(5000) });
+  if (!response.ok) throw new Error(response.statusText);
   location.reload();
 }

@@ -33,7 +33,7 @@ export function Console({ user }: { user: string }) {
     () => readCluster(status.data ?? [], resources.data ?? []),
     [status.data, resources.data],
   );
-  const known = status.data !== undefined && resources.data !== undefined && !rights.isPending;
+  const loaded = status.data !== undefined && resources.data !== undefined && !rights.isPending;
   const failure = status.error ?? resources.error;
   return (
     <TaskFocusProvider>
@@ -54,10 +54,10 @@ export function Console({ user }: { user: string }) {
           <div className="kv-shade" onClick={() => setTreeOpen(false)} aria-hidden="true" />
           <main className="kv-main" id="main" tabIndex={-1}>
             <Banners failure={failure} status={status.data} />
-            <Refusal />
-            {known ? (
-              <Boundary place={hrefOf(route)}>
-                <Place route={route} cluster={cluster} />
+            <ActionError />
+            {loaded ? (
+              <Boundary resetKey={hrefOf(route)}>
+                <CurrentView route={route} cluster={cluster} />
               </Boundary>
             ) : (
               !failure && <Spinner aria-label={t.loading} />
@@ -70,11 +70,11 @@ export function Console({ user }: { user: string }) {
   );
 }
 
-function Refusal() {
+function ActionError() {
   return useGuestActions().refusal;
 }
 
-function Place({ route, cluster }: { route: Route; cluster: Cluster }) {
+function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
   const t = useText();
   if (route.view === "datacenter") return <Datacenter cluster={cluster} tab={route.tab} />;
   if (route.view === "node") {

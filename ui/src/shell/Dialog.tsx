@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 import { Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
-import { Failure, isUnread, type Attempt } from "./form";
+import { Failure, hasUnparsableField, type Attempt } from "./form";
 
 interface Props {
   title: string;
@@ -30,7 +30,7 @@ export function Dialog({ title, attempt, submit, ready = true, danger, large, on
           id="dialog-form"
           onSubmit={(event) => {
             event.preventDefault();
-            if (ready && !attempt.working && !isUnread(event.currentTarget)) onSubmit?.();
+            if (ready && !attempt.working && !hasUnparsableField(event.currentTarget)) onSubmit?.();
           }}
         >
           {children}

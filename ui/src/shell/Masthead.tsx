@@ -41,19 +41,19 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
         <span className="kv-cluster">{cluster.name ?? cluster.nodes[0]?.name}</span>
       </a>
       <Search guests={cluster.guests} />
-      <Create cluster={cluster} />
+      <CreateButton cluster={cluster} />
       <UserMenu user={user} />
     </header>
   );
 }
 
 /** The button that opens the VM wizard. It preselects the node being viewed, or else the node that serves the page. */
-function Create({ cluster }: { cluster: Cluster }) {
+function CreateButton({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const route = useRoute();
   const [open, setOpen] = useState(false);
-  const here = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
-  const node = "node" in route ? route.node : here?.name;
+  const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
+  const node = "node" in route ? route.node : localNode?.name;
   const granted = useGranted().data;
   const allowed = somewhere(granted, "/vms", "VM.Allocate") || somewhere(granted, "/pool", "VM.Allocate");
   const button = (

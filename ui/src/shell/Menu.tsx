@@ -16,7 +16,7 @@ interface MenuProps {
 
 export function Menu({ label, look = "default", isDisabled = false, isInline = false, children }: MenuProps) {
   const [open, setOpen] = useState(false);
-  const shared = { size: "sm", isExpanded: open, isDisabled, onClick: () => setOpen(!open) } as const;
+  const toggleProps = { size: "sm", isExpanded: open, isDisabled, onClick: () => setOpen(!open) } as const;
   return (
     <Dropdown
       isOpen={open}
@@ -25,9 +25,9 @@ export function Menu({ label, look = "default", isDisabled = false, isInline = f
       popperProps={{ position: "end", ...(isInline ? { appendTo: "inline" as const } : {}) }}
       toggle={(ref) =>
         look === "dots" ? (
-          <MenuToggle ref={ref} {...shared} variant="plain" aria-label={label} icon={<EllipsisIcon />} />
+          <MenuToggle ref={ref} {...toggleProps} variant="plain" aria-label={label} icon={<EllipsisIcon />} />
         ) : (
-          <MenuToggle ref={ref} {...shared} variant={look}>
+          <MenuToggle ref={ref} {...toggleProps} variant={look}>
             {label}
           </MenuToggle>
         )

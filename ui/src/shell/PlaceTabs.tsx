@@ -7,7 +7,7 @@ import { useRights } from "../api/rights";
 import { hrefOf, TABS, type Route, type Tab as TabName } from "./route";
 
 /** The privilege that each tab needs to show anything. Users who lack it don't see the tab. */
-const NEEDS: Partial<Record<TabName, string>> = {
+const TAB_PRIVILEGES: Partial<Record<TabName, string>> = {
   cluster: "Sys.Audit",
   backups: "Sys.Audit",
   ha: "Sys.Audit",
@@ -22,8 +22,8 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
   const t = useText();
   const may = useRights();
   const tabs = TABS[route.view].filter((tab) => {
-    const needed = NEEDS[tab];
-    return needed === undefined || tab === route.tab || may(pathOf(route), needed);
+    const privilege = TAB_PRIVILEGES[tab];
+    return privilege === undefined || tab === route.tab || may(permissionPath(route), privilege);
   });
   const active = route.tab ?? "summary";
   const frame = useRef<HTMLDivElement>(null);
@@ -31,7 +31,7 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
     const list = frame.current?.querySelector("[role=tablist]");
     if (!list) return;
     // Watch the list's size, because the list shrinks when its scroll buttons appear.
-    const observer = new ResizeObserver(() => showActive(list));
+    const observer = new ResizeObserver(() => scrollToActive(list));
     observer.observe(list);
     return () => observer.disconnect();
   }, [active]);
@@ -52,7 +52,7 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
 }
 
 /** Scrolls the list of tabs until the active tab is visible. */
-function showActive(list: Element): void {
+function scrollToActive(list: Element): void {
   const tab = list.querySelector(".pf-m-current")?.getBoundingClientRect();
   if (!tab) return;
   const view = list.getBoundingClientRect();
@@ -60,7 +60,7 @@ function showActive(list: Element): void {
 }
 
 /** Returns the permission path of the datacenter, node or guest that a view shows. */
-function pathOf(route: Exclude<Route, { view: "storage" }>): string {
+function permissionPath(route: Exclude<Route, { view: "storage" }>): string {
   if (route.view === "datacenter") return "/";
   return route.view === "node" ? `/nodes/${route.node}` : `/vms/${route.vmid}`;
 }

@@ -2,18 +2,18 @@
 
 import qrcode from "qrcode-generator";
 
-const QUIET = 4;
+const QUIET_ZONE = 4;
 
 export function QrCode({ text, label }: { text: string; label: string }) {
   const code = qrcode(0, "M");
   code.addData(text);
   code.make();
   const count = code.getModuleCount();
-  const rows = Array.from({ length: count }, (_, index) => index);
-  const path = rows
-    .flatMap((y) => rows.filter((x) => code.isDark(y, x)).map((x) => `M${x + QUIET} ${y + QUIET}h1v1h-1z`))
+  const indexes = Array.from({ length: count }, (_, index) => index);
+  const path = indexes
+    .flatMap((y) => indexes.filter((x) => code.isDark(y, x)).map((x) => `M${x + QUIET_ZONE} ${y + QUIET_ZONE}h1v1h-1z`))
     .join("");
-  const size = count + 2 * QUIET;
+  const size = count + 2 * QUIET_ZONE;
   return (
     <svg className="kv-qr" viewBox={`0 0 ${size} ${size}`} role="img" aria-label={label} shapeRendering="crispEdges">
       <rect width={size} height={size} fill="#fff" />

@@ -7,19 +7,19 @@ import { GuestIcon } from "../tree/icons";
 import { matchGuests, type Guest } from "../tree/model";
 import { goTo } from "./route";
 
-const SHOWN = 12;
+const MAX_MATCHES = 12;
 
 export function Search({ guests }: { guests: Guest[] }) {
   const t = useText();
   const input = useRef<HTMLInputElement>(null);
   const [text, setText] = useState("");
-  const [chosen, setChosen] = useState(0);
+  const [cursor, setCursor] = useState(0);
   const [open, setOpen] = useState(false);
-  const found = matchGuests(guests, text, SHOWN);
-  const at = Math.min(chosen, Math.max(0, found.length - 1));
+  const matches = matchGuests(guests, text, MAX_MATCHES);
+  const activeIndex = Math.min(cursor, Math.max(0, matches.length - 1));
   useSlashKey(() => input.current?.focus());
 
-  const go = (guest: Guest | undefined) => {
+  const openGuest = (guest: Guest | undefined) => {
     if (!guest) return;
     goTo({ view: "guest", vmid: guest.vmid });
     setText("");
@@ -27,14 +27,14 @@ export function Search({ guests }: { guests: Guest[] }) {
     input.current?.blur();
   };
   const onKeyDown = (event: React.KeyboardEvent) => {
-    if (event.key === "ArrowDown") setChosen(Math.min(at + 1, found.length - 1));
-    else if (event.key === "ArrowUp") setChosen(Math.max(at - 1, 0));
-    else if (event.key === "Enter") go(found[at]);
+    if (event.key === "ArrowDown") setCursor(Math.min(activeIndex + 1, matches.length - 1));
+    else if (event.key === "ArrowUp") setCursor(Math.max(activeIndex - 1, 0));
+    else if (event.key === "Enter") openGuest(matches[activeIndex]);
     else if (event.key === "Escape") setOpen(false);
     else return;
     event.preventDefault();
   };
-  const showing = open && text.trim() !== "";
+  const expanded = open && text.trim() !== "";
   return (
     <div className="kv-search" role="search">
       <SearchIcon className="kv-search-icon" />
@@ -43,33 +43,33 @@ export function Search({ guests }: { guests: Guest[] }) {
         type="text"
         role="combobox"
         aria-label={t.shell.search}
-        aria-expanded={showing}
+        aria-expanded={expanded}
         aria-controls="found"
-        aria-activedescendant={showing && found.length > 0 ? `found-${at}` : undefined}
+        aria-activedescendant={expanded && matches.length > 0 ? `found-${activeIndex}` : undefined}
         autoComplete="off"
         spellCheck={false}
         placeholder={t.shell.searchHint}
         value={text}
         onChange={(event) => {
           setText(event.target.value);
-          setChosen(0);
+          setCursor(0);
           setOpen(true);
         }}
         onFocus={() => setOpen(true)}
         onBlur={() => setOpen(false)}
         onKeyDown={onKeyDown}
       />
-      <ul className="kv-found" id="found" role="listbox" aria-label={t.guests} hidden={!showing}>
-        {showing &&
-          found.map((guest, index) => (
+      <ul className="kv-found" id="found" role="listbox" aria-label={t.guests} hidden={!expanded}>
+        {expanded &&
+          matches.map((guest, index) => (
             <li
               key={guest.vmid}
               id={`found-${index}`}
               role="option"
-              aria-selected={index === at}
+              aria-selected={index === activeIndex}
               onMouseDown={(event) => {
                 event.preventDefault();
-                go(guest);
+                openGuest(guest);
               }}
             >
               <GuestIcon guest={guest} />
@@ -77,19 +77,19 @@ export function Search({ guests }: { guests: Guest[] }) {
               <span className="kv-quiet"> {t.guest.onNode(guest.node)}</span>
             </li>
           ))}
-        {showing && found.length === 0 && <li className="kv-quiet">{t.shell.noMatch(text.trim())}</li>}
+        {expanded && matches.length === 0 && <li className="kv-quiet">{t.shell.noMatch(text.trim())}</li>}
       </ul>
     </div>
   );
 }
 
-function useSlashKey(act: () => void): void {
+function useSlashKey(onSlash: () => void): void {
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       const typing = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
       if (event.key !== "/" || typing || event.ctrlKey || event.metaKey || event.altKey) return;
       event.preventDefault();
-      act();
+      onSlash();
     };
     window.addEventListener("keydown", onKey);
     return () => window.removeEventListener("keydown", onKey);

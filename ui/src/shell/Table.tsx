@@ -16,10 +16,10 @@ interface Props {
 
 export function Table({ columns, look = "", children }: Props) {
   const t = useText();
-  const narrow = columns.filter((column) => typeof column === "string" || !column.className.includes("kv-wide")).length;
+  const narrowCount = columns.filter((column) => typeof column === "string" || !column.className.includes("kv-wide")).length;
   return (
     <div className="kv-scroll">
-      <table className={`kv-table ${look}`} style={{ "--kv-columns": narrow } as CSSProperties}>
+      <table className={`kv-table ${look}`} style={{ "--kv-columns": narrowCount } as CSSProperties}>
         <thead>
           <tr>
             {columns.map((column) => {

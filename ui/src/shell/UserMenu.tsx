@@ -22,7 +22,7 @@ export function UserMenu({ user }: { user: string }) {
   const { t, language, setLanguage } = useLanguage();
   const [theme, setTheme] = useTheme();
   const [open, setOpen] = useState(false);
-  const [account, setAccount] = useState(false);
+  const [accountOpen, setAccountOpen] = useState(false);
   return (
     <>
       <Dropdown
@@ -45,7 +45,7 @@ export function UserMenu({ user }: { user: string }) {
         )}
       >
         <DropdownList>
-          <DropdownItem onClick={() => setAccount(true)}>{t.account.open}</DropdownItem>
+          <DropdownItem onClick={() => setAccountOpen(true)}>{t.account.open}</DropdownItem>
         </DropdownList>
         <Divider />
         <DropdownGroup label={t.shell.language}>
@@ -73,8 +73,8 @@ export function UserMenu({ user }: { user: string }) {
           <DropdownItem onClick={() => logOut()}>{t.shell.logout}</DropdownItem>
         </DropdownList>
       </Dropdown>
-      {account && (
-        <AccountDialog user={user} onClose={() => setAccount(false)} />
+      {accountOpen && (
+        <AccountDialog user={user} onClose={() => setAccountOpen(false)} />
       )}
     </>
   );

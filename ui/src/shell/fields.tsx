@@ -22,8 +22,8 @@ interface SelectProps {
 
 /** A dropdown. If the configured value is not among the options, it is added to them. */
 export function SelectField({ id, label, value, options, onChange, hint, error, isDisabled = false }: SelectProps) {
-  const known = options.some((option) => option.value === value);
-  const shown = known ? options : [{ value, label: value }, ...options];
+  const isListed = options.some((option) => option.value === value);
+  const allOptions = isListed ? options : [{ value, label: value }, ...options];
   return (
     <FormGroup label={label} fieldId={id}>
       <FormSelect
@@ -34,7 +34,7 @@ export function SelectField({ id, label, value, options, onChange, hint, error, 
         aria-describedby={hint || error ? `${id}-help` : undefined}
         onChange={(_, next) => onChange(next)}
       >
-        {shown.map((option) => (
+        {allOptions.map((option) => (
           <FormSelectOption key={option.value} value={option.value} label={option.label} />
         ))}
       </FormSelect>
@@ -58,6 +58,6 @@ export function CheckField({ id, label, description, checked, onChange }: CheckP
 }
 
 /** Returns options whose labels are equal to their values. */
-export function plain(words: readonly string[]): Option[] {
-  return words.map((word) => ({ value: word, label: word }));
+export function plain(values: readonly string[]): Option[] {
+  return values.map((value) => ({ value, label: value }));
 }

@@ -15,7 +15,7 @@ import {
 } from "@patternfly/react-core";
 import { ApiError } from "../api/client";
 import { useText } from "../i18n/text";
-import { read, type Holds } from "./reading";
+import { read, type ValueKind } from "./reading";
 
 export interface Attempt {
   /** The error message, without the errors that are shown at their fields. */
@@ -23,7 +23,7 @@ export interface Attempt {
   /** The server's errors for single parameters. */
   errors: Readonly<Record<string, string>>;
   working: boolean;
-  attempt: (act: () => Promise<void>) => Promise<boolean>;
+  attempt: (action: () => Promise<void>) => Promise<boolean>;
 }
 
 /**
@@ -34,20 +34,20 @@ export function useAttempt(...fields: string[]): Attempt {
   const [failure, setFailure] = useState<string>();
   const [errors, setErrors] = useState<Readonly<Record<string, string>>>({});
   const [working, setWorking] = useState(false);
-  const attempt = async (act: () => Promise<void>): Promise<boolean> => {
+  const attempt = async (action: () => Promise<void>): Promise<boolean> => {
     setWorking(true);
     setFailure(undefined);
     setErrors({});
     try {
-      await act();
+      await action();
       return true;
     } catch (error) {
-      const told = error instanceof ApiError ? error.fields : {};
-      const shown = Object.keys(told).filter((name) => fields.includes(name));
-      const elsewhere = Object.entries(told).filter(([name]) => !fields.includes(name));
-      setErrors(Object.fromEntries(shown.map((name) => [name, told[name] ?? ""])));
+      const serverErrors = error instanceof ApiError ? error.fields : {};
+      const invalidFields = Object.keys(serverErrors).filter((name) => fields.includes(name));
+      const otherErrors = Object.entries(serverErrors).filter(([name]) => !fields.includes(name));
+      setErrors(Object.fromEntries(invalidFields.map((name) => [name, serverErrors[name] ?? ""])));
       const head = error instanceof ApiError ? error.head : (error as Error).message;
-      setFailure([head, ...elsewhere.map(([name, text]) => `${name}: ${text}`)].join("\n"));
+      setFailure([head, ...otherErrors.map(([name, text]) => `${name}: ${text}`)].join("\n"));
       return false;
     } finally {
       setWorking(false);
@@ -67,7 +67,7 @@ interface FieldProps {
   onChange: (value: string) => void;
   secret?: "current-password" | "new-password" | "off";
   /** The kind of value. The default is plain text, which is trimmed. */
-  holds?: Holds;
+  holds?: ValueKind;
   hint?: ReactNode;
   error?: string | undefined;
   isDisabled?: boolean;
@@ -78,32 +78,32 @@ interface FieldProps {
  * A text field that converts what the user types to the API's format, such as "1,5" to "1.5".
  *
  * `value` and the argument of `onChange` are in the API's format. The field shows the text as typed until it loses the focus. If
- * the text can't be parsed, the field shows an error at once, and `isUnread` keeps the form from being submitted.
+ * the text can't be parsed, the field shows an error at once, and `hasUnparsableField` keeps the form from being submitted.
  */
-export function Field({ id, label, value, onChange, secret, holds = "text", hint, error: told, ...rest }: FieldProps) {
+export function Field({ id, label, value, onChange, secret, holds = "text", hint, error: serverError, ...rest }: FieldProps) {
   const t = useText();
-  const [typed, setTyped] = useState(value);
-  const meant = (text: string) => (secret ? text : (read(text, holds) ?? text.trim()));
-  const shown = meant(typed) === value ? typed : value;
-  const unread = !secret && read(shown, holds) === undefined;
-  const error = unread && holds in t.errors.unread ? t.errors.unread[holds as "whole"] : told;
+  const [typedText, setTypedText] = useState(value);
+  const toApiValue = (text: string) => (secret ? text : (read(text, holds) ?? text.trim()));
+  const displayText = toApiValue(typedText) === value ? typedText : value;
+  const unparsable = !secret && read(displayText, holds) === undefined;
+  const error = unparsable && holds in t.errors.unread ? t.errors.unread[holds as "whole"] : serverError;
   return (
     <FormGroup label={label} fieldId={id}>
       <TextInput
         id={id}
         type={secret ? "password" : "text"}
         autoComplete={secret ?? (holds === "whole" ? "one-time-code" : "off")}
-        inputMode={MODES[holds]}
+        inputMode={INPUT_MODES[holds]}
         spellCheck={false}
-        value={shown}
-        data-unread={unread}
+        value={displayText}
+        data-unread={unparsable}
         validated={error === undefined ? "default" : "error"}
         aria-describedby={hint || error ? `${id}-help` : undefined}
         onChange={(_, text) => {
-          setTyped(text);
-          onChange(meant(text));
+          setTypedText(text);
+          onChange(toApiValue(text));
         }}
-        onBlur={() => setTyped(value)}
+        onBlur={() => setTypedText(value)}
         {...rest}
       />
       <Help id={id} hint={hint} error={error} />
@@ -111,10 +111,10 @@ export function Field({ id, label, value, onChange, secret, holds = "text", hint
   );
 }
 
-const MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal", "MB/s": "decimal" } as const;
+const INPUT_MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal", "MB/s": "decimal" } as const;
 
 /** Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field. */
-export function isUnread(form: HTMLFormElement): boolean {
+export function hasUnparsableField(form: HTMLFormElement): boolean {
   const field = form.querySelector<HTMLInputElement>('input[data-unread="true"]');
   field?.focus();
   return field !== null;

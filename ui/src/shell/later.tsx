@@ -7,15 +7,15 @@ import { Boundary, NotLoaded } from "./Boundary";
 
 type Load<P> = () => Promise<ComponentType<P>>;
 
-const loads: (() => Promise<unknown>)[] = [];
+const loaders: (() => Promise<unknown>)[] = [];
 const IDLE_MS = 2000;
 
 /** Returns a lazily loaded view. It shows a spinner while it loads, and an error with a reload button if loading fails. */
 export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
-  const make = prepare(load);
+  const getComponent = registerLazy(load);
   return function Later(props: P) {
     const t = useText();
-    const [Part] = useState(make);
+    const [Part] = useState(getComponent);
     return (
       <Boundary>
         <Suspense fallback={<Spinner aria-label={t.loading} />}>
@@ -28,9 +28,9 @@ export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
 
 /** Returns a lazily loaded dialog. */
 export function laterDialog<P extends { onClose: () => void }>(load: Load<P>): ComponentType<P> {
-  const make = prepare(load);
+  const getComponent = registerLazy(load);
   return function Later(props: P) {
-    const [Part] = useState(make);
+    const [Part] = useState(getComponent);
     return (
       <Boundary onClose={props.onClose}>
         <Suspense fallback={null}>
@@ -43,7 +43,7 @@ export function laterDialog<P extends { onClose: () => void }>(load: Load<P>): C
 
 /** Registers a dynamic import that is not a view or dialog, so that it is also prefetched when the page is idle. */
 export function alsoLater(load: () => Promise<unknown>): void {
-  loads.push(load);
+  loaders.push(load);
 }
 
 /**
@@ -51,33 +51,36 @@ export function alsoLater(load: () => Promise<unknown>): void {
  * offline. Returns a function that cancels the prefetching.
  */
 export function fetchWhenIdle(): () => void {
-  let going = true;
+  let active = true;
   const timer = setTimeout(() => {
     void (async () => {
-      for (const load of loads) {
-        if (!going) return;
+      for (const load of loaders) {
+        if (!active) return;
         await load().catch(() => undefined); // The part shows the error when it is opened.
       }
     })();
   }, IDLE_MS);
   return () => {
-    going = false;
+    active = false;
     clearTimeout(timer);
   };
 }
 
-/** Returns a function that gives the lazy component. If loading fails, it is tried again the next time the part is opened. */
-function prepare<P>(load: Load<P>): () => ComponentType<P> {
-  loads.push(load);
-  const begin = () =>
+/**
+ * Registers a part for prefetching, and returns a function that gives its lazy component. If loading fails, the
+ * page tries again the next time the user opens the part.
+ */
+function registerLazy<P>(load: Load<P>): () => ComponentType<P> {
+  loaders.push(load);
+  const createLazy = () =>
     lazy(async () => {
       try {
         return { default: await load() };
       } catch {
-        Part = begin();
+        Part = createLazy();
         throw new NotLoaded();
       }
     }) as unknown as ComponentType<P>;
-  let Part = begin();
+  let Part = createLazy();
   return () => Part;
 }

@@ -38,8 +38,8 @@ export function Facts({ facts }: { facts: Fact[] }) {
 
 /** Shows a fraction (0 to 1) as a bar with a label. The bar turns amber at 80 % and red at 95 %. */
 export function Usage({ share, text, name }: { share: number; text: string; name: string }) {
-  const shown = Math.min(1, Math.max(0, share));
-  const level = shown >= 0.95 ? "full" : shown >= 0.8 ? "tight" : "fine";
+  const clamped = Math.min(1, Math.max(0, share));
+  const level = clamped >= 0.95 ? "full" : clamped >= 0.8 ? "tight" : "fine";
   return (
     <span className="kv-usage" data-level={level}>
       <span
@@ -48,10 +48,10 @@ export function Usage({ share, text, name }: { share: number; text: string; name
         aria-label={name}
         aria-valuemin={0}
         aria-valuemax={100}
-        aria-valuenow={Math.round(shown * 100)}
+        aria-valuenow={Math.round(clamped * 100)}
         aria-valuetext={text}
       >
-        <span style={{ width: `${shown * 100}%` }} />
+        <span style={{ width: `${clamped * 100}%` }} />
       </span>
       <span>{text}</span>
     </span>

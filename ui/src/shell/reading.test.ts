@@ -42,6 +42,6 @@ test.each([
   ["bc-24-11-5a-10-4f", "mac", "BC:24:11:5A:10:4F"],
   ["bc24.115a.104f", "mac", "BC:24:11:5A:10:4F"],
   ["bc:24", "mac", "bc:24"],
-] as const)("%j in a field for %s is %j", (typed, holds, expected) => {
-  expect(read(typed, holds)).toBe(expected);
+] as const)("%j in a field for %s is %j", (input, kind, expected) => {
+  expect(read(input, kind)).toBe(expected);
 });

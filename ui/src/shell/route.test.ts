@@ -9,7 +9,7 @@ test.each<Route>([
   { view: "storage", node: "n1", storage: "local" },
   { view: "guest", vmid: 100 },
   { view: "guest", vmid: 100, tab: "tasks" },
-])("%j survives its address", (route) => {
+])("%j survives a round trip through its URL", (route) => {
   expect(parseRoute(hrefOf(route))).toEqual(route);
 });
 
@@ -20,7 +20,7 @@ test.each(["", "#/x", "#/guest/abc", "#/node/", "#/storage/n1", "#/guest", "#/da
   },
 );
 
-test("a tab that the place does not have is its first one", () => {
+test("an unknown tab leads to the view's default tab", () => {
   expect(parseRoute("#/guest/100/cluster")).toEqual({ view: "guest", vmid: 100 });
   expect(parseRoute("#/node/n1/summary")).toEqual({ view: "node", node: "n1" });
 });

@@ -25,11 +25,11 @@ export type Route =
  * fragment leads to the datacenter.
  */
 export function parseRoute(hash: string): Route {
-  const [, view, name = "", part = ""] = hash.replace(/^#/, "").split("/");
-  if (view === "node" && name) return { view, node: decode(name), ...tabIn(view, part) };
-  if (view === "storage" && name && part) return { view, node: decode(name), storage: decode(part) };
-  if (view === "guest" && /^\d+$/.test(name)) return { view, vmid: Number(name), ...tabIn(view, part) };
-  return { view: "datacenter", ...tabIn("datacenter", view === "datacenter" ? name : "") };
+  const [, view, name = "", segment = ""] = hash.replace(/^#/, "").split("/");
+  if (view === "node" && name) return { view, node: decode(name), ...parseTab(view, segment) };
+  if (view === "storage" && name && segment) return { view, node: decode(name), storage: decode(segment) };
+  if (view === "guest" && /^\d+$/.test(name)) return { view, vmid: Number(name), ...parseTab(view, segment) };
+  return { view: "datacenter", ...parseTab("datacenter", view === "datacenter" ? name : "") };
 }
 
 /** Returns the URL fragment of a view, for links. */
@@ -58,10 +58,10 @@ export function useRoute(): Route {
   return parseRoute(hash);
 }
 
-/** Returns `{ tab }` for the tab that `part` names. Returns `{}` for the default tab or an unknown one. */
-function tabIn<View extends keyof typeof TABS>(view: View, part: string): { tab?: Tab<View> } {
+/** Returns `{ tab }` for the tab that `segment` names. Returns `{}` for the default tab or an unknown one. */
+function parseTab<View extends keyof typeof TABS>(view: View, segment: string): { tab?: Tab<View> } {
   const tabs: readonly Tab<View>[] = TABS[view];
-  const tab = tabs.slice(1).find((each) => each === part);
+  const tab = tabs.slice(1).find((name) => name === segment);
   return tab === undefined ? {} : { tab };
 }
 

@@ -16,13 +16,13 @@ const ICONS: Record<TaskState, React.ReactNode> = {
   unknown: <ExclamationTriangleIcon />,
 };
 
-export function StateMark({ task, words = false }: { task: Pick<TaskRow, "endtime" | "status">; words?: boolean }) {
+export function StateMark({ task, showLabel = false }: { task: Pick<TaskRow, "endtime" | "status">; showLabel?: boolean }) {
   const t = useText();
   const state = taskState(task);
-  const said = state === "failed" || state === "warnings" ? task.status : t.tasks.states[state];
+  const label = state === "failed" || state === "warnings" ? task.status : t.tasks.states[state];
   return (
-    <span className="kv-mark" data-state={state} title={said}>
-      {ICONS[state]} <span className={words ? undefined : "kv-sr"}>{said}</span>
+    <span className="kv-mark" data-state={state} title={label}>
+      {ICONS[state]} <span className={showLabel ? undefined : "kv-sr"}>{label}</span>
     </span>
   );
 }

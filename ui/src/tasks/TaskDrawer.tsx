@@ -15,9 +15,9 @@ export function TaskDrawer() {
   const t = useText();
   const { upid, open, setOpen } = useTaskFocus();
   const tasks = sortTasks((useTasks().data ?? []).filter((task) => !isConsole(task)));
-  const running = tasks.filter((task) => taskState(task) === "running").length;
+  const runningCount = tasks.filter((task) => taskState(task) === "running").length;
   const latest = tasks[0];
-  const shown = upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
+  const focusedTask = upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
   return (
     <section className="kv-tasks" data-open={open} aria-label={t.tasks.title}>
       <header>
@@ -30,7 +30,7 @@ export function TaskDrawer() {
           onClick={() => setOpen(!open)}
         />
         <h2>{t.tasks.title}</h2>
-        {running > 0 && <span className="kv-running">{t.tasks.running(running)}</span>}
+        {runningCount > 0 && <span className="kv-running">{t.tasks.running(runningCount)}</span>}
         {!open && latest && (
           <span className="kv-latest">
             <StateMark task={latest} /> {taskTitle(latest, t)}
@@ -38,11 +38,11 @@ export function TaskDrawer() {
         )}
       </header>
       {open && (
-        <div className="kv-tasks-body" data-log={shown !== undefined}>
+        <div className="kv-tasks-body" data-log={focusedTask !== undefined}>
           <div className="kv-tasklist">
             {tasks.length > 0 ? <TaskList tasks={tasks} /> : <p className="kv-quiet">{t.tasks.none}</p>}
           </div>
-          {shown && <TaskLog key={shown.upid} task={shown} />}
+          {focusedTask && <TaskLog key={focusedTask.upid} task={focusedTask} />}
         </div>
       )}
     </section>

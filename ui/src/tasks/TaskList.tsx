@@ -1,4 +1,4 @@
-/** Tasks in rows. A click on one shows its log. */
+/** A table of tasks. A click on a row shows that task's log. */
 
 import type { TaskRow } from "../api/types";
 import { useLanguage } from "../i18n/text";
@@ -42,7 +42,7 @@ export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact
               </button>
             </th>
             <td className="kv-result">
-              <StateMark task={task} words />
+              <StateMark task={task} showLabel />
             </td>
             <td>{moment(task.starttime, language, now)}</td>
             {!compact && (

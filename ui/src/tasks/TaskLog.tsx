@@ -17,19 +17,19 @@ const NEAR_END_PX = 40;
 
 export function TaskLog({ task }: { task: TaskRow }) {
   const t = useText();
-  const { leave } = useTaskFocus();
+  const { closeLog } = useTaskFocus();
   const session = useSession();
-  const own = session.state === "in" && session.user === task.user;
-  const allowed = useRights()(`/nodes/${task.node}`, "Sys.Modify") || own;
-  const news = useTaskNews(task.node, task.upid);
-  const { lines, error: failure } = news;
-  const outcome = news.exit ?? outcomeIn(lines) ?? (task.endtime === undefined ? undefined : task.status);
+  const isOwnTask = session.state === "in" && session.user === task.user;
+  const mayStop = useRights()(`/nodes/${task.node}`, "Sys.Modify") || isOwnTask;
+  const report = useTaskNews(task.node, task.upid);
+  const { lines, error: failure } = report;
+  const outcome = report.exit ?? outcomeIn(lines) ?? (task.endtime === undefined ? undefined : task.status);
   const running = outcome === undefined;
   const [notice, setNotice] = useState<string>();
-  const scroll = useFollowEnd(lines.length);
-  const said = news.progress === undefined ? progressOf(lines) : Math.round(news.progress * 100);
-  const progress = running ? said : undefined;
-  const now = running ? {} : { endtime: task.endtime ?? 0, status: outcome };
+  const logBox = useFollowEnd(lines.length);
+  const percent = report.progress === undefined ? progressOf(lines) : Math.round(report.progress * 100);
+  const progress = running ? percent : undefined;
+  const result = running ? {} : { endtime: task.endtime ?? 0, status: outcome };
 
   const stop = async () => {
     try {
@@ -43,25 +43,25 @@ export function TaskLog({ task }: { task: TaskRow }) {
     <section className="kv-log" aria-label={t.tasks.log}>
       <header>
         <h3>{taskTitle(task, t)}</h3>
-        <StateMark task={now} words />
+        <StateMark task={result} showLabel />
         {progress !== undefined && (
           <>
-            <progress max={100} value={progress} aria-label={news.doing ?? t.tasks.progress} />
+            <progress max={100} value={progress} aria-label={report.doing ?? t.tasks.progress} />
             <span className="kv-percent">{progress.toFixed(0)} %</span>
           </>
         )}
-        {running && news.doing !== undefined && <span className="kv-quiet kv-doing">{news.doing}</span>}
+        {running && report.doing !== undefined && <span className="kv-quiet kv-doing">{report.doing}</span>}
         <span className="kv-grow" />
         {running && (
-          <Button size="sm" variant="secondary" isDisabled={!allowed} onClick={() => void stop()}>
+          <Button size="sm" variant="secondary" isDisabled={!mayStop} onClick={() => void stop()}>
             {t.tasks.stop}
           </Button>
         )}
-        <Button size="sm" variant="plain" aria-label={t.tasks.back} icon={<TimesIcon />} onClick={leave} />
+        <Button size="sm" variant="plain" aria-label={t.tasks.back} icon={<TimesIcon />} onClick={closeLog} />
       </header>
       {notice && <p role="status">{notice}</p>}
       {failure && <p role="alert">{failure.message}</p>}
-      <div className="kv-lines" role="log" tabIndex={0} ref={scroll}>
+      <div className="kv-lines" role="log" tabIndex={0} ref={logBox}>
         {lines.map((line) => (
           <div key={line.n} data-tone={lineTone(line.t)}>
             {line.t}
@@ -73,7 +73,7 @@ export function TaskLog({ task }: { task: TaskRow }) {
   );
 }
 
-/** Scrolls to the end when lines are added, unless the reader has scrolled up. */
+/** Scrolls to the end when lines are added, unless the user has scrolled up. */
 function useFollowEnd(count: number) {
   const box = useRef<HTMLDivElement>(null);
   const following = useRef(true);

@@ -8,7 +8,7 @@ interface TaskFocus {
   /** Opens the drawer and shows this task's log. */
   follow: (upid: string) => void;
   /** Closes the log and shows the task list again. */
-  leave: () => void;
+  closeLog: () => void;
   setOpen: (open: boolean) => void;
 }
 
@@ -25,7 +25,7 @@ export function TaskFocusProvider({ children }: { children: ReactNode }) {
         setUpid(next);
         setOpen(true);
       },
-      leave: () => setUpid(undefined),
+      closeLog: () => setUpid(undefined),
       setOpen,
     }),
     [upid, open],

@@ -28,7 +28,7 @@ test.each([
 
 test("running tasks come first, then the newest", () => {
   const sorted = sortTasks([task("a", 1, "OK"), task("b", 9, "OK"), task("c", 2)]);
-  expect(sorted.map((each) => each.upid)).toEqual(["c", "b", "a"]);
+  expect(sorted.map((row) => row.upid)).toEqual(["c", "b", "a"]);
 });
 
 test("titles: known types by name, others as they are, in both languages", () => {
@@ -38,7 +38,7 @@ test("titles: known types by name, others as they are, in both languages", () =>
 });
 
 describe("a UPID", () => {
-  test("is read, escapes undone", () => {
+  test("is parsed, and its escapes are decoded", () => {
     const upid = "UPID:pve:0000ABCD:0001:65000000:imgdel:local\\x3aiso:root@pam!ci:";
     expect(readUpid(upid)).toEqual({
       upid,
@@ -49,7 +49,7 @@ describe("a UPID", () => {
       starttime: 0x65000000,
     });
   });
-  test.each(["", "UPID:a:b", "UPID::1:1:1:t:i:u:", "UPID:n:1:1:zz:t:i:u:"])("%j is none", (text) => {
+  test.each(["", "UPID:a:b", "UPID::1:1:1:t:i:u:", "UPID:n:1:1:zz:t:i:u:"])("%j is invalid", (text) => {
     expect(readUpid(text)).toBeUndefined();
   });
 });
@@ -59,14 +59,14 @@ describe("progress", () => {
     expect(progressOf(log("10 %", "transferred 1 GiB (37.5%), 12.5 MiB/s"))).toBe(37.5);
     expect(progressOf(log("drive 20%, ram 30 %"))).toBe(30);
   });
-  test("is not a number of something else, nor one from long ago", () => {
+  test("ignores other numbers, and percentages far from the end", () => {
     expect(progressOf(log("400 %", "v1.20%"))).toBeUndefined();
     expect(progressOf(log("50 %", "a", "b", "c", "d", "e"))).toBeUndefined();
     expect(progressOf([])).toBeUndefined();
   });
 });
 
-test("the last line says how a task ended, in the words of its exit status", () => {
+test("the last line of a log gives the task's exit status", () => {
   expect(outcomeIn(log("a", "TASK OK"))).toBe("OK");
   expect(outcomeIn(log("TASK ERROR: no quorum"))).toBe("no quorum");
   expect(outcomeIn(log("TASK WARNINGS: 2"))).toBe("WARNINGS: 2");
@@ -74,14 +74,14 @@ test("the last line says how a task ended, in the words of its exit status", () 
   expect(outcomeIn(undefined)).toBeUndefined();
 });
 
-test("lines have the tone of what they say", () => {
+test("a line's colour depends on how the line begins", () => {
   expect(lineTone("TASK OK")).toBe("good");
   expect(lineTone("TASK ERROR: no quorum")).toBe("error");
   expect(lineTone("WARN: slow")).toBe("warning");
   expect(lineTone("errorless")).toBe("plain");
 });
 
-test("the newest tasks of several lists, each once, and only failed ones if asked", () => {
+test("the newest tasks are listed without duplicates, and can be limited to failed ones", () => {
   const rows = [task("a", 1, "OK"), task("b", 5), task("b", 5, "no quorum"), task("b", 5), task("c", 3, "OK")];
   expect(newest(rows, 2, false).map(({ upid, status }) => [upid, status])).toEqual([["b", "no quorum"], ["c", "OK"]]);
   expect(newest(rows, 9, true).map(({ upid }) => upid)).toEqual(["b"]);

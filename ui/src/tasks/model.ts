@@ -29,8 +29,8 @@ export function sortTasks(tasks: TaskRow[]): TaskRow[] {
 
 /** Returns a name such as "Migrate VM 100". An unknown type is shown as it is. */
 export function taskTitle(task: Pick<TaskRow, "type" | "id">, t: Dictionary): string {
-  const known = t.tasks.types as Readonly<Record<string, string>>;
-  const name = Object.hasOwn(known, task.type) ? known[task.type] : task.type;
+  const titles = t.tasks.types as Readonly<Record<string, string>>;
+  const name = Object.hasOwn(titles, task.type) ? titles[task.type] : task.type;
   return [name, task.id].filter(Boolean).join(" ");
 }
 
@@ -81,11 +81,11 @@ export function isConsole({ type }: Pick<TaskRow, "type">): boolean {
 }
 
 /** Returns the newest `count` tasks without duplicates. If a task appears twice, the row with an end time is kept. */
-export function newest(tasks: readonly TaskRow[], count: number, failed: boolean): TaskRow[] {
+export function newest(tasks: readonly TaskRow[], count: number, onlyFailed: boolean): TaskRow[] {
   const byUpid = new Map<string, TaskRow>();
   for (const task of tasks) if (task.endtime !== undefined || byUpid.get(task.upid)?.endtime === undefined) byUpid.set(task.upid, task);
   return [...byUpid.values()]
-    .filter((task) => !failed || taskState(task) === "failed")
+    .filter((task) => !onlyFailed || taskState(task) === "failed")
     .sort((a, b) => b.starttime - a.starttime || a.upid.localeCompare(b.upid))
     .slice(0, count);
 }

@@ -8,7 +8,7 @@ import { useRefusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
 import type { Cluster, Guest } from "./model";
 
-export interface Spot {
+export interface MenuAnchor {
   guest: Guest;
   x: number;
   y: number;
@@ -17,45 +17,45 @@ export interface Spot {
 const WIDTH_PX = 200;
 const HEIGHT_PX = 470;
 
-export function GuestMenu({ spot, cluster, onClose }: { spot: Spot; cluster: Cluster; onClose: () => void }) {
+export function GuestMenu({ anchor, cluster, onClose }: { anchor: MenuAnchor; cluster: Cluster; onClose: () => void }) {
   const t = useText();
   const { begin } = useGuestActions();
   const box = useRef<HTMLDivElement>(null);
   useEffect(() => {
     box.current?.querySelector<HTMLElement>("button:not(:disabled)")?.focus();
-    const away = (event: Event) => {
+    const dismiss = (event: Event) => {
       if (event instanceof KeyboardEvent ? event.key === "Escape" : !box.current?.contains(event.target as Element)) {
         onClose();
       }
     };
-    const kinds = ["pointerdown", "keydown", "wheel"] as const;
-    for (const kind of kinds) window.addEventListener(kind, away);
-    return () => kinds.forEach((kind) => window.removeEventListener(kind, away));
+    const eventTypes = ["pointerdown", "keydown", "wheel"] as const;
+    for (const eventType of eventTypes) window.addEventListener(eventType, dismiss);
+    return () => eventTypes.forEach((eventType) => window.removeEventListener(eventType, dismiss));
   }, [onClose]);
-  const refusal = useRefusal(spot.guest.vmid, cluster);
+  const refusal = useRefusal(anchor.guest.vmid, cluster);
   return (
     <div
       className="kv-menu"
       ref={box}
       style={{
-        left: Math.max(8, Math.min(spot.x, window.innerWidth - WIDTH_PX)),
-        top: Math.max(8, Math.min(spot.y, window.innerHeight - HEIGHT_PX)),
+        left: Math.max(8, Math.min(anchor.x, window.innerWidth - WIDTH_PX)),
+        top: Math.max(8, Math.min(anchor.y, window.innerHeight - HEIGHT_PX)),
       }}
     >
       <Menu
         onSelect={(_, action) => {
-          const choice = choicesFor(spot.guest, cluster).find((each) => each.action === action);
+          const choice = choicesFor(anchor.guest, cluster).find((candidate) => candidate.action === action);
           onClose();
-          if (choice) begin(spot.guest, choice.action);
+          if (choice) begin(anchor.guest, choice.action);
         }}
       >
         <MenuContent>
-          <MenuList aria-label={t.guest.actionsOf(spot.guest.name)}>
-            {choicesFor(spot.guest, cluster).map(({ action, fits, needs }) => (
+          <MenuList aria-label={t.guest.actionsOf(anchor.guest.name)}>
+            {choicesFor(anchor.guest, cluster).map(({ action, possible, privilege }) => (
               <MenuItem
                 key={action}
                 itemId={action}
-                isDisabled={refusal(needs) !== undefined || !fits}
+                isDisabled={refusal(privilege) !== undefined || !possible}
                 description={!cluster.quorate && action === "start" ? t.quorum.lost : undefined}
               >
                 {t.guest[action]}

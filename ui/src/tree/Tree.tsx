@@ -5,7 +5,7 @@ import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-i
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import { useText } from "../i18n/text";
 import { goTo, hrefOf, type Route } from "../shell/route";
-import { GuestMenu, type Spot } from "./GuestMenu";
+import { GuestMenu, type MenuAnchor } from "./GuestMenu";
 import { GuestIcon, NodeIcon, StorageIcon } from "./icons";
 import {
   DATACENTER_KEY,
@@ -30,12 +30,12 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const list = useRef<HTMLUListElement>(null);
   const [folded, setFolded] = useState<ReadonlySet<string>>(new Set());
   const rows = useMemo(() => visibleRows(cluster, folded), [cluster, folded]);
-  const current = keyOf(route);
-  const [focused, setFocused] = useState<string>();
-  const [menu, setMenu] = useState<Spot>();
+  const selectedKey = keyOf(route);
+  const [focusedKey, setFocusedKey] = useState<string>();
+  const [menu, setMenu] = useState<MenuAnchor>();
   const closeMenu = useCallback(() => setMenu(undefined), []);
   const guest = menu && cluster.guests.find(({ vmid }) => vmid === menu.guest.vmid);
-  const tabStop = [focused, current].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
+  const tabStop = [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
 
   const toggle = (key: string, fold: boolean) => {
     const next = new Set(folded);
@@ -57,9 +57,9 @@ export function Tree({ cluster, route, onChosen }: Props) {
     if ("fold" in step) toggle(step.fold, true);
     else if ("unfold" in step) toggle(step.unfold, false);
     else {
-      setFocused(step.focus);
-      const place = [...(list.current?.children ?? [])].find((item) => item.id === `tree-${step.focus}`);
-      if (place instanceof HTMLElement) place.focus();
+      setFocusedKey(step.focus);
+      const element = [...(list.current?.children ?? [])].find((item) => item.id === `tree-${step.focus}`);
+      if (element instanceof HTMLElement) element.focus();
     }
   };
   return (
@@ -70,18 +70,18 @@ export function Tree({ cluster, route, onChosen }: Props) {
             key={row.key}
             row={row}
             name={row.kind === "datacenter" ? (cluster.name ?? t.datacenter) : ""}
-            selected={row.key === current}
+            selected={row.key === selectedKey}
             tabStop={row.key === tabStop}
             onToggle={toggle}
             onMenu={setMenu}
             onChoose={() => {
-              setFocused(row.key);
+              setFocusedKey(row.key);
               onChosen();
             }}
           />
         ))}
       </ul>
-      {menu && guest && <GuestMenu spot={{ ...menu, guest }} cluster={cluster} onClose={closeMenu} />}
+      {menu && guest && <GuestMenu anchor={{ ...menu, guest }} cluster={cluster} onClose={closeMenu} />}
     </>
   );
 }
@@ -92,7 +92,7 @@ interface RowProps {
   selected: boolean;
   tabStop: boolean;
   onToggle: (key: string, fold: boolean) => void;
-  onMenu: (spot: Spot) => void;
+  onMenu: (anchor: MenuAnchor) => void;
   onChoose: () => void;
 }
 
@@ -111,8 +111,8 @@ const TreeRow = memo(function TreeRow({ row, name, selected, tabStop, onToggle, 
         if (row.kind !== "guest") return;
         event.preventDefault();
         const { left, bottom } = event.currentTarget.getBoundingClientRect();
-        const pointed = event.clientX > 0 || event.clientY > 0;
-        onMenu({ guest: row.guest, x: pointed ? event.clientX : left + 24, y: pointed ? event.clientY : bottom });
+        const byPointer = event.clientX > 0 || event.clientY > 0;
+        onMenu({ guest: row.guest, x: byPointer ? event.clientX : left + 24, y: byPointer ? event.clientY : bottom });
       }}
     >
       {branch && (

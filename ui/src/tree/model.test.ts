@@ -7,14 +7,14 @@ const status: ClusterStatusRow[] = [
   { type: "node", id: "node/n10", name: "n10", nodeid: 2, online: 0 },
   { type: "node", id: "node/n2", name: "n2", nodeid: 1, online: 1, local: 1 },
 ];
-const vm = (vmid: number, node: string, more: Partial<Resource> = {}): Resource => ({
+const vm = (vmid: number, node: string, overrides: Partial<Resource> = {}): Resource => ({
   id: `qemu/${vmid}`,
   type: "qemu",
   vmid,
   node,
   name: `vm${vmid}`,
   status: "running",
-  ...more,
+  ...overrides,
 });
 const cluster = readCluster(status, [
   vm(1000, "n2"),
@@ -25,8 +25,8 @@ const cluster = readCluster(status, [
 ]);
 const keys = (folded: string[] = []) => visibleRows(cluster, new Set(folded)).map((row) => row.key);
 
-describe("the picture", () => {
-  test("nodes in natural order, guests by id, then storages, under the node that has them", () => {
+describe("the tree", () => {
+  test("lists nodes in natural order, each followed by its guests by id and then its storages", () => {
     expect(keys()).toEqual([
       DATACENTER_KEY,
       "node/n2",
@@ -37,18 +37,18 @@ describe("the picture", () => {
       "guest/101",
     ]);
   });
-  test("membership says who is online, not the statistics", () => {
-    const late = readCluster(status, [{ id: "node/n10", type: "node", node: "n10", status: "online" }]);
-    expect(late.nodes.find((node) => node.name === "n10")?.state).toBe("offline");
+  test("the membership decides whether a node is online, even if its statistics disagree", () => {
+    const withStaleStatistics = readCluster(status, [{ id: "node/n10", type: "node", node: "n10", status: "online" }]);
+    expect(withStaleStatistics.nodes.find((node) => node.name === "n10")?.state).toBe("offline");
   });
-  test("a state nobody knows is unknown, a template is a template", () => {
+  test("an unrecognised state becomes unknown, and a template has its own state", () => {
     expect(cluster.guests.find((guest) => guest.vmid === 101)?.state).toBe("template");
     expect(readCluster(status, [vm(5, "n2", { status: "odd" })]).guests[0]?.state).toBe("unknown");
   });
   test("a guest on a node that is not listed still shows", () => {
     expect(readCluster([], [vm(100, "gone")]).nodes[0]?.guests).toHaveLength(1);
   });
-  test("what is folded hides what is below", () => {
+  test("a folded row hides its children", () => {
     expect(keys(["node/n2"])).toEqual([DATACENTER_KEY, "node/n2", "node/n10", "guest/101"]);
     expect(keys([DATACENTER_KEY])).toEqual([DATACENTER_KEY]);
   });
@@ -73,15 +73,15 @@ describe("arrow keys", () => {
 });
 
 describe("search", () => {
-  const found = (text: string, limit = 9) => matchGuests(cluster.guests, text, limit).map((g) => g.vmid);
+  const search = (text: string, limit = 9) => matchGuests(cluster.guests, text, limit).map((g) => g.vmid);
   test("by id, name, node, tag; all words must match", () => {
-    expect(found("100")).toEqual([100, 1000]);
-    expect(found("PROD")).toEqual([100]);
-    expect(found("vm n10")).toEqual([101]);
-    expect(found("vm nowhere")).toEqual([]);
+    expect(search("100")).toEqual([100, 1000]);
+    expect(search("PROD")).toEqual([100]);
+    expect(search("vm n10")).toEqual([101]);
+    expect(search("vm nowhere")).toEqual([]);
   });
-  test("nothing typed finds nothing, and the list is cut", () => {
-    expect(found("  ")).toEqual([]);
-    expect(found("vm", 1)).toEqual([100]);
+  test("an empty search finds nothing, and the limit shortens the list", () => {
+    expect(search("  ")).toEqual([]);
+    expect(search("vm", 1)).toEqual([100]);
   });
 });

@@ -54,7 +54,7 @@ export const DATACENTER_KEY = "datacenter";
 
 /** Builds the model of the cluster from /cluster/status and /cluster/resources. Its lists are sorted in a stable order. */
 export function readCluster(status: ClusterStatusRow[], resources: Resource[]): Cluster {
-  const header = status.find((row) => row.type === "cluster");
+  const clusterRow = status.find((row) => row.type === "cluster");
   const nodes = new Map<string, Node>();
   for (const row of status) {
     if (row.type !== "node") continue;
@@ -70,13 +70,13 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
   }
   for (const resource of resources) {
     if (resource.type !== "node" || !resource.node) continue;
-    const known = nodes.get(resource.node);
-    if (known) known.resource = resource;
-    else nodes.set(resource.node, unlisted(resource.node, resource));
+    const listedNode = nodes.get(resource.node);
+    if (listedNode) listedNode.resource = resource;
+    else nodes.set(resource.node, unlistedNode(resource.node, resource));
   }
   const guests = resources.flatMap(readGuest).sort((a, b) => a.vmid - b.vmid);
   for (const guest of guests) {
-    const node = nodes.get(guest.node) ?? unlisted(guest.node, undefined);
+    const node = nodes.get(guest.node) ?? unlistedNode(guest.node, undefined);
     nodes.set(guest.node, node);
     node.guests.push(guest);
   }
@@ -84,14 +84,14 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
     nodes.get(storage.node)?.storages.push(storage);
   }
   return {
-    name: header?.name,
-    quorate: header ? Boolean(header.quorate) : true,
+    name: clusterRow?.name,
+    quorate: clusterRow ? Boolean(clusterRow.quorate) : true,
     nodes: [...nodes.values()].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true })),
     guests,
   };
 }
 
-function unlisted(name: string, resource: Resource | undefined): Node {
+function unlistedNode(name: string, resource: Resource | undefined): Node {
   const state = resource?.status === "online" || resource?.status === "offline" ? resource.status : "unknown";
   return { name, state, address: undefined, local: false, guests: [], storages: [], resource };
 }
@@ -158,14 +158,14 @@ export const storageKey = (node: string, name: string): string => `storage/${nod
 export type Step = { focus: string } | { fold: string } | { unfold: string } | null;
 
 /** Returns what a key does in the focused row, as in the ARIA tree pattern; null if it does nothing. */
-export function stepOnKey(rows: Row[], focus: string, pressed: string): Step {
+export function stepOnKey(rows: Row[], focus: string, pressedKey: string): Step {
   const index = Math.max(
     0,
     rows.findIndex((row) => row.key === focus),
   );
   const row = rows[index];
   if (!row) return null;
-  switch (pressed) {
+  switch (pressedKey) {
     case "ArrowDown":
       return focusOn(rows[index + 1]);
     case "ArrowUp":
@@ -206,13 +206,13 @@ function focusOn(row: Row | undefined): Step {
 export function matchGuests(guests: Guest[], text: string, limit: number): Guest[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) return [];
-  const first = words[0] ?? "";
+  const firstWord = words[0] ?? "";
   return guests
     .filter((guest) => {
-      const hay = `${guest.vmid} ${guest.name} ${guest.node} ${guest.resource.tags ?? ""}`.toLowerCase();
-      return words.every((word) => hay.includes(word));
+      const searchText = `${guest.vmid} ${guest.name} ${guest.node} ${guest.resource.tags ?? ""}`.toLowerCase();
+      return words.every((word) => searchText.includes(word));
     })
-    .map((guest) => ({ guest, rank: String(guest.vmid).startsWith(first) ? 0 : 1 }))
+    .map((guest) => ({ guest, rank: String(guest.vmid).startsWith(firstWord) ? 0 : 1 }))
     .sort((a, b) => a.rank - b.rank || a.guest.vmid - b.guest.vmid)
     .slice(0, limit)
     .map(({ guest }) => guest);
