@@ -10,7 +10,7 @@ import type { Flag } from "./types";
 const POLL_MS = 15_000;
 
 /** A storage, and the node through which the page reads it. */
-export interface Place {
+export interface BackupLocation {
   node: string;
   storage: string;
 }
@@ -32,7 +32,7 @@ export interface Backups {
   /** The backups, newest first. */
   rows: readonly BackupRow[];
   /** The storages that do not answer. */
-  silent: readonly Place[];
+  silent: readonly BackupLocation[];
 }
 
 /** Returns the storages that accept backups. */
@@ -40,7 +40,7 @@ export const takesBackups = (storages: readonly StorageRow[]): readonly string[]
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
 /** Returns a guest's backups on the given storages. If one storage does not answer, the others are still listed. */
-export const useBackups = (vmid: number, locations: readonly Place[]) =>
+export const useBackups = (vmid: number, locations: readonly BackupLocation[]) =>
   useQuery({
     queryKey: ["backups", vmid, locations],
     queryFn: async (): Promise<Backups> => {
@@ -57,7 +57,7 @@ export const useBackups = (vmid: number, locations: readonly Place[]) =>
     refetchInterval: POLL_MS,
   });
 
-async function listBackups(vmid: number, { node, storage }: Place): Promise<BackupRow[]> {
+async function listBackups(vmid: number, { node, storage }: BackupLocation): Promise<BackupRow[]> {
   const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`;
   const rows = await call<BackupVolume[]>("GET", path, { content: "backup", vmid });
   return rows.map((row) => ({ ...row, node }));

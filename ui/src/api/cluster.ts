@@ -39,7 +39,7 @@ export function useForecast(node: string, votes: number | undefined): Live<Votes
 export const createCluster = (clustername: string, links: Parameters): Promise<string> =>
   change("POST", "/cluster/config", { clustername, ...links });
 
-export interface Joining {
+export interface JoinOptions {
   hostname: string;
   fingerprint: string;
   password: string | undefined;
@@ -48,11 +48,11 @@ export interface Joining {
   links: Parameters;
 }
 
-export const joinCluster = ({ keepGuests, links, ...target }: Joining): Promise<string> =>
+export const joinCluster = ({ keepGuests, links, ...target }: JoinOptions): Promise<string> =>
   change("POST", "/cluster/config/join", { ...target, ...links, "keep-guests": keepGuests ? 1 : undefined });
 
 /** Returns the fingerprint of a host's certificate, for the user to compare. */
-export const shownFingerprint = (hostname: string): Promise<string> =>
+export const fetchFingerprint = (hostname: string): Promise<string> =>
   call("GET", "/kvorum/cluster/fingerprint", { hostname });
 
 export const makeToken = (minutes: number): Promise<NewJoinToken> => change("POST", TOKENS_PATH, { minutes });
@@ -68,10 +68,10 @@ export const removeNode = (node: string, force: boolean): Promise<null> =>
 export const leaveCluster = (): Promise<string> => change("POST", "/kvorum/cluster/leave");
 
 /** Makes a node serve its page with the cluster's certificate. */
-export const takeCertificate = (node: string): Promise<boolean> => change("DELETE", certificatePath(node));
+export const adoptClusterCertificate = (node: string): Promise<boolean> => change("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
-export const shownHostKey = (address: string): Promise<string> => call("GET", `${DEVICE_PATH}/hostkey`, { address });
+export const fetchHostKey = (address: string): Promise<string> => call("GET", `${DEVICE_PATH}/hostkey`, { address });
 
 export interface DeviceSetup {
   address: string;

@@ -88,7 +88,7 @@ export interface GuestFate {
 }
 
 /** What happens to a node's HA guests when the node shuts down or reboots cleanly. */
-export type Then = "recover" | "wait" | "move";
+export type ShutdownOutcome = "recover" | "wait" | "move";
 
 /** A row of GET /kvorum/cluster/ha/outlook: what would happen if a node failed. */
 export interface NodeOutlook {
@@ -96,8 +96,8 @@ export interface NodeOutlook {
   /** Whether the other nodes keep quorum without this one. */
   quorate: Flag | boolean;
   guests: GuestFate[];
-  shutdown: Then;
-  reboot: Then;
+  shutdown: ShutdownOutcome;
+  reboot: ShutdownOutcome;
 }
 
 export const useOutlook = () =>

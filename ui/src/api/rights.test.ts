@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { privilegeChecker, somewhere, type Granted } from "./rights";
+import { privilegeChecker, isGrantedWithin, type Granted } from "./rights";
 
 const FEW: Granted = { "/vms/100": { "VM.Audit": 1, "VM.Console": 0 } };
 const AUDITOR: Granted = { "/": { "Sys.Audit": 1 }, "/vms": { "VM.Audit": 1 }, "/vms/102": { "VM.PowerMgmt": 0 } };
@@ -26,6 +26,6 @@ test("if the privileges are unknown, the page allows everything and the server d
 });
 
 test("a right may be held on a single guest", () => {
-  expect(somewhere(FEW, "/vms", "VM.Console")).toBe(true);
-  expect(somewhere(FEW, "/vms", "VM.Allocate")).toBe(false);
+  expect(isGrantedWithin(FEW, "/vms", "VM.Console")).toBe(true);
+  expect(isGrantedWithin(FEW, "/vms", "VM.Allocate")).toBe(false);
 });

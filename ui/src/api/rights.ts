@@ -27,7 +27,7 @@ export function privilegeChecker(granted: Granted | null | undefined): May {
 }
 
 /** Returns whether a privilege is granted on a path or anywhere below it. */
-export function somewhere(granted: Granted | null | undefined, path: string, privilege: string): boolean {
+export function isGrantedWithin(granted: Granted | null | undefined, path: string, privilege: string): boolean {
   if (!granted || privilegeChecker(granted)(path, privilege)) return true;
   return Object.entries(granted).some(([otherPath, privileges]) => otherPath.startsWith(`${path}/`) && privilege in privileges);
 }

@@ -17,7 +17,7 @@ export interface UrlMetadata {
 }
 
 /** Returns the name and size of the file at a URL, as a node sees them. */
-export async function lookAt(node: string, url: string, verify: boolean): Promise<UrlMetadata> {
+export async function queryUrlMetadata(node: string, url: string, verify: boolean): Promise<UrlMetadata> {
   return call("GET", `${nodePath(node)}/query-url-metadata`, { url, "verify-certificates": verify ? undefined : 0 });
 }
 

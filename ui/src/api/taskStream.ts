@@ -22,7 +22,7 @@ export interface FollowedTask extends TaskReport {
 }
 
 /** Returns a task's whole log, progress and result, and keeps them up to date. Starts over when `upid` changes. */
-export function useTaskNews(node: string, upid: string): FollowedTask {
+export function useTaskReport(node: string, upid: string): FollowedTask {
   const [followed, setFollowed] = useState<FollowedTask>({ ...EMPTY_REPORT, error: undefined });
   useEffect(() => {
     const controller = new AbortController();

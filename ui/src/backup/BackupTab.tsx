@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { backUp, protect, takesBackups, testBackup, useBackups, type BackupRow, type Place } from "../api/backup";
+import { backUp, protect, takesBackups, testBackup, useBackups, type BackupRow, type BackupLocation } from "../api/backup";
 import { createGuest, nextId, useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
@@ -42,7 +42,7 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
   const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   const rows = backups.data?.rows ?? [];
   const unreachable = [...(backups.data?.silent ?? []), ...locations.unreachable];
-  const nameOf = ({ node, storage }: Place) => (node === guest.node ? storage : t.backup.on(storage, node));
+  const nameOf = ({ node, storage }: BackupLocation) => (node === guest.node ? storage : t.backup.on(storage, node));
   const restore = async (row: BackupRow) =>
     setDialog({ action: "restore", row, vmid: row.node === guest.node ? String(guest.vmid) : await nextId() });
   const actionButton = (text: string, name: string, onClick: () => void) => (

@@ -1,13 +1,13 @@
 /** Finds the storages that may hold a guest's backups. Backups stay behind when the guest moves to another node. */
 
-import type { Place } from "../api/backup";
+import type { BackupLocation } from "../api/backup";
 import type { Node } from "../tree/model";
 
 export interface BackupLocations {
   /** The storages to query: first those of the guest's node, then the local storages of the other nodes. */
-  reachable: Place[];
+  reachable: BackupLocation[];
   /** The storages that can't be queried, because they are unavailable or their node is offline. */
-  unreachable: Place[];
+  unreachable: BackupLocation[];
 }
 
 export function backupLocations(node: string, storages: readonly string[], nodes: readonly Node[]): BackupLocations {

@@ -107,7 +107,7 @@ function EditDialog({ guest, name, settings, onClose }: EditProps) {
   return (
     <Dialog title={t.options.editOf(title)} attempt={state} submit={t.hardware.save} onSubmit={() => void submit()} onClose={onClose}>
       {renderField({ name, title, value, error, onChange: setValue }, t)}
-      <Edited settings={settings} names={[name]} say={name === "sshkeys" ? readKeys : undefined} />
+      <Edited settings={settings} names={[name]} format={name === "sshkeys" ? readKeys : undefined} />
     </Dialog>
   );
 }

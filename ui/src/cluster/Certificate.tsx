@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { takeCertificate, usePageCertificate } from "../api/cluster";
+import { adoptClusterCertificate, usePageCertificate } from "../api/cluster";
 import { useText } from "../i18n/text";
 import { Failure, useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
@@ -20,7 +20,7 @@ export function Certificate({ node, boxed = false }: { node: string; boxed?: boo
   if (certificate?.shows !== "former") return null;
   const switchCertificate = () =>
     attempt(async () => {
-      await takeCertificate(node);
+      await adoptClusterCertificate(node);
       setSwitched(true);
       setTimeout(() => location.reload(), RELOAD_DELAY_MS);
     });

@@ -4,8 +4,8 @@
 
 import { useState } from "react";
 import { Checkbox, Button, ClipboardCopy, FormGroup, FormSelect, FormSelectOption, Radio } from "@patternfly/react-core";
-import { removeDevice, setUpDevice, shownHostKey } from "../api/cluster";
-import { useTaskNews } from "../api/taskStream";
+import { removeDevice, setUpDevice, fetchHostKey } from "../api/cluster";
+import { useTaskReport } from "../api/taskStream";
 import { useText } from "../i18n/text";
 import { Field, Help, useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
@@ -36,7 +36,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
       follow(await setUpDevice(setup));
       onClose();
     });
-  const fetchHostKey = () => attempt(async () => setHostkey(await shownHostKey(address)));
+  const fetchHostKey = () => attempt(async () => setHostkey(await fetchHostKey(address)));
   const fetchCommands = () =>
     attempt(async () => {
       setCommandsUpid(await setUpDevice({ address, manual: true }));
@@ -158,7 +158,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
 
 function Commands({ upid }: { upid: string }) {
   const t = useText();
-  const { lines } = useTaskNews(readUpid(upid)?.node ?? "", upid);
+  const { lines } = useTaskReport(readUpid(upid)?.node ?? "", upid);
   return (
     <div className="kv-progress">
       <Lines lines={lines} label={t.device.commands} />

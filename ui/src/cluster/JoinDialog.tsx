@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { Alert, Button, Checkbox, FormGroup, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
-import { joinCluster, shownFingerprint, useNetwork } from "../api/cluster";
+import { joinCluster, fetchFingerprint, useNetwork } from "../api/cluster";
 import { expectNewKeys } from "../api/session";
 import { useText } from "../i18n/text";
 import { Field, Help, useAttempt } from "../shell/form";
@@ -189,7 +189,7 @@ function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
   const t = useText();
   const request = useAttempt();
   const fetchFingerprint = () =>
-    request.attempt(async () => onChange({ ...peer, fingerprint: await shownFingerprint(peer.address) }));
+    request.attempt(async () => onChange({ ...peer, fingerprint: await fetchFingerprint(peer.address) }));
   return (
     <>
       <Field

@@ -5,7 +5,7 @@
 
 import { useEffect } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";
-import { useTaskNews } from "../api/taskStream";
+import { useTaskReport } from "../api/taskStream";
 import { refreshAll } from "../api/live";
 import { useText } from "../i18n/text";
 import { Lines } from "../tasks/Lines";
@@ -14,7 +14,7 @@ import { Certificate } from "./Certificate";
 
 export function JoinProgress({ node, upid }: { node: string; upid: string }) {
   const t = useText();
-  const { lines, exit } = useTaskNews(node, upid);
+  const { lines, exit } = useTaskReport(node, upid);
   const outcome = exit ?? outcomeIn(lines);
   const state = outcome === undefined ? "running" : endState(outcome);
   const joined = state === "ok" || state === "warnings";

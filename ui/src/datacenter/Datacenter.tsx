@@ -24,7 +24,7 @@ export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab
   const canAudit = useRights()("/", "Sys.Audit");
   const guestsPanel = () => (
     <Panel title={t.guests}>
-      {cluster.guests.length > 0 ? <GuestsTable guests={cluster.guests} placed /> : <p className="kv-quiet">{t.noGuests}</p>}
+      {cluster.guests.length > 0 ? <GuestsTable guests={cluster.guests} showNode /> : <p className="kv-quiet">{t.noGuests}</p>}
     </Panel>
   );
   const views: Record<Tab<"datacenter">, () => ReactNode> = {

@@ -11,7 +11,7 @@ interface Props {
   /** The settings that the dialog changes. */
   names: readonly string[];
   /** Formats a value. */
-  say?: (value: string) => string;
+  format?: (value: string) => string;
 }
 
 /**
@@ -20,7 +20,7 @@ interface Props {
  * The user's input is kept. A save sends the digest of the settings shown here, so it only overwrites values that the user has
  * seen.
  */
-export function Edited({ settings, names, say = (value) => value }: Props) {
+export function Edited({ settings, names, format = (value) => value }: Props) {
   const t = useText();
   const [initial] = useState(settings);
   const changed = names.filter((name) => settings[name] !== initial[name]);
@@ -32,7 +32,7 @@ export function Edited({ settings, names, say = (value) => value }: Props) {
         return (
           <p key={name} className="kv-notes">
             {names.length > 1 && `${name}: `}
-            {value === undefined || value.trim() === "" ? "–" : say(value)}
+            {value === undefined || value.trim() === "" ? "–" : format(value)}
           </p>
         );
       })}

@@ -69,7 +69,7 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
     snapshots: () => <SnapshotsTab guest={guest} refusal={refusal} />,
     backup: () => <BackupTab guest={guest} nodes={cluster.nodes} refusal={refusal} />,
     replication: () => <ReplicationTab guest={guest} cluster={cluster} refusal={refusal} />,
-    tasks: () => <TasksPanel whose={scope} none={emptyText} />,
+    tasks: () => <TasksPanel scope={scope} emptyText={emptyText} />,
   };
   return (
     <>

@@ -7,10 +7,10 @@ import { hrefOf } from "../shell/route";
 import { GuestIcon, StateText } from "../tree/icons";
 import type { Guest } from "../tree/model";
 
-/** A table of guests. If `placed` is true, it has a column for each guest's node. */
-export function GuestsTable({ guests, placed = false }: { guests: Guest[]; placed?: boolean }) {
+/** A table of guests. If `showNode` is true, it has a column for each guest's node. */
+export function GuestsTable({ guests, showNode = false }: { guests: Guest[]; showNode?: boolean }) {
   const t = useText();
-  const memoryClass = placed ? "kv-wide" : undefined;
+  const memoryClass = showNode ? "kv-wide" : undefined;
   return (
     <div className="kv-scroll">
       <table className="kv-table">
@@ -18,7 +18,7 @@ export function GuestsTable({ guests, placed = false }: { guests: Guest[]; place
           <tr>
             <th scope="col">{t.column.guest}</th>
             <th scope="col">{t.column.state}</th>
-            {placed && <th scope="col">{t.column.node}</th>}
+            {showNode && <th scope="col">{t.column.node}</th>}
             <th scope="col" className="kv-wide">
               {t.column.cpu}
             </th>
@@ -32,7 +32,7 @@ export function GuestsTable({ guests, placed = false }: { guests: Guest[]; place
         </thead>
         <tbody>
           {guests.map((guest) => (
-            <GuestRow key={guest.vmid} guest={guest} placed={placed} />
+            <GuestRow key={guest.vmid} guest={guest} showNode={showNode} />
           ))}
         </tbody>
       </table>
@@ -40,7 +40,7 @@ export function GuestsTable({ guests, placed = false }: { guests: Guest[]; place
   );
 }
 
-function GuestRow({ guest, placed }: { guest: Guest; placed: boolean }) {
+function GuestRow({ guest, showNode }: { guest: Guest; showNode: boolean }) {
   const t = useText();
   const { cpu, maxcpu, mem, maxmem, uptime } = guest.resource;
   const running = guest.state === "running";
@@ -54,13 +54,13 @@ function GuestRow({ guest, placed }: { guest: Guest; placed: boolean }) {
       <td>
         <StateText state={guest.state} text={t.state[guest.state]} />
       </td>
-      {placed && (
+      {showNode && (
         <td>
           <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>
         </td>
       )}
       <td className="kv-wide">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
-      <td className={placed ? "kv-wide" : undefined}>{running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
+      <td className={showNode ? "kv-wide" : undefined}>{running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
       <td className="kv-wide">{running && uptime !== undefined && duration(uptime)}</td>
     </tr>
   );

@@ -31,7 +31,7 @@ export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"nod
     summary: () => <Summary node={node} status={status.data} canAudit={canAudit} />,
     network: () => <NetworkTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
-    tasks: () => <TasksPanel whose={{ nodes: [node.name] }} none={t.nodeView.noTasks} />,
+    tasks: () => <TasksPanel scope={{ nodes: [node.name] }} emptyText={t.nodeView.noTasks} />,
   };
   return (
     <>

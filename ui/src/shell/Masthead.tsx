@@ -4,7 +4,7 @@ import { useState } from "react";
 import { Button, Tooltip } from "@patternfly/react-core";
 import PlusIcon from "@patternfly/react-icons/dist/esm/icons/plus-icon";
 import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
-import { somewhere, useGranted } from "../api/rights";
+import { isGrantedWithin, useGranted } from "../api/rights";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 import { laterDialog } from "./later";
@@ -55,7 +55,7 @@ function CreateButton({ cluster }: { cluster: Cluster }) {
   const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   const node = "node" in route ? route.node : localNode?.name;
   const granted = useGranted().data;
-  const allowed = somewhere(granted, "/vms", "VM.Allocate") || somewhere(granted, "/pool", "VM.Allocate");
+  const allowed = isGrantedWithin(granted, "/vms", "VM.Allocate") || isGrantedWithin(granted, "/pool", "VM.Allocate");
   const button = (
     <Button
       className="kv-create"

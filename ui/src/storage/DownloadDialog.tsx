@@ -1,7 +1,7 @@
 /** The dialog that makes a node download a file from a URL to a storage. */
 
 import { useState } from "react";
-import { download, lookAt } from "../api/storage";
+import { download, queryUrlMetadata } from "../api/storage";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
@@ -36,7 +36,7 @@ export function DownloadDialog({ node, storage, contentTypes, onClose }: Props) 
       const parameters = { content: kind, filename: nameForKind(kind, name), url: address, ...parsedChecksum, "verify-certificates": verify ? undefined : 0 };
       if (kindOf(name, contentTypes) === undefined && typedName === undefined) {
         // Ask for the file's name, because a URL such as …/download?id=5 does not contain it.
-        const metadata = await lookAt(node, address, verify);
+        const metadata = await queryUrlMetadata(node, address, verify);
         if (metadata.filename) {
           const detectedKind = kindOf(metadata.filename, contentTypes) ?? kind;
           Object.assign(parameters, { content: pickedKind ?? detectedKind, filename: nameForKind(pickedKind ?? detectedKind, metadata.filename) });

@@ -6,7 +6,7 @@ import TimesIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { stopTask } from "../api/actions";
 import { useRights } from "../api/rights";
 import { useSession } from "../api/session";
-import { useTaskNews } from "../api/taskStream";
+import { useTaskReport } from "../api/taskStream";
 import type { TaskRow } from "../api/types";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
@@ -21,7 +21,7 @@ export function TaskLog({ task }: { task: TaskRow }) {
   const session = useSession();
   const isOwnTask = session.state === "in" && session.user === task.user;
   const mayStop = useRights()(`/nodes/${task.node}`, "Sys.Modify") || isOwnTask;
-  const report = useTaskNews(task.node, task.upid);
+  const report = useTaskReport(task.node, task.upid);
   const { lines, error: failure } = report;
   const outcome = report.exit ?? outcomeIn(lines) ?? (task.endtime === undefined ? undefined : task.status);
   const running = outcome === undefined;

@@ -11,11 +11,11 @@ import { TaskList } from "./TaskList";
 
 const PAGE_SIZE = 50;
 
-export function TasksPanel({ whose, none }: { whose: TaskScope; none: string }) {
+export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: string }) {
   const t = useText();
   const [count, setCount] = useState(PAGE_SIZE);
   const [onlyFailed, setOnlyFailed] = useState(false);
-  const { tasks, hasOlder, unreachableNodes, error } = useHistory(whose, count, onlyFailed);
+  const { tasks, hasOlder, unreachableNodes, error } = useHistory(scope, count, onlyFailed);
   return (
     <Panel
       title={t.tasks.title}
@@ -30,7 +30,7 @@ export function TasksPanel({ whose, none }: { whose: TaskScope; none: string }) 
         </div>
       )}
       {tasks?.length === 0 && !error && unreachableNodes.length === 0 && (
-        <p className="kv-quiet">{onlyFailed ? t.tasks.noneFailed : none}</p>
+        <p className="kv-quiet">{onlyFailed ? t.tasks.noneFailed : emptyText}</p>
       )}
       {hasOlder && (
         <Button size="sm" variant="secondary" onClick={() => setCount(count + PAGE_SIZE)}>
