@@ -36,7 +36,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
       follow(await setUpDevice(setup));
       onClose();
     });
-  const fetchHostKey = () => attempt(async () => setHostkey(await fetchHostKey(address)));
+  const showHostKey = () => attempt(async () => setHostkey(await fetchHostKey(address)));
   const fetchCommands = () =>
     attempt(async () => {
       setCommandsUpid(await setUpDevice({ address, manual: true }));
@@ -46,7 +46,7 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
       ? { label: t.device.finish, ready: answer.trim() !== "", run: () => startSetup({ address, answer: answer.trim(), install, ...voteOptions }) }
       : { label: t.device.commands, ready: address !== "", run: fetchCommands }
     : hostkey === undefined
-      ? { label: t.device.next, ready: address !== "" && password !== "", run: fetchHostKey }
+      ? { label: t.device.next, ready: address !== "" && password !== "", run: showHostKey }
       : { label: t.device.submit, ready: true, run: () => startSetup({ address, password, hostkey, install, ...voteOptions }) };
   const back = () => {
     setHostkey(undefined);

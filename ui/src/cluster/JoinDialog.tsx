@@ -188,7 +188,7 @@ interface ManualFieldsProps {
 function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
   const t = useText();
   const request = useAttempt();
-  const fetchFingerprint = () =>
+  const showFingerprint = () =>
     request.attempt(async () => onChange({ ...peer, fingerprint: await fetchFingerprint(peer.address) }));
   return (
     <>
@@ -212,7 +212,7 @@ function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
           variant="secondary"
           isDisabled={peer.address === "" || request.working}
           isLoading={request.working}
-          onClick={() => void fetchFingerprint()}
+          onClick={() => void showFingerprint()}
         >
           {t.join.askFingerprint}
         </Button>
