@@ -33,9 +33,9 @@ CONFIGS = {
 @functools.cache
 def disk(number: int, size: int) -> bytes:
     """Returns a disk with data blocks, zero blocks and empty clusters."""
-    chance = random.Random(f"{number} {size}")
+    rng = random.Random(f"{number} {size}")
     blocks = (
-        chance.randbytes(BLOCK_BYTES) if at // 16 % 3 and chance.random() < 0.6 else bytes(BLOCK_BYTES)
+        rng.randbytes(BLOCK_BYTES) if at // 16 % 3 and rng.random() < 0.6 else bytes(BLOCK_BYTES)
         for at in range(-(-size // BLOCK_BYTES))
     )
     return b"".join(blocks)[:size]
@@ -97,14 +97,14 @@ def test_another_program_reads_it() -> None:
 )
 def test_every_compression_is_read(packed_by: str, tmp_path: Path) -> None:
     disks = [disk(0, SIZES[0])]
-    pieces = parts(disks)
+    chunks = parts(disks)
     if (
         suffix := {"frames": "zst", "nothing": "", "own gzip": "gz", "own lzop": "lzo"}.get(packed_by)
     ) is not None:
         path = tmp_path / "own"
         with path.open("wb") as file, writer_of(suffix, file, 2) as writer:
-            for piece in pieces:
-                writer.write(piece)
+            for chunk in chunks:
+                writer.write(chunk)
         packed = path.read_bytes()
     else:
         pack: dict[str, Callable[[bytes], bytes]] = {
@@ -113,7 +113,7 @@ def test_every_compression_is_read(packed_by: str, tmp_path: Path) -> None:
             "zstd": lambda data: piped(data, "zstd", "-c"),
             "lzop": lambda data: piped(data, "lzop", "-c"),
         }
-        packed = pack[packed_by](b"".join(pieces))
+        packed = pack[packed_by](b"".join(chunks))
     path = tmp_path / "archive"
     path.write_bytes(packed)
     with path.open("rb") as opened, unpacked(opened) as stream:
@@ -130,11 +130,11 @@ def test_every_compression_is_read(packed_by: str, tmp_path: Path) -> None:
 
 def test_zstd_unpacks_frames() -> None:
     file = io.BytesIO()
-    pieces = parts([disk(0, SIZES[1])])
+    chunks = parts([disk(0, SIZES[1])])
     with writer_of("zst", file, 3) as writer:
-        for piece in pieces:
-            writer.write(piece)
-    assert piped(file.getvalue(), "zstd", "-dc") == b"".join(pieces)
+        for chunk in chunks:
+            writer.write(chunk)
+    assert piped(file.getvalue(), "zstd", "-dc") == b"".join(chunks)
 
 
 @pytest.mark.parametrize("says_its_size", [True, False])
@@ -163,17 +163,17 @@ def test_missing_data_is_reported() -> None:
 @given(st.data())
 def test_damage_gives_an_error_message_or_affects_only_data(data: st.DataObject) -> None:
     disks = [disk(0, SIZES[0])]
-    whole = bytearray(b"".join(parts(disks)))
+    intact = bytearray(b"".join(parts(disks)))
     kind = data.draw(st.sampled_from(["cut", "changed", "twice"]))
-    at = data.draw(st.integers(0, len(whole) - 1))
+    at = data.draw(st.integers(0, len(intact) - 1))
     if kind == "cut":
-        whole = whole[:at]
+        intact = intact[:at]
     elif kind == "changed":
-        whole[at] ^= data.draw(st.integers(1, 255))
+        intact[at] ^= data.draw(st.integers(1, 255))
     else:
-        whole += whole[12288 + 512 :]
+        intact += intact[12288 + 512 :]
     try:
-        archive = ArchiveReader(io.BytesIO(whole))
+        archive = ArchiveReader(io.BytesIO(intact))
         restored(archive)
     except DamagedArchive as error:
         assert str(error).split()[0] in {"is", "has", "ends"} and "\n" not in str(error)
@@ -191,10 +191,10 @@ def test_foreign_files_are_refused(foreign: bytes) -> None:
 
 
 def test_a_part_of_another_archive_is_refused() -> None:
-    own, other = parts([disk(0, SIZES[0])]), ExtentWriter(bytes(16))
+    first, other = parts([disk(0, SIZES[0])]), ExtentWriter(bytes(16))
     other.add(1, 0, bytes(CLUSTER_BYTES))
     with pytest.raises(DamagedArchive, match="another archive"):
-        restored(ArchiveReader(io.BytesIO(own[0] + (other.finish() or b""))))
+        restored(ArchiveReader(io.BytesIO(first[0] + (other.finish() or b""))))
 
 
 def test_values_that_the_format_cannot_hold_are_refused() -> None:
@@ -202,7 +202,7 @@ def test_values_that_the_format_cannot_hold_are_refused() -> None:
         header.render(Header(UUID, 0, {"qemu-server.conf": bytes(70000)}, ()))
 
 
-def test_empty_clusters_take_no_room() -> None:
+def test_empty_clusters_take_no_space() -> None:
     writer = ExtentWriter(UUID)
     assert [writer.add(1, index, None) for index in range(58)] == [None] * 58
     assert len(writer.add(1, 58, bytes(CLUSTER_BYTES)) or b"") == extents.HEAD_BYTES

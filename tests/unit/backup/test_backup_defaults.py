@@ -43,25 +43,25 @@ async def test_storage_rules_override_the_nodes_file_which_overrides_the_default
     tmp_path: Path,
 ) -> None:
     ctx = await world(tmp_path, CONF)
-    found = await defaults(ctx, DefaultsParameters(node="n1"))
-    assert found["mode"] == "stop" and found["ionice"] == 5 and found["remove"] is False
-    assert found["lockwait"] == 180 and found["exclude-path"] == ["/a", "/b*"]
-    assert found["prune-backups"] == "keep-last=3", "of the storage that the file names"
-    assert "something-else" not in found
+    result = await defaults(ctx, DefaultsParameters(node="n1"))
+    assert result["mode"] == "stop" and result["ionice"] == 5 and result["remove"] is False
+    assert result["lockwait"] == 180 and result["exclude-path"] == ["/a", "/b*"]
+    assert result["prune-backups"] == "keep-last=3", "of the storage that the file names"
+    assert "something-else" not in result
     other = await defaults(ctx, DefaultsParameters(node="n1", storage="local"))
     assert other["prune-backups"] == "keep-all=1"
 
 
 async def test_without_a_file_the_built_in_defaults_apply(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
-    found = await defaults(ctx, DefaultsParameters(node="n1"))
-    assert (found["mode"], found["compress"], found["prune-backups"]) == ("snapshot", "0", "keep-all=1")
+    result = await defaults(ctx, DefaultsParameters(node="n1"))
+    assert (result["mode"], result["compress"], result["prune-backups"]) == ("snapshot", "0", "keep-all=1")
 
 
 async def test_a_user_without_rights_on_the_node_sees_none_of_its_paths(tmp_path: Path) -> None:
     ctx = await world(tmp_path, CONF, ("/storage/nas", "Datastore.Audit"))
-    found = await defaults(ctx, DefaultsParameters(node="n1"))
-    assert "tmpdir" not in found and "exclude-path" not in found and found["mode"] == "stop"
+    result = await defaults(ctx, DefaultsParameters(node="n1"))
+    assert "tmpdir" not in result and "exclude-path" not in result and result["mode"] == "stop"
     with pytest.raises(PermissionDenied, match="/storage/local"):
         await defaults(ctx, DefaultsParameters(node="n1", storage="local"))
 
@@ -74,19 +74,19 @@ async def test_an_unknown_storage_is_named(tmp_path: Path) -> None:
 async def test_the_default_storage_may_be_missing(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
     await ctx.store.write("storage.cfg", "dir: other\n\tpath /srv/other\n")
-    found = await defaults(ctx, DefaultsParameters(node="n1"))
-    assert (found["storage"], found["prune-backups"]) == ("local", "keep-all=1")
+    result = await defaults(ctx, DefaultsParameters(node="n1"))
+    assert (result["storage"], result["prune-backups"]) == ("local", "keep-all=1")
 
 
 @pytest.mark.parametrize(
-    ("text", "wrong"),
+    ("text", "message"),
     [
         ("ionice: low\n", "ionice: 'low' is not a whole number"),
         ("quiet: maybe\n", "quiet: 'maybe' is neither"),
     ],
 )
-def test_a_value_of_another_kind_is_named(text: str, wrong: str) -> None:
-    with pytest.raises(KvorumError, match=wrong):
+def test_a_value_of_the_wrong_type_is_named(text: str, message: str) -> None:
+    with pytest.raises(KvorumError, match=message):
         read_defaults(text)
 
 
@@ -102,9 +102,9 @@ def test_a_line_without_effect_is_named() -> None:
 @pytest.mark.parametrize("storage", [{}, {"storage": "nas"}])
 async def test_own_prune_rules_need_the_right_also_on_the_default_storage(tmp_path: Path, storage) -> None:
     ctx = await world(tmp_path, CONF, ("/storage/nas", "Datastore.AllocateSpace"), ("/vms/100", "VM.Backup"))
-    given = {"node": "n1", "vmid": "100", "prune-backups": "keep-last=1", **storage}
+    params = {"node": "n1", "vmid": "100", "prune-backups": "keep-last=1", **storage}
     with pytest.raises(PermissionDenied, match=r"/storage/nas, Datastore.Allocate\)"):
-        await vzdump(ctx, VzdumpParameters.model_validate(given))
+        await vzdump(ctx, VzdumpParameters.model_validate(params))
 
 
 @pytest.mark.parametrize("line", ["compress: zst", "ionice: 9", "mode: stopp"])

@@ -17,8 +17,8 @@ from kvorum.guests import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
 
 
-def context(who: str = "root@pam") -> Context:
-    return Context(MemoryStore("n1"), Services(), Identity(who), Everything())
+def context(user: str = "root@pam") -> Context:
+    return Context(MemoryStore("n1"), Services(), Identity(user), Everything())
 
 
 async def test_guests_that_no_job_backs_up_are_named() -> None:
@@ -58,7 +58,7 @@ async def test_a_backup_job_shows_its_next_run() -> None:
         await jobs.backup_job(ctx, JobId(id="x"))
 
 
-@pytest.mark.parametrize(("defaults", "own", "shown"), [
+@pytest.mark.parametrize(("defaults", "job_settings", "expected"), [
     ("", "", ("local", "snapshot", None)),
     ("storage: nas\nmode: stop\n", "", ("nas", "stop", None)),
     ("storage: nas\nmode: stop\n", "\tstorage usb\n\tmode suspend\n", ("usb", "suspend", None)),
@@ -66,35 +66,35 @@ async def test_a_backup_job_shows_its_next_run() -> None:
     ("dumpdir: /dump\n", "\tstorage usb\n", ("usb", "snapshot", None)),
     ("bwlimit: much\n", "", ("local", "snapshot", None)),
 ])  # fmt: skip
-async def test_a_job_is_listed_with_the_place_and_the_mode_that_it_uses(
-    tmp_path: Path, defaults: str, own: str, shown: tuple[str, str, str | None]
+async def test_a_job_is_listed_with_the_storage_and_the_mode_that_it_uses(
+    tmp_path: Path, defaults: str, job_settings: str, expected: tuple[str, str, str | None]
 ) -> None:
     ctx = context()
     ctx.services.add(DefaultsFile, DefaultsFile(tmp_path))
     (tmp_path / "vzdump.conf").write_text(defaults)
-    await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tall 1\n{own}")
+    await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tall 1\n{job_settings}")
     for row in (*await jobs.backup_list(ctx, NoParameters()), await jobs.backup_job(ctx, JobId(id="a"))):
-        assert (row["storage"], row["mode"], row.get("dumpdir")) == shown
+        assert (row["storage"], row["mode"], row.get("dumpdir")) == expected
 
 
-async def test_a_job_is_made_changed_and_deleted() -> None:
+async def test_a_job_is_created_changed_and_deleted() -> None:
     ctx = context()
-    made = {
+    params = {
         "schedule": "21:00",
         "storage": "nas",
         "vmid": "100 101",
         "prune-backups": "keep-last=3",
         "zstd": "0",
     }
-    await jobs.create(ctx, CreateParameters.model_validate(made))
+    await jobs.create(ctx, CreateParameters.model_validate(params))
     (row,) = await jobs.backup_list(ctx, NoParameters())
     assert {"id", "type", "schedule", "storage", "mode", "next-run", "enabled", "vmid"} <= row.keys()
     assert (row["vmid"], row["zstd"], row["type"]) == ("100,101", 0, "vzdump")
     id = str(row["id"])
     await jobs.update(ctx, UpdateParameters.model_validate({"id": id, "vmid": "102"}))
     await jobs.update(ctx, UpdateParameters.model_validate({"id": id, "exclude": "103", "delete": "zstd"}))
-    shown = await jobs.backup_job(ctx, JobId(id=id))
-    assert shown["exclude"] == "103" and "vmid" not in shown and "zstd" not in shown
+    stored = await jobs.backup_job(ctx, JobId(id=id))
+    assert stored["exclude"] == "103" and "vmid" not in stored and "zstd" not in stored
     with pytest.raises(Conflict):
         await jobs.update(
             ctx, UpdateParameters.model_validate({"id": id, "comment": "x", "digest": "0" * 40})
@@ -105,8 +105,8 @@ async def test_a_job_is_made_changed_and_deleted() -> None:
 
 async def test_old_clients_give_days_and_a_start_time() -> None:
     ctx = context()
-    given = {"id": "old", "starttime": "02:30", "dow": "sat,sun", "all": "1"}
-    await jobs.create(ctx, CreateParameters.model_validate(given))
+    params = {"id": "old", "starttime": "02:30", "dow": "sat,sun", "all": "1"}
+    await jobs.create(ctx, CreateParameters.model_validate(params))
     assert backup_jobs(ctx.store)["old"].options["schedule"] == "sat,sun 02:30"
 
 
@@ -117,21 +117,21 @@ async def test_days_without_a_start_time_are_refused() -> None:
         await jobs.update(ctx, UpdateParameters.model_validate({"id": "a", "dow": "sat"}))
 
 
-@pytest.mark.parametrize(("given", "told"), [
+@pytest.mark.parametrize(("params", "message"), [
     ({"schedule": "21:00"}, "choose the guests"),
     ({"schedule": "21:00", "vmid": "100", "pool": "x"}, "pool 'x' does not exist"),
     ({"schedule": "21:00", "vmid": "100", "all": "1"}, "choose the guests"),
     ({"vmid": "100"}, "set when the job runs"),
 ])  # fmt: skip
-async def test_a_job_that_makes_no_sense_is_refused(given: dict[str, str], told: str) -> None:
-    with pytest.raises(ParameterError, match=told):
-        await jobs.create(context(), CreateParameters.model_validate(given))
+async def test_a_nonsensical_job_is_refused(params: dict[str, str], message: str) -> None:
+    with pytest.raises(ParameterError, match=message):
+        await jobs.create(context(), CreateParameters.model_validate(params))
 
 
-async def test_only_root_has_scripts_run() -> None:
-    given = {"schedule": "21:00", "vmid": "100", "script": "/x"}
+async def test_only_root_may_set_a_script() -> None:
+    params = {"schedule": "21:00", "vmid": "100", "script": "/x"}
     with pytest.raises(PermissionDenied, match="only root can set 'script'"):
-        await jobs.create(context("max@pve"), CreateParameters.model_validate(given))
+        await jobs.create(context("max@pve"), CreateParameters.model_validate(params))
 
 
 @pytest.mark.parametrize("name", ["dumpdir", "script", "tmpdir"])
@@ -153,8 +153,8 @@ async def test_the_disks_of_a_job_are_shown() -> None:
     text = "name: web\nscsi0: local:100/a.raw,size=1G\nscsi1: local:100/b.raw,backup=0\nide2: none\n"
     await ctx.store.write(config_path("n1", 100), text)
     await ctx.store.write("jobs.cfg", "vzdump: a\n\tvmid 100,999\n\tenabled 0\n")
-    shown = await jobs.included_volumes(ctx, JobId(id="a"))
-    ((guest),) = shown["children"]  # type: ignore[misc, attr-defined]
+    volumes = await jobs.included_volumes(ctx, JobId(id="a"))
+    ((guest),) = volumes["children"]  # type: ignore[misc, attr-defined]
     assert (guest["id"], guest["name"]) == (100, "web")
     assert [(disk["id"], disk["included"]) for disk in guest["children"]] == [
         ("scsi0", True),
@@ -163,11 +163,11 @@ async def test_the_disks_of_a_job_are_shown() -> None:
 
 
 async def test_all_0_selects_no_guests() -> None:
-    ctx, given = context(), {"id": "a", "schedule": "21:00", "all": "0"}
+    ctx, params = context(), {"id": "a", "schedule": "21:00", "all": "0"}
     with pytest.raises(ParameterError, match="choose the guests"):
-        await jobs.create(ctx, CreateParameters.model_validate(given))
-    await jobs.create(ctx, CreateParameters.model_validate({**given, "vmid": "100"}))
-    await jobs.update(ctx, UpdateParameters.model_validate(given))
+        await jobs.create(ctx, CreateParameters.model_validate(params))
+    await jobs.create(ctx, CreateParameters.model_validate({**params, "vmid": "100"}))
+    await jobs.update(ctx, UpdateParameters.model_validate(params))
     assert backup_jobs(ctx.store)["a"].options["vmid"] == "100"
 
 

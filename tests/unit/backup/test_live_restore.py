@@ -106,8 +106,8 @@ def before_mirroring(monkeypatch: pytest.MonkeyPatch, act: Callable[[RunningGues
 async def io(guest: RunningGuest, disk: str, command: str) -> None:
     """Accesses a disk through a running guest's QEMU, as the guest would."""
     command = f'qemu-io -d {disk} "{command}"'
-    said = await guest.monitor.execute("human-monitor-command", {"command-line": command})
-    assert not said.strip(), said
+    output = await guest.monitor.execute("human-monitor-command", {"command-line": command})
+    assert not output.strip(), output
 
 
 async def test_a_vm_reads_and_writes_while_its_disks_are_restored(

@@ -47,7 +47,7 @@ vzdump 104 105 --storage nas
 """
 
 
-def news(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliveries]:
+def make_reporter(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliveries]:
     async def never(waiting: object) -> None:
         raise AssertionError
 
@@ -56,12 +56,12 @@ def news(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliveries]:
     return BackupReporter(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
 
 
-async def test_the_mail_is_as_filters_know_it(tmp_path: Path) -> None:
-    told, deliveries = news(tmp_path, MemoryStore("n1"))
-    await told.notify_ended(Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "")
-    await told.notify_ended(Recipients(), [GOOD], "vzdump 104", "")
-    await told.notify_ended(Recipients(job_id="nightly"), [], "vzdump 104", "got no lock")
-    first, second, third = (each.notification for each in deliveries.waiting)
+async def test_the_mail_has_the_format_that_mail_filters_expect(tmp_path: Path) -> None:
+    reporter, deliveries = make_reporter(tmp_path, MemoryStore("n1"))
+    await reporter.notify_ended(Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "")
+    await reporter.notify_ended(Recipients(), [GOOD], "vzdump 104", "")
+    await reporter.notify_ended(Recipients(job_id="nightly"), [], "vzdump 104", "got no lock")
+    first, second, third = (delivery.notification for delivery in deliveries.waiting)
     assert first.title == "vzdump backup status (n1.example.com): backup failed"
     assert first.message == BODY
     assert (first.severity, second.severity) == ("error", "info")
@@ -72,11 +72,11 @@ async def test_the_mail_is_as_filters_know_it(tmp_path: Path) -> None:
 
 async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> None:
     store = MemoryStore("n1")
-    told, deliveries = news(tmp_path, store)
+    reporter, deliveries = make_reporter(tmp_path, store)
     [job] = sections.parse(
         "vzdump: nightly\n\tall 1\n\tstorage gone\n\tmailto a@x.org\n\tmailnotification failure\n"
     )
-    await told.notify_not_started(job, "storage 'gone' does not exist")
+    await reporter.notify_not_started(job, "storage 'gone' does not exist")
     assert not covers_local_guests(store, job)
     await store.write("nodes/n2/qemu-server/101.conf", "")
     assert not covers_local_guests(store, job), "another node tells it"
@@ -88,7 +88,7 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    ("options", "well", "failed"),
+    ("options", "on_success", "on_failure"),
     [
         ({}, "matchers", "matchers"),
         ({"mailto": "a@x.org;b@x.org"}, "mail", "mail"),
@@ -100,9 +100,9 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
         ({"mailnotification": "failure"}, "matchers", "matchers"),
     ],
 )
-def test_the_options_choose_the_recipients(options: dict[str, Any], well: str, failed: str) -> None:
+def test_the_options_choose_the_recipients(options: dict[str, Any], on_success: str, on_failure: str) -> None:
     recipients = Recipients.of(options)
-    assert (recipients.delivery_method(False), recipients.delivery_method(True)) == (well, failed)
+    assert (recipients.delivery_method(False), recipients.delivery_method(True)) == (on_success, on_failure)
     assert recipients.mailto == tuple(options.get("mailto", "").replace(";", " ").split())
 
 
@@ -112,18 +112,21 @@ def test_a_long_log_is_shortened() -> None:
     assert "lines omitted" in text
 
 
-async def test_a_good_backup_is_noted_for_the_whole_cluster(tmp_path: Path) -> None:
+async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
-    told, _ = news(tmp_path, store)
-    await told.record_success(104, 100.0)
-    await told.record_success(105, 200.0)
+    reporter, _ = make_reporter(tmp_path, store)
+    await reporter.record_success(104, 100.0)
+    await reporter.record_success(105, 200.0)
     file = store.read(overdue.FILE)
     assert file is not None
-    assert {vmid: each.good for vmid, each in overdue.decode(file.data).items()} == {104: 100.0, 105: 200.0}
+    assert {vmid: record.good for vmid, record in overdue.decode(file.data).items()} == {
+        104: 100.0,
+        105: 200.0,
+    }
 
 
 @pytest.mark.parametrize(
-    ("defaults", "own", "mailto"),
+    ("defaults", "job_settings", "mailto"),
     [
         ("mailto: a@x.org\n", "", [("a@x.org",)]),
         ("mailto: a@x.org\n", "\tmailto b@x.org\n", [("b@x.org",)]),
@@ -132,10 +135,10 @@ async def test_a_good_backup_is_noted_for_the_whole_cluster(tmp_path: Path) -> N
     ],
 )
 async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
-    tmp_path: Path, defaults: str, own: str, mailto: list[tuple[str, ...]]
+    tmp_path: Path, defaults: str, job_settings: str, mailto: list[tuple[str, ...]]
 ) -> None:
     (tmp_path / "vzdump.conf").write_text(defaults)
-    told, deliveries = news(tmp_path, MemoryStore("n1"))
-    [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{own}")
-    await told.notify_not_started(job, "storage 'gone' does not exist")
-    assert [each.mailto for each in deliveries.waiting] == mailto
+    reporter, deliveries = make_reporter(tmp_path, MemoryStore("n1"))
+    [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{job_settings}")
+    await reporter.notify_not_started(job, "storage 'gone' does not exist")
+    assert [delivery.mailto for delivery in deliveries.waiting] == mailto

@@ -22,7 +22,7 @@ def find(schedule: str, saved: BackupState, now: str, more: str = "") -> set[int
 
 
 @pytest.mark.parametrize(
-    ("schedule", "good", "now", "late"),
+    ("schedule", "good", "now", "is_overdue"),
     [
         ("21:00", "02 21:04", "03 21:30", False),  # today's run has just begun
         ("21:00", "02 21:04", "04 08:59", False),
@@ -40,12 +40,12 @@ def find(schedule: str, saved: BackupState, now: str, more: str = "") -> set[int
     ],
 )
 def test_a_backup_is_overdue_when_a_run_has_missed_the_guest(
-    schedule: str, good: str, now: str, late: bool
+    schedule: str, good: str, now: str, is_overdue: bool
 ) -> None:
-    assert find(schedule, BackupState(good=at(good)), now) == ({104} if late else set())
+    assert find(schedule, BackupState(good=at(good)), now) == ({104} if is_overdue else set())
 
 
-def test_a_new_guest_has_time_until_its_first_run_and_a_disabled_job_wants_none() -> None:
+def test_a_new_guest_has_time_until_its_first_run_and_a_disabled_job_is_never_overdue() -> None:
     assert not find("21:00", BackupState(since=at("02 10:00")), "03 08:00")
     assert find("21:00", BackupState(since=at("02 10:00")), "03 10:01")
     assert not find("21:00", BackupState(since=at("02 10:00")), "30 10:01", "\tenabled 0\n")

@@ -29,7 +29,7 @@ threading.Thread(target=tell).start()
 LINUX = tuple(int(part) for part in re.findall(r"\d+", platform.release())[:2])
 
 
-def told(ionice: int) -> str:
+def worker_priority(ionice: int) -> str:
     """Returns the priority that a worker's thread reports."""
     command = [sys.executable, "-c", _WORKER, str(ionice)]
     return subprocess.run(
@@ -40,14 +40,14 @@ def told(ionice: int) -> str:
 @pytest.mark.parametrize(
     ("ionice", "expected"), [(7, (psutil.IOPRIO_CLASS_BE, 7)), (8, (psutil.IOPRIO_CLASS_IDLE, 0))]
 )
-def test_guests_go_first_at_the_disks_and_processors(ionice: int, expected: tuple[int, int]) -> None:
+def test_guests_have_priority_for_disks_and_processors(ionice: int, expected: tuple[int, int]) -> None:
     nice = min(os.nice(0) + priority.NICE, 19)
-    answer = told(ionice)
-    assert answer.splitlines()[0].split() == [str(int(each)) for each in (nice, *expected)]
+    answer = worker_priority(ionice)
+    assert answer.splitlines()[0].split() == [str(int(value)) for value in (nice, *expected)]
     if "autogroup" in answer:  # the kernel shares the processors among sessions
         assert f" nice {priority.NICE}\n" in answer
 
 
 @pytest.mark.skipif(LINUX < (6, 12), reason="this kernel does not let processes choose their time slice")
 def test_a_guest_that_wakes_up_need_not_wait_for_a_backup() -> None:
-    assert re.search(rf"se\.slice\s*:\s*{priority.SLICE_NS}\n", told(7))
+    assert re.search(rf"se\.slice\s*:\s*{priority.SLICE_NS}\n", worker_priority(7))

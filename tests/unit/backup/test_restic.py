@@ -40,8 +40,8 @@ class Vault(Saved):
 
     async def write(self, key, at, size, value):
         command = {"command-line": f'qemu-io -d {key} "write {f"-P {value}" if value else "-z"} {at} {size}"'}
-        said = await self.node.manager.need_running(100).monitor.execute("human-monitor-command", command)
-        assert not said.strip(), said
+        output = await self.node.manager.need_running(100).monitor.execute("human-monitor-command", command)
+        assert not output.strip(), output
         self.disks[key] = self.disks[key][:at] + bytes([value]) * size + self.disks[key][at + size :]
 
     def write_while_off(self, data):
@@ -97,9 +97,9 @@ async def vault(tmp_path):
 
 async def until(condition):
     async with asyncio.timeout(60):
-        while not (found := condition()):
+        while not (result := condition()):
             await asyncio.sleep(0.02)
-    return found
+    return result
 
 
 def uploader():
@@ -152,26 +152,26 @@ async def test_an_interrupted_backup_is_not_listed_and_the_next_one_has_its_chan
     first = await vault.save()
     for key in vault.disks:
         await vault.write(key, 3 * MIB, 2 * MIB, 5)
-    saving = asyncio.create_task(vault.save(bwlimit=2048, **{"prune-backups": "keep-last=1"}))
+    backup_task = asyncio.create_task(vault.save(bwlimit=2048, **{"prune-backups": "keep-last=1"}))
     restic = await until(uploader)
     assert PASSWORD not in " ".join(restic.cmdline())
     assert str(vault.world.root) not in Path("/proc/self/mounts").read_text()
     if fault == "guest killed":
         await manager.stop(100, skiplock=True)
     else:
-        {"task stopped": saving.cancel, "restic killed": restic.kill}.get(fault, restic.parent().kill)()
+        {"task stopped": backup_task.cancel, "restic killed": restic.kill}.get(fault, restic.parent().kill)()
     with pytest.raises(asyncio.CancelledError if fault == "task stopped" else BackupError):
-        await saving
+        await backup_task
     assert await vault.volumes() == [first[0]]
     await vault.check(*await vault.save())
 
 
 async def test_damage_in_the_repository_fails_the_backup_before_anything_is_pruned(vault):
     # Store one piece beforehand, so that the repository's files contain nothing else.
-    piece = os.urandom(2 * MIB).hex()
-    vault.kind.repository.run("backup", "--stdin", stdin=piece)
+    text = os.urandom(2 * MIB).hex()
+    vault.kind.repository.run("backup", "--stdin", stdin=text)
     damaged = [pack for pack in vault.packs() if pack.stat().st_size > 64 << 10]
-    vault.write_while_off(bytes(8 * MIB) + piece.encode())
+    vault.write_while_off(bytes(8 * MIB) + text.encode())
     await vault.node.manager.start(100)
     first = await vault.save()
     for pack in damaged:
@@ -206,10 +206,10 @@ async def test_a_backup_of_another_node_delays_only_the_freeing_of_space(vault):
 
 async def test_a_backup_waits_while_the_repository_is_pruned(vault):
     other = lock(vault.path, exclusive=True)
-    saving = asyncio.create_task(vault.save())
+    backup_task = asyncio.create_task(vault.save())
     await until(lambda: "waiting while another restic locks" in vault.log.text)
     other.unlink()
-    assert (await saving)[0].vmid == 100
+    assert (await backup_task)[0].vmid == 100
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system, which needs root")

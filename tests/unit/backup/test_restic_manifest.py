@@ -23,15 +23,15 @@ def extents(flags):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_each_backup_of_a_random_history_equals_the_disk(seed):
-    dice, disk, manifest, files = random.Random(seed), [0] * 13, None, {}
+    rng, disk, manifest, files = random.Random(seed), [0] * 13, None, {}
     for _ in range(50):
-        disk += [0] * dice.choice([0] * 9 + [1, 6])
-        written = dice.sample(range(len(disk)), dice.randrange(4))
+        disk += [0] * rng.choice([0] * 9 + [1, 6])
+        written = rng.sample(range(len(disk)), rng.randrange(4))
         for at in written:
-            disk[at] = dice.choice([0, dice.random()])
-        changed = extents(at in written for at in range(len(disk))) if dice.random() < 0.9 else None
+            disk[at] = rng.choice([0, rng.random()])
+        changed = extents(at in written for at in range(len(disk))) if rng.random() < 0.9 else None
         manifest = next_manifest(manifest, {"d": DiskState(len(disk) * BLOCK, extents(disk), changed)}, {}, 0)
-        files = {each: files.get(each) or disk[each.number * 4 :][:4] for each in manifest.pieces()}
+        files = {entry: files.get(entry) or disk[entry.number * 4 :][:4] for entry in manifest.pieces()}
         restored = [0] * len(disk)
         for piece, blocks in files.items():
             restored[piece.number * 4 : piece.number * 4 + piece.size // BLOCK] = blocks
@@ -48,7 +48,7 @@ def test_one_cycle_of_backups_reads_each_unchanged_piece_back_once():
     assert sorted(read) == list(range(100))
 
 
-def test_the_stored_format_stays():
+def test_the_stored_format_is_unchanged():
     assert msgspec.json.encode(parse(STORED, "b")).decode() == STORED
 
 

@@ -77,8 +77,8 @@ class World(ImagesWorld):
         return Restores(self.node.manager, self.node.storages, self.node.unfinished, self.root / "scratch")
 
     async def restore(self, **options: Any) -> None:
-        wish = RestoreOptions(100, "", **{"storage": "other", **options})
-        prepared = await self.restores.prepare(wish, str(self.root / "web.vma.zst"))
+        restore_options = RestoreOptions(100, "", **{"storage": "other", **options})
+        prepared = await self.restores.prepare(restore_options, str(self.root / "web.vma.zst"))
         await self.restores.make(prepared, who="root@pam", log=self.log)
 
     def read(self, key: str, pattern: int, at: str = "0", size: str = "64k") -> None:
@@ -93,7 +93,7 @@ class World(ImagesWorld):
 
         Also check that no orphaned image and no record in the intent log is left.
         """
-        named = set()
+        referenced = set()
         for vmid in self.texts:
             config = self.config(vmid)
             assert config.lock is None
@@ -103,8 +103,8 @@ class World(ImagesWorld):
                 self.read("virtio1", 2, "1M", "1M")
             for disk in (*config.disks.values(), *config.unused.values()):
                 if disk.volume is not None:
-                    named.add(self.node.storages.of(disk.volume).path(disk.volume))
-        assert {path for path in self.root.glob("*/images/*/*") if path.is_file()} == named
+                    referenced.add(self.node.storages.of(disk.volume).path(disk.volume))
+        assert {path for path in self.root.glob("*/images/*/*") if path.is_file()} == referenced
         self.assert_nothing_noted()
 
 
@@ -136,7 +136,7 @@ async def test_target_storages_are_checked_before_anything_is_written(tmp_path: 
     assert world.texts == {}
 
 
-async def test_cards_get_new_addresses_when_wanted(tmp_path: Path) -> None:
+async def test_nics_get_new_mac_addresses_on_request(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup()
     await world.restore(unique=True, changes={"name": "copy", "memory": "128"})
@@ -152,10 +152,10 @@ async def test_a_guest_is_overwritten_only_by_force_and_keeps_parts_missing_in_t
     await world.setup(guest=True)
     with pytest.raises(GuestError, match=r"VM 100 already exists on node 'n1'.*--force"):
         await world.restore()
-    kept = world.config().disks["scsi5"].file
+    old_volume = world.config().disks["scsi5"].file
     await world.restore(force=True)
     world.assert_sound()
-    assert [disk.file for disk in world.config().unused.values()] == [kept]
+    assert [disk.file for disk in world.config().unused.values()] == [old_volume]
     await world.store.write(config_path(100), "protection: 1\n" + world.texts[100])
     with pytest.raises(GuestError, match="protection"):
         await world.restore(force=True)
@@ -194,11 +194,11 @@ async def test_whenever_the_daemon_dies_the_guest_is_the_old_or_the_new_one(
     assert len(moments) >= 8
     ends = set()
     for moment in moments:
-        later = await opened(World, moment.at, moment.texts)
-        await later.next_daemon()
-        later.assert_sound()
-        assert later.texts in (before, after), moment.when
-        ends.add(later.texts == after)
+        restarted = await opened(World, moment.at, moment.texts)
+        await restarted.next_daemon()
+        restarted.assert_sound()
+        assert restarted.texts in (before, after), moment.when
+        ends.add(restarted.texts == after)
     assert ends == {False, True}
 
 
@@ -206,10 +206,10 @@ async def test_whenever_the_daemon_dies_the_guest_is_the_old_or_the_new_one(
 async def test_a_restore_that_fails_leaves_nothing(tmp_path: Path, error: BaseException) -> None:
     prepared = World(tmp_path / "prepared")
     await prepared.setup(guest=True)
-    for failing in (1, 3, 5):
-        world = await copy_of(prepared, tmp_path / f"{failing}")
+    for failing_write in (1, 3, 5):
+        world = await copy_of(prepared, tmp_path / f"{failing_write}")
         with contextlib.suppress(KvorumError, asyncio.CancelledError):
-            await fails_at(world, WRITES, lambda world: world.restore(force=True), failing, error)
+            await fails_at(world, WRITES, lambda world: world.restore(force=True), failing_write, error)
         await world.next_daemon()
         world.assert_sound()
 
@@ -237,9 +237,9 @@ NEEDED = {
 }
 
 
-@pytest.mark.parametrize("lacking", [None, *sorted(NEEDED)])
+@pytest.mark.parametrize("missing", [None, *sorted(NEEDED)])
 async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
-    tmp_path: Path, lacking: tuple[str, str] | None
+    tmp_path: Path, missing: tuple[str, str] | None
 ) -> None:
     world = World(tmp_path / "world")
     await world.setup()
@@ -255,12 +255,12 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
         world.node.store,
         services,
         Identity("owner@pve"),
-        Rights({right for right in NEEDED if right != lacking}),
+        Rights({right for right in NEEDED if right != missing}),
     )
     options = RestoreOptions(100, f"local:backup/{name}", storage="other")
     work = RestoreWork(world.restores).work(ctx, options)
-    if lacking:
-        with pytest.raises(PermissionDenied, match=", ".join(lacking)):
+    if missing:
+        with pytest.raises(PermissionDenied, match=", ".join(missing)):
             await work
     else:
         await (await work).run(world.log)
@@ -269,7 +269,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
         await RestoreWork(world.restores).work(ctx, RestoreOptions(101, "/etc/passwd"))
 
 
-async def test_a_guest_is_created_from_a_backup_with_settings_of_ones_own(tmp_path: Path) -> None:
+async def test_a_guest_is_created_from_a_backup_with_the_callers_settings(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup()
     services = Services()
@@ -277,10 +277,10 @@ async def test_a_guest_is_created_from_a_backup_with_settings_of_ones_own(tmp_pa
     services.add(Storages, world.node.storages)
     services.add(Restoring, RestoreWork(world.restores))
     ctx = Context(world.node.store, services, Identity("root@pam"), Everything())
-    given = {"node": "n1", "vmid": 100, "archive": str(world.root / "web.vma.zst"), "storage": "other"}
+    params = {"node": "n1", "vmid": 100, "archive": str(world.root / "web.vma.zst"), "storage": "other"}
     with pytest.raises(ParameterError, match="the disks come from the backup"):
-        await create(ctx, CreateParameters.model_validate({**given, "scsi3": "other:1"}))
-    work = await create(ctx, CreateParameters.model_validate({**given, "memory": "96", "unique": "1"}))
+        await create(ctx, CreateParameters.model_validate({**params, "scsi3": "other:1"}))
+    work = await create(ctx, CreateParameters.model_validate({**params, "memory": "96", "unique": "1"}))
     assert (work.type, work.id) == ("qmrestore", "100")
     await work.run(world.log)
     world.assert_sound()
@@ -301,10 +301,10 @@ async def overwrite(
     services.add(GuestManager, world.node.manager)
     services.add(Storages, world.node.storages)
     services.add(HighAvailability, ha or HighAvailability())
-    given = NEEDED - {("/vms/100", "VM.Allocate")} | rights
-    ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(given))
-    wish = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
-    return await RestoreWork(world.restores).work(ctx, wish)
+    granted = NEEDED - {("/vms/100", "VM.Allocate")} | rights
+    ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(granted))
+    restore_options = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
+    return await RestoreWork(world.restores).work(ctx, restore_options)
 
 
 async def test_the_right_on_a_pool_does_not_overwrite_a_guest_outside_of_it(tmp_path: Path) -> None:
@@ -374,10 +374,10 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
     world, started = World(tmp_path / "world"), []
     await world.setup(guest=True)
 
-    class Managing(HighAvailability):
-        def work(self, wanted: HaRequest) -> Work | None:
+    class ManagingHa(HighAvailability):
+        def work(self, request: HaRequest) -> Work | None:
             async def ask(log: object) -> None:
-                started.append(wanted)
+                started.append(request)
 
             return Work("hastart", "100", ask) if managed else None
 
@@ -385,6 +385,6 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
         started.append(HaRequest("start", vmid, "directly"))
 
     monkeypatch.setattr(world.node.manager, "start", start)
-    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, Managing(), start=True)
+    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, ManagingHa(), start=True)
     await work.run(world.log)
     assert started == [HaRequest("start", 100, "owner@pve" if managed else "directly")]

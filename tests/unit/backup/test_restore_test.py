@@ -58,30 +58,30 @@ virtiofs0: photos
 
 
 def plan() -> Plan:
-    here = NodeResources(lambda storage: True, lambda bridge: False)
-    return plan_of(104, {"qemu-server.conf": CONFIG}, {"drive-scsi0": 4 * GIB}, here)
+    resources = NodeResources(lambda storage: True, lambda bridge: False)
+    return plan_of(104, {"qemu-server.conf": CONFIG}, {"drive-scsi0": 4 * GIB}, resources)
 
 
 def test_a_test_vm_reaches_nothing_outside_it() -> None:
-    found = isolated(plan(), "test")
-    assert found.settings == {
+    isolated_plan = isolated(plan(), "test")
+    assert isolated_plan.settings == {
         "agent": "1", "boot": "order=scsi0;ide2", "ide2": "none,media=cdrom", "memory": "2048",
         "name": "test", "serial0": "socket",
     }  # fmt: skip
-    assert found.warnings == (), "a bridge that is missing here does not matter"
+    assert isolated_plan.warnings == (), "a bridge that is missing here does not matter"
 
 
 @pytest.mark.parametrize(
-    "free, memory, said",
+    "free, memory, message",
     [
         (6, 4, ""),
         (6, 2, "the VM needs 2048 MiB of memory plus a reserve of 1024 MiB"),
         (4, 4, "4.0 GiB plus a reserve of 1.0 GiB, but storage 'local' has only 4.0 GiB free"),
     ],
 )
-def test_a_test_needs_room(free: int, memory: int, said: str) -> None:
-    why = resource_shortage(plan(), {"scsi0": "local"}, {"local": free * GIB}, memory * GIB)
-    assert said in why if said else why == ""
+def test_a_test_needs_space_and_memory(free: int, memory: int, message: str) -> None:
+    reason = resource_shortage(plan(), {"scsi0": "local"}, {"local": free * GIB}, memory * GIB)
+    assert message in reason if message else reason == ""
 
 
 def test_the_guest_with_the_oldest_test_is_next() -> None:
@@ -91,11 +91,11 @@ def test_the_guest_with_the_oldest_test_is_next() -> None:
         return Volume(volid=volid, content="backup", format="", size=1, ctime=day, verification=result)
 
     volumes = [backup(100, 1, 50), backup(100, 2), backup(101, 1, 40), backup(101, 3), backup(102, 1)]
-    found = [next_backup(volumes, vmids) for vmids in ((100, 101, 102), (100, 101), (100,), (103,))]
-    assert found == [volumes[4], volumes[3], volumes[1], None]
+    chosen = [next_backup(volumes, vmids) for vmids in ((100, 101, 102), (100, 101), (100,), (103,))]
+    assert chosen == [volumes[4], volumes[3], volumes[1], None]
 
 
-class Checked(Saved):
+class BackupUnderTest(Saved):
     """A backup of VM 100 that can be checked."""
 
     async def prepare(self) -> None:
@@ -127,11 +127,11 @@ class Checked(Saved):
 
 
 @pytest.fixture
-async def checked(tmp_path: Path) -> AsyncIterator[Checked]:
+async def under_test(tmp_path: Path) -> AsyncIterator[BackupUnderTest]:
     world = World(tmp_path, await qemu_facts())
     await world.setup()
-    checked = Checked(world)
-    yield checked
+    under_test = BackupUnderTest(world)
+    yield under_test
     await world.close()
 
 
@@ -145,97 +145,97 @@ def reading_sector() -> bytes:
 
 @needs_qemu
 async def test_disk_reads_prove_the_boot_of_a_vm_without_an_agent(
-    checked: Checked, monkeypatch: pytest.MonkeyPatch
+    under_test: BackupUnderTest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(boot, "SETTLE_S", 0.1)
-    await checked.setup()
-    config = checked.node.manager.registry.config(100)
+    await under_test.setup()
+    config = under_test.node.manager.registry.config(100)
     volume = config.disks["scsi1"].volume
     assert volume is not None
-    with checked.node.storages.of(volume).path(volume).open("r+b") as disk:
+    with under_test.node.storages.of(volume).path(volume).open("r+b") as disk:
         disk.write(reading_sector())
-    await checked.world.shared.write(
+    await under_test.world.shared.write(
         "nodes/n1/qemu-server/100.conf", config.edit({"boot": "order=scsi1"}).document.render()
     )
-    await checked.back_up()
-    checked.volume = VolumeId("shared", f"backup/{checked.backups[0].name}")
-    checked.tests = checked.daemon()
-    await checked.test()
-    result = await checked.result()
+    await under_test.back_up()
+    under_test.volume = VolumeId("shared", f"backup/{under_test.backups[0].name}")
+    under_test.tests = under_test.daemon()
+    await under_test.test()
+    result = await under_test.result()
     assert result is not None and result.state == "ok" and "it has no guest agent" in result.text
-    checked.assert_clean()
+    under_test.assert_clean()
 
 
 @needs_qemu
 @pytest.mark.parametrize("agent", ["0", "1"])
 async def test_a_backup_without_a_system_fails_its_test(
-    checked: Checked, monkeypatch: pytest.MonkeyPatch, agent: str
+    under_test: BackupUnderTest, monkeypatch: pytest.MonkeyPatch, agent: str
 ) -> None:
     monkeypatch.setattr(boot, "READ_DEADLINE_S", 0.1)
-    await checked.setup()
-    text = checked.node.manager.registry.config(100).edit({"agent": agent}).document.render()
-    await checked.world.shared.write("nodes/n1/qemu-server/100.conf", text)
-    await checked.back_up()
-    checked.volume = VolumeId("shared", f"backup/{checked.backups[0].name}")
-    checked.tests = checked.daemon()
+    await under_test.setup()
+    text = under_test.node.manager.registry.config(100).edit({"agent": agent}).document.render()
+    await under_test.world.shared.write("nodes/n1/qemu-server/100.conf", text)
+    await under_test.back_up()
+    under_test.volume = VolumeId("shared", f"backup/{under_test.backups[0].name}")
+    under_test.tests = under_test.daemon()
     with pytest.raises(BackupError, match="it probably found no operating system"):
-        await checked.test()
-    result = await checked.result()
+        await under_test.test()
+    result = await under_test.result()
     assert result is not None and result.state == "failed"
-    checked.assert_clean()
+    under_test.assert_clean()
 
 
 @needs_qemu
 async def test_a_daemon_that_dies_during_a_test_leaves_no_vm(
-    checked: Checked, monkeypatch: pytest.MonkeyPatch
+    under_test: BackupUnderTest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun = asyncio.Event()
+    started = asyncio.Event()
 
     async def observe(*_: object) -> str:
-        begun.set()
+        started.set()
         await asyncio.Event().wait()
         return ""
 
     monkeypatch.setattr(runner.boot, "wait_for_boot", observe)
-    await checked.prepare()
-    task = asyncio.create_task(checked.test())
-    await begun.wait()
-    assert [is_test_vm(guest.vmid) for guest in checked.node.manager.all_running()] == [True]
-    await checked.daemon().finish()
-    checked.assert_clean()
+    await under_test.prepare()
+    task = asyncio.create_task(under_test.test())
+    await started.wait()
+    assert [is_test_vm(guest.vmid) for guest in under_test.node.manager.all_running()] == [True]
+    await under_test.daemon().finish()
+    under_test.assert_clean()
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
-    assert await checked.result() is None, "a test that did not end says nothing of the backup"
-    checked.assert_clean()
+    assert await under_test.result() is None, "a test that did not end says nothing of the backup"
+    under_test.assert_clean()
 
 
-async def test_a_test_without_room_gives_no_verdict_on_the_backup(checked: Checked) -> None:
-    await checked.prepare()
-    checked.tests._free_memory = lambda: 0
+async def test_a_test_without_room_gives_no_verdict_on_the_backup(under_test: BackupUnderTest) -> None:
+    await under_test.prepare()
+    under_test.tests._free_memory = lambda: 0
     with pytest.raises(BackupError, match="not enough resources for a restore test"):
-        await checked.test()
-    assert await checked.result() is None
-    checked.assert_clean()
+        await under_test.test()
+    assert await under_test.result() is None
+    under_test.assert_clean()
 
 
 @pytest.mark.parametrize(("error", "state"), [(NbdError, None), (GuestError, None), (BackupError, "failed")])
 async def test_a_failed_restore_marks_the_backup_only_if_the_backup_is_the_cause(
-    checked: Checked, monkeypatch: pytest.MonkeyPatch, error: type[KvorumError], state: str | None
+    under_test: BackupUnderTest, monkeypatch: pytest.MonkeyPatch, error: type[KvorumError], state: str | None
 ) -> None:
     async def extract(*_: object) -> None:
         raise error("the cause")
 
-    await checked.prepare()
+    await under_test.prepare()
     monkeypatch.setattr(client, "extract", extract)
     with pytest.raises(KvorumError, match="the cause"):
-        await checked.test()
-    result = await checked.result()
+        await under_test.test()
+    result = await under_test.result()
     assert (result.state if result else None) == state
-    checked.assert_clean()
+    under_test.assert_clean()
 
 
 async def test_after_a_job_one_of_its_backups_is_tested(
-    checked: Checked, monkeypatch: pytest.MonkeyPatch
+    under_test: BackupUnderTest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     services, started = Services(), []
 
@@ -248,22 +248,22 @@ async def test_after_a_job_one_of_its_backups_is_tested(
         return "it booted"
 
     monkeypatch.setattr(runner.boot, "wait_for_boot", observe)
-    await checked.prepare()
+    await under_test.prepare()
     services.add(Authority, Everything())
     services.add(TaskRunner, Tasks())  # type: ignore[arg-type]
-    services.add(GuestManager, checked.node.manager)
-    services.add(Storages, checked.node.storages)
-    services.add(DefaultsFile, DefaultsFile(checked.world.root))
-    services.add(BackupJobs, checked.jobs)
-    services.add(RestoreTests, checked.tests)
-    for wanted in ("0", "1"):
-        options = {"storage": "shared", "vmid": "100", "restore-test": wanted}
-        await start_job(services, checked.node.store, Section("vzdump", "a", options))
-        await started[-1].run(checked.log)
+    services.add(GuestManager, under_test.node.manager)
+    services.add(Storages, under_test.node.storages)
+    services.add(DefaultsFile, DefaultsFile(under_test.world.root))
+    services.add(BackupJobs, under_test.jobs)
+    services.add(RestoreTests, under_test.tests)
+    for option in ("0", "1"):
+        options = {"storage": "shared", "vmid": "100", "restore-test": option}
+        await start_job(services, under_test.node.store, Section("vzdump", "a", options))
+        await started[-1].run(under_test.log)
     assert [(work.type, work.id) for work in started] == [("vzdump", "100")] * 2 + [("restoretest", "100")]
-    await started[-1].run(checked.log)
-    assert "restore test passed: it booted" in checked.log.lines
-    volumes = await checked.node.storages.content("shared", 100, ("backup",))
+    await started[-1].run(under_test.log)
+    assert "restore test passed: it booted" in under_test.log.lines
+    volumes = await under_test.node.storages.content("shared", 100, ("backup",))
     results = [volume.verification and volume.verification.state for volume in volumes]
     assert results[-1] == "ok" and not any(results[:-1]), "the newest is tested"
-    checked.assert_clean()
+    under_test.assert_clean()

@@ -27,24 +27,24 @@ def backup(loss, busy=1.0, work_s=100, scratch=0):
     Returns the guest's average loss including the backup's pauses, and the factor by which the pauses
     lengthen the backup.
     """
-    dice, throttle = random.Random(1), Throttle()
+    rng, throttle = random.Random(1), Throttle()
 
     def writes(seconds, rate):
-        return Writes(seconds, int(seconds * rate * 1e7 * dice.uniform(0.97, 1.03)), seconds * busy)
+        return Writes(seconds, int(seconds * rate * 1e7 * rng.uniform(0.97, 1.03)), seconds * busy)
 
     for _ in range(round(work_s / WORK_S)):
-        beside = writes(WORK_S, 1 - loss)
-        if pause_s := throttle.pause_s(beside, scratch):
-            throttle.record_pause(beside, writes(pause_s, 1))
-    longer = 1 + throttle.paused_s / work_s
-    return loss / longer, longer
+        with_backup = writes(WORK_S, 1 - loss)
+        if pause_s := throttle.pause_s(with_backup, scratch):
+            throttle.record_pause(with_backup, writes(pause_s, 1))
+    slowdown = 1 + throttle.paused_s / work_s
+    return loss / slowdown, slowdown
 
 
 @pytest.mark.parametrize("loss", [0.1, 0.3, 0.6, 0.95])
 def test_a_busy_guest_loses_less_than_a_tenth(loss):
-    lost, longer = backup(loss)
+    lost, slowdown = backup(loss)
     assert 0.03 < lost < 0.07, "the rest of the tenth is for saving old blocks"
-    assert longer <= 15.01
+    assert slowdown <= 15.01
 
 
 def test_a_guest_that_gains_nothing_does_not_delay_the_backup():

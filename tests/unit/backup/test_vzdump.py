@@ -49,7 +49,7 @@ async def saved(tmp_path: Path) -> AsyncIterator[Saved]:
     await world.close()
 
 
-KNOWN = r"""INFO: starting new backup job: vzdump 100 --storage shared --compress zstd
+EXPECTED_LOG = r"""INFO: starting new backup job: vzdump 100 --storage shared --compress zstd
 INFO: Starting Backup of VM 100 \(qemu\)
 INFO: Backup started at \d{4}-\d\d-\d\d \d\d:\d\d:\d\d
 INFO: status = stopped
@@ -72,12 +72,12 @@ INFO: Backup job finished successfully"""
 
 async def test_a_restore_has_the_data_that_was_backed_up(saved: Saved) -> None:
     await saved.back_up()
-    match = re.fullmatch(KNOWN, "\n".join(saved.log.lines))
+    match = re.fullmatch(EXPECTED_LOG, "\n".join(saved.log.lines))
     assert match, saved.log.text
     assert saved.backups == [Path(match["file"])]
-    [([told], why)] = saved.news.jobs
-    assert (saved.news.good, told.vmid, told.name, why) == ([100], 100, "web01", "")
-    assert (told.file, told.size) == (match["file"], saved.backups[0].stat().st_size)
+    [([result], reason)] = saved.news.jobs
+    assert (saved.news.good, result.vmid, result.name, reason) == ([100], 100, "web01", "")
+    assert (result.file, result.size) == (match["file"], saved.backups[0].stat().st_size)
     saved.assert_free()
     config = await saved.restored(saved.backups[0])
     assert (
@@ -112,8 +112,8 @@ async def test_a_running_guest_is_saved_as_it_was_and_runs_on(
         guest = manager.need_running(100)
         assert await guest.refresh() == "running"
         command = {"command-line": 'qemu-io -d scsi0 "write -P 9 1M 4M"'}
-        said = await guest.monitor.execute("human-monitor-command", command)
-        assert not said.strip(), said
+        output = await guest.monitor.execute("human-monitor-command", command)
+        assert not output.strip(), output
         return await real(*arguments)
 
     monkeypatch.setattr(manager, "shutdown", switched_off)  # the guest has no OS that could shut down
@@ -132,8 +132,8 @@ async def test_a_guest_that_fails_does_not_keep_the_others_from_being_saved(save
     assert any(line.startswith("ERROR: Backup of VM 999 failed - ") for line in saved.log.lines)
     assert any(line.startswith("INFO: Failed at ") for line in saved.log.lines)
     assert saved.log.lines[-1] == "INFO: Backup job finished with errors" and len(saved.backups) == 1
-    [(results, why)] = saved.news.jobs
-    assert ([bool(each.file) for each in results], saved.news.good, why) == ([False, True], [100], "")
+    [(results, reason)] = saved.news.jobs
+    assert ([bool(result.file) for result in results], saved.news.good, reason) == ([False, True], [100], "")
 
 
 @pytest.mark.parametrize("error", [BackupError("no room"), asyncio.CancelledError()])
@@ -153,12 +153,12 @@ async def test_a_failed_backup_leaves_neither_lock_nor_file(
 
 
 async def test_the_next_daemon_removes_the_lock_of_a_killed_one(saved: Saved) -> None:
-    holding = saved.holds.hold(100, str(saved.dump / "x.vma.part"), "shared", "root@pam")
-    await holding.__aenter__()
+    hold = saved.holds.hold(100, str(saved.dump / "x.vma.part"), "shared", "root@pam")
+    await hold.__aenter__()
     saved.dump.mkdir(parents=True, exist_ok=True)
     (saved.dump / "x.vma.part").write_text("half")
-    later = Holds(saved.node.manager, saved.node.storages, saved.node.paths.state / "backups")
-    await later.finish()
+    restarted = Holds(saved.node.manager, saved.node.storages, saved.node.paths.state / "backups")
+    await restarted.finish()
     saved.assert_free()
 
 
@@ -171,9 +171,11 @@ def fill_its_disk(worker: psutil.Process) -> None:
 
 
 @needs_qemu
-@pytest.mark.parametrize(("harm", "said"), [(kill, "ended unexpectedly"), (fill_its_disk, "can't write ")])
-async def test_a_backup_that_breaks_off_leaves_nothing_and_the_guest_and_the_next_one_go_on(
-    saved: Saved, harm: Callable[[psutil.Process], None], said: str
+@pytest.mark.parametrize(
+    ("inject_fault", "message"), [(kill, "ended unexpectedly"), (fill_its_disk, "can't write ")]
+)
+async def test_an_interrupted_backup_leaves_nothing_and_affects_neither_the_guest_nor_the_next_backup(
+    saved: Saved, inject_fault: Callable[[psutil.Process], None], message: str
 ) -> None:
     await saved.node.manager.start(100)
     backup = asyncio.create_task(saved.back_up(bwlimit=4096, compress="0"))
@@ -182,10 +184,10 @@ async def test_a_backup_that_breaks_off_leaves_nothing_and_the_guest_and_the_nex
         await asyncio.sleep(0.01)
     for process in psutil.Process().children():
         if "kvorum.backup.worker" in process.cmdline():
-            harm(process)
+            inject_fault(process)
     with pytest.raises(BackupError, match="job errors"):
         await backup
-    assert any(said in line for line in saved.log.lines) and not saved.backups
+    assert any(message in line for line in saved.log.lines) and not saved.backups
     saved.assert_free()
     assert await saved.node.manager.need_running(100).refresh() == "running"
     await saved.back_up()
@@ -255,13 +257,13 @@ async def test_older_backups_are_pruned_once_the_new_one_is_complete(
     assert "INFO: pruned 2 backup(s) not covered by keep-retention policy" in saved.log.lines
 
 
-async def test_a_script_accompanies_the_job_and_can_refuse(saved: Saved) -> None:
-    script, heard = saved.world.root / "hook", saved.world.root / "heard"
-    told = "$*|$HOSTNAME|${TARGET##*.}|${LOGFILE##*.}"
-    script.write_text(f'#!/bin/sh\necho "{told}" >> {heard}\necho said $1\n')
+async def test_a_hook_script_runs_in_every_phase_and_can_abort_the_job(saved: Saved) -> None:
+    script, calls_file = saved.world.root / "hook", saved.world.root / "heard"
+    fields = "$*|$HOSTNAME|${TARGET##*.}|${LOGFILE##*.}"
+    script.write_text(f'#!/bin/sh\necho "{fields}" >> {calls_file}\necho said $1\n')
     script.chmod(0o755)
     await saved.back_up(script=str(script))
-    lines = [line.split("|") for line in heard.read_text().splitlines()]
+    lines = [line.split("|") for line in calls_file.read_text().splitlines()]
     guest = ["backup-start", "pre-stop", "pre-restart", "post-restart", "backup-end", "log-end"]
     assert [line[0] for line in lines] == [
         "job-init", "job-start", *(f"{phase} snapshot 100" for phase in guest), "job-end"
@@ -276,8 +278,8 @@ async def test_a_script_accompanies_the_job_and_can_refuse(saved: Saved) -> None
 async def test_a_failed_backup_has_a_log_for_the_script(
     saved: Saved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    script, heard = saved.world.root / "hook", saved.world.root / "heard"
-    script.write_text(f'#!/bin/sh\necho "$1" >> {heard}\n')
+    script, calls_file = saved.world.root / "hook", saved.world.root / "heard"
+    script.write_text(f'#!/bin/sh\necho "$1" >> {calls_file}\n')
     script.chmod(0o755)
 
     async def fails(*_: Any) -> Any:
@@ -286,7 +288,7 @@ async def test_a_failed_backup_has_a_log_for_the_script(
     monkeypatch.setattr(client, "pack", fails)
     with pytest.raises(BackupError, match="job errors"):
         await saved.back_up(script=str(script))
-    assert heard.read_text().split()[-3:] == ["backup-abort", "log-end", "job-end"]
+    assert calls_file.read_text().split()[-3:] == ["backup-abort", "log-end", "job-end"]
     [log] = saved.dump.glob("*.log")
     assert "ERROR: Backup of VM 100 failed - no room" in log.read_text()
 
@@ -318,20 +320,20 @@ async def test_a_failure_in_log_end_is_a_warning_about_the_script(saved: Saved) 
 
 
 async def test_a_script_is_told_the_storage_and_its_directory_in_every_phase(saved: Saved) -> None:
-    script, heard = saved.world.root / "hook", saved.world.root / "heard"
-    script.write_text(f'#!/bin/sh\necho "$STOREID|$DUMPDIR" >> {heard}\n')
+    script, calls_file = saved.world.root / "hook", saved.world.root / "heard"
+    script.write_text(f'#!/bin/sh\necho "$STOREID|$DUMPDIR" >> {calls_file}\n')
     script.chmod(0o755)
     await saved.back_up(script=str(script))
-    assert set(heard.read_text().splitlines()) == {f"shared|{saved.dump}"}
+    assert set(calls_file.read_text().splitlines()) == {f"shared|{saved.dump}"}
 
 
 def test_options_that_contradict_each_other_are_refused() -> None:
-    for options, told in (
+    for options, message in (
         ({"dumpdir": "/x", "protected": True}, "needs 'storage'"),
         ({"storage": "x", "notes-template": "{{node}} {{what}}"}, r"'\{\{what\}\}' is unknown"),
         ({"storage": "x", "prune-backups": "keep-often=1"}, "keep-often"),
     ):
-        with pytest.raises(ParameterError, match=told):
+        with pytest.raises(ParameterError, match=message):
             BackupOptions.of({**BUILT_IN, **options}, 4)
     assert BackupOptions.of({**BUILT_IN, "storage": "x", "zstd": 0}, 8).threads == 4
 
@@ -342,7 +344,7 @@ async def test_a_storage_without_backups_is_refused_before_a_task_starts(saved: 
     assert backup_storage(saved.node.storages, "shared").id == "shared"
 
 
-async def test_a_job_starts_a_task_for_the_guests_that_are_here(saved: Saved) -> None:
+async def test_a_job_starts_a_task_for_this_nodes_guests(saved: Saved) -> None:
     services, started = Services(), []
 
     class Tasks:

@@ -24,11 +24,11 @@ from kvorum.backup.worker.jobs import Serve
 
 def _disk(seed: int, size: int) -> bytes:
     """Returns a disk with data, zero blocks and long empty ranges."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     blocks = []
     while len(blocks) * BLOCK_BYTES < size:
-        length = chance.choice((1, 3, 16, 40, 1200))
-        byte = chance.choice((0, chance.randrange(1, 256)))
+        length = rng.choice((1, 3, 16, 40, 1200))
+        byte = rng.choice((0, rng.randrange(1, 256)))
         blocks += [bytes([byte]) * BLOCK_BYTES] * length
     return b"".join(blocks)[:size]
 
@@ -54,13 +54,13 @@ def test_every_part_of_a_disk_is_read_as_it_was_saved(tmp_path: Path, kind: str)
     if kind.endswith("table"):
         without_table(path)
     assert has_random_access(path)
-    archive, chance = ArchiveWindows(path), random.Random(4)
+    archive, rng = ArchiveWindows(path), random.Random(4)
     for device in archive.header.devices:
         disk = DISKS[device.name]
         assert archive.read(device.number, 0, len(disk)) == disk
         for _ in range(20):
-            start = chance.randrange(len(disk))
-            length = chance.randint(1, len(disk) - start)
+            start = rng.randrange(len(disk))
+            length = rng.randint(1, len(disk) - start)
             assert archive.read(device.number, start, length) == disk[start : start + length]
             at = start
             for size, data in archive.ranges(device.number, start, length):
@@ -73,8 +73,8 @@ def test_every_part_of_a_disk_is_read_as_it_was_saved(tmp_path: Path, kind: str)
 def test_holes_are_known_without_their_data(tmp_path: Path) -> None:
     disk = b"\1" * BLOCK_BYTES + bytes(3 * WINDOW_BYTES) + b"\2" * BLOCK_BYTES
     archive = ArchiveWindows(write_archive(tmp_path / "a.vma.zst", "", {"drive-scsi0": disk}))
-    found = [data for _, data in archive.ranges(1, 0, len(disk))]
-    assert found[0] and found[-1] and not any(found[1:-1])
+    ranges = [data for _, data in archive.ranges(1, 0, len(disk))]
+    assert ranges[0] and ranges[-1] and not any(ranges[1:-1])
     archive.close()
 
 
@@ -123,8 +123,10 @@ async def test_qemu_reads_the_disks_and_their_holes(tmp_path: Path) -> None:
             raw, url = tmp_path / name, f"nbd+unix:///{name}?socket={tmp_path}/nbd"
             subprocess.run(["qemu-img", "convert", "-O", "raw", url, str(raw)], check=True)
             assert raw.read_bytes().rstrip(b"\0") == disk.rstrip(b"\0")
-            told = subprocess.run(["qemu-img", "map", "--output=json", url], capture_output=True, check=True)
-            holes = [part for part in json.loads(told.stdout) if part["zero"]]
+            result = subprocess.run(
+                ["qemu-img", "map", "--output=json", url], capture_output=True, check=True
+            )
+            holes = [part for part in json.loads(result.stdout) if part["zero"]]
             assert all(not any(disk[part["start"] :][: part["length"]]) for part in holes)
             assert holes or name == "drive-scsi1"
 

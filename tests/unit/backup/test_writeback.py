@@ -35,13 +35,13 @@ async def test_restored_disks_of_both_kinds_are_written_early(
     monkeypatch.setattr(
         os, "posix_fadvise", lambda file, *_: started.add(str(Path(f"/proc/self/fd/{file}").readlink()))
     )
-    place = tmp_path / "nbd"
-    with storage_daemon.listening(place) as server:
+    socket_path = tmp_path / "nbd"
+    with storage_daemon.listening(socket_path) as server:
         node = storage_daemon.node(Source(qcow2, "qcow2"), read_only=False)
         async with storage_daemon.serving(server, {"d": node}):
             disks = [
                 RawDisk(device="drive-scsi0", path=str(raw)),
-                Disk(device="drive-scsi1", socket=str(place), export="d", image=str(qcow2)),
+                Disk(device="drive-scsi1", socket=str(socket_path), export="d", image=str(qcow2)),
             ]
             job = Extract(archive=str(archive), disks=disks)
             await asyncio.to_thread(archives.extract, job, job.archive, lambda progress: None)

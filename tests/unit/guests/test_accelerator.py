@@ -21,17 +21,17 @@ async def test_the_guest_reaches_64_bit_mode_under_tcg() -> None:
 
 
 @needs_qemu
-async def test_a_guest_that_hangs_is_no_accelerator(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_accelerator_whose_guest_hangs_is_unusable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(accelerator, "firmware", lambda: b"\xf4" * 0xFFF0 + b"\xeb\xfe" + b"\xf4" * 14)
-    found = await accelerator.probe(QEMU, "tcg", 0.5)
-    assert "could not start a guest in 64-bit mode" in found.reason
+    result = await accelerator.probe(QEMU, "tcg", 0.5)
+    assert "could not start a guest in 64-bit mode" in result.reason
 
 
-async def test_the_answer_is_asked_once_a_boot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = []
+async def test_the_probe_runs_once_per_boot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    probes = []
 
     async def probe(binary: str) -> Accelerator:
-        asked.append(binary)
+        probes.append(binary)
         return Accelerator("kvm")
 
     monkeypatch.setattr(accelerator, "probe", probe)
@@ -39,7 +39,7 @@ async def test_the_answer_is_asked_once_a_boot(tmp_path: Path, monkeypatch: pyte
         assert await accelerator.find("qemu", tmp_path / "run" / "a.json") == Accelerator("kvm")
     monkeypatch.setattr(accelerator, "_boot_and_binary", lambda binary: ("another boot", ""))
     await accelerator.find("qemu", tmp_path / "run" / "a.json")
-    assert len(asked) == 2
+    assert len(probes) == 2
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root, to become somebody else")
@@ -54,8 +54,8 @@ def test_a_folder_that_may_not_be_searched_does_not_stop_the_search(
         try:
             os.setgroups([])
             os.setuid(65534)
-            _, found = accelerator._boot_and_binary("sh")
-            os._exit(0 if found.startswith(("/usr/bin/sh:", "/bin/sh:")) else 1)
+            _, binary = accelerator._boot_and_binary("sh")
+            os._exit(0 if binary.startswith(("/usr/bin/sh:", "/bin/sh:")) else 1)
         finally:
             os._exit(2)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0

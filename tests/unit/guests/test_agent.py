@@ -34,20 +34,20 @@ from kvorum.guests.qemu.power import switch_off
 Handler = Callable[[str, dict[str, Any]], Any]
 
 
-Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 @asynccontextmanager
-async def listening(path: Path, talk: Talk) -> AsyncIterator[AgentChannel]:
-    """Serves a socket with ``talk``, and yields a channel to it."""
-    talking: set[asyncio.Task[Any]] = set()
+async def socket_server(path: Path, on_connect: ConnectionHandler) -> AsyncIterator[AgentChannel]:
+    """Serves a socket with ``on_connect``, and yields a channel to it."""
+    connections: set[asyncio.Task[Any]] = set()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        talking.add(task)
+        connections.add(task)
         try:
-            await talk(reader, writer)
+            await on_connect(reader, writer)
         except ConnectionError:
             pass
         finally:
@@ -58,14 +58,14 @@ async def listening(path: Path, talk: Talk) -> AsyncIterator[AgentChannel]:
         yield AgentChannel(path)
     finally:
         server.close()
-        for task in talking:
+        for task in connections:
             task.cancel()
-        await asyncio.gather(*talking, return_exceptions=True)
+        await asyncio.gather(*connections, return_exceptions=True)
         await asyncio.sleep(0)
 
 
 @asynccontextmanager
-async def answering(
+async def fake_agent(
     path: Path, handle: Handler, before: bytes = b"", during: Callable[[], Awaitable[None]] | None = None
 ) -> AsyncIterator[AgentChannel]:
     """Run a fake guest agent that answers with ``handle``, and yield a channel to it.
@@ -73,7 +73,7 @@ async def answering(
     The agent first sends the stale bytes ``before``. It awaits ``during`` before each answer.
     """
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(before)
         while line := await reader.readline():
             request = json.loads(line.lstrip(b"\xff"))
@@ -89,18 +89,18 @@ async def answering(
                 answer = {"error": {"class": "GenericError", "desc": str(error)}}
             writer.write(json.dumps(answer).encode() + b"\n")
 
-    async with listening(path, talk) as channel:
+    async with socket_server(path, on_connect) as channel:
         yield channel
 
 
 async def test_an_agent_answers(tmp_path: Path) -> None:
-    async with answering(tmp_path / "qga", lambda name, _: {"asked": name}) as channel:
+    async with fake_agent(tmp_path / "qga", lambda name, _: {"asked": name}) as channel:
         assert await channel.ask("guest-ping") == {"asked": "guest-ping"}
 
 
 async def test_stale_output_of_an_earlier_command_is_skipped(tmp_path: Path) -> None:
-    left = b'{"return": {"late": 1}}\n\xff{"return": 17}\n'
-    async with answering(tmp_path / "qga", lambda name, _: name, left) as channel:
+    stale = b'{"return": {"late": 1}}\n\xff{"return": 17}\n'
+    async with fake_agent(tmp_path / "qga", lambda name, _: name, stale) as channel:
         assert await channel.ask("guest-info") == "guest-info"
 
 
@@ -108,20 +108,20 @@ async def test_a_refusal_has_the_agents_message(tmp_path: Path) -> None:
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
         raise ValueError("no such file")
 
-    async with answering(tmp_path / "qga", refuse) as channel:
+    async with fake_agent(tmp_path / "qga", refuse) as channel:
         with pytest.raises(GuestError, match="refused 'guest-file-open': no such file"):
             await channel.ask("guest-file-open")
 
 
-async def test_an_agent_that_is_late_is_given_up_and_the_next_command_works(tmp_path: Path) -> None:
-    late = asyncio.Event()
+async def test_a_late_agent_times_out_and_the_next_command_works(tmp_path: Path) -> None:
+    may_answer = asyncio.Event()
 
     async def wait() -> None:
-        if not late.is_set():
-            late.set()
+        if not may_answer.is_set():
+            may_answer.set()
             await asyncio.sleep(60)
 
-    async with answering(tmp_path / "qga", lambda name, _: name, during=wait) as channel:
+    async with fake_agent(tmp_path / "qga", lambda name, _: name, during=wait) as channel:
         with pytest.raises(GuestError, match=r"did not answer 'guest-fstrim' within 0\.1 s"):
             await channel.ask("guest-fstrim", deadline_s=0.1)
         assert await channel.ask("guest-ping") == "guest-ping"
@@ -135,10 +135,10 @@ async def test_a_refusal_to_shut_down_or_sleep_is_reported(tmp_path: Path, comma
         raise ValueError("child process has failed")
 
     qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
-    async with answering(tmp_path / "qga", refuse) as channel:
-        asked = CommandParameters(node="n1", vmid=100, command=command)
+    async with fake_agent(tmp_path / "qga", refuse) as channel:
+        params = CommandParameters(node="n1", vmid=100, command=command)
         with pytest.raises(GuestError, match=f"refused 'guest-{command}': child process has failed"):
-            await ask(context(channel, qemu), asked)
+            await ask(context(channel, qemu), params)
 
 
 async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) -> None:
@@ -148,10 +148,10 @@ async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) 
         qemu.emit("SUSPEND")
         await asyncio.Event().wait()
 
-    async with answering(tmp_path / "qga", lambda *_: None, during=sleeps) as channel:
-        asked = CommandParameters(node="n1", vmid=100, command="suspend-ram")
+    async with fake_agent(tmp_path / "qga", lambda *_: None, during=sleeps) as channel:
+        params = CommandParameters(node="n1", vmid=100, command="suspend-ram")
         async with asyncio.timeout(agent.ERROR_WAIT_S / 2):
-            assert await ask(context(channel, qemu), asked) == {"result": {}}
+            assert await ask(context(channel, qemu), params) == {"result": {}}
 
 
 @pytest.mark.parametrize("answer", ["refused", "late refusal", "none", "taken", "no agent"])
@@ -162,7 +162,7 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
     monkeypatch.setattr("kvorum.guests.qemu.power.END_S", 0.1)
     qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
 
-    async def hesitate() -> None:
+    async def delay_answer() -> None:
         if answer == "none":
             await asyncio.Event().wait()
         await asyncio.sleep(0.2 if answer == "late refusal" else 0)
@@ -171,9 +171,9 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
         if answer != "taken":
             raise ValueError("child process has failed to shutdown")
 
-    async with answering(tmp_path / "qga", refuse, during=hesitate) as channel:
-        asked = AgentChannel(tmp_path / "nobody") if answer == "no agent" else channel
-        assert await switch_off(qemu, asked, 2.0)  # type: ignore[arg-type]
+    async with fake_agent(tmp_path / "qga", refuse, during=delay_answer) as channel:
+        agent_channel = AgentChannel(tmp_path / "nobody") if answer == "no agent" else channel
+        assert await switch_off(qemu, agent_channel, 2.0)  # type: ignore[arg-type]
     assert qemu.commands == ["system_powerdown"]
 
 
@@ -186,23 +186,23 @@ async def test_the_power_button_is_not_pressed_if_the_agent_shuts_down(tmp_path:
         assert b"guest-shutdown" in await reader.readline()
         qemu.ended.set()
 
-    async with listening(tmp_path / "qga", ends) as channel:
+    async with socket_server(tmp_path / "qga", ends) as channel:
         assert await switch_off(qemu, channel, 60.0)  # type: ignore[arg-type]
     assert qemu.commands == []
 
 
 async def test_a_freeze_that_fails_is_followed_by_a_thaw(tmp_path: Path) -> None:
-    asked = []
+    commands = []
 
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
-        asked.append(name)
+        commands.append(name)
         if name == "guest-fsfreeze-freeze":
             raise ValueError("failed to freeze /srv")
 
-    async with answering(tmp_path / "qga", refuse) as channel:
+    async with fake_agent(tmp_path / "qga", refuse) as channel:
         with pytest.raises(GuestError, match="failed to freeze /srv"):
             await ask(context(channel), CommandParameters(node="n1", vmid=100, command="fsfreeze-freeze"))
-    assert asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    assert commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
 
 
 async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,20 +213,20 @@ async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.M
     async def silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()
 
-    async with listening(tmp_path / "qga", silent) as channel:
+    async with socket_server(tmp_path / "qga", silent) as channel:
         with pytest.raises(GuestError, match="QEMU guest agent is not running"):
             await channel.ask("guest-ping")
 
 
 @pytest.mark.parametrize("answer", [b"nonsense\n", b'{"error": "x"}\n', b"[]\n", b""])
 async def test_nonsense_from_the_guest_gives_an_error_message(tmp_path: Path, answer: bytes) -> None:
-    async def lie(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def send_nonsense(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = json.loads((await reader.readline()).lstrip(b"\xff"))
         writer.write(b"\xff" + json.dumps({"return": request["arguments"]["id"]}).encode() + b"\n")
         await reader.readline()
         writer.write(answer)
 
-    async with listening(tmp_path / "qga", lie) as channel:
+    async with socket_server(tmp_path / "qga", send_nonsense) as channel:
         with pytest.raises(GuestError, match="guest agent"):
             await channel.ask("guest-ping")
 
@@ -236,21 +236,21 @@ class Files:
 
     def __init__(self) -> None:
         self.files = {"/etc/hostname": b"guest\n" * 400_000}
-        self.place = 0
+        self.offset = 0
         self.polls = 0
 
     def __call__(self, name: str, arguments: dict[str, Any]) -> Any:
         match name:
             case "guest-file-open":
-                self.name, self.place = arguments["path"], 0
+                self.name, self.offset = arguments["path"], 0
                 return 1000
             case "guest-file-seek":
-                self.place = arguments["offset"]
+                self.offset = arguments["offset"]
                 return {}
             case "guest-file-read":
-                part = self.files[self.name][self.place : self.place + arguments["count"]]
-                self.place += len(part)
-                end = self.place >= len(self.files[self.name])
+                part = self.files[self.name][self.offset : self.offset + arguments["count"]]
+                self.offset += len(part)
+                end = self.offset >= len(self.files[self.name])
                 return {"count": len(part), "buf-b64": base64.b64encode(part).decode(), "eof": end}
             case "guest-file-write":
                 self.files[self.name] = base64.b64decode(arguments["buf-b64"])
@@ -274,10 +274,10 @@ def context(channel: AgentChannel, qemu: Qemu | None = None) -> Any:
 
 async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
     guest = Files()
-    async with answering(tmp_path / "qga", guest) as channel:
+    async with fake_agent(tmp_path / "qga", guest) as channel:
         ctx = context(channel)
-        whole = await file_read(ctx, ReadParameters(node="n1", vmid=100, file="/etc/hostname"))
-        assert whole == {"content": "guest\n" * 400_000, "bytes-read": 2_400_000}
+        result = await file_read(ctx, ReadParameters(node="n1", vmid=100, file="/etc/hostname"))
+        assert result == {"content": "guest\n" * 400_000, "bytes-read": 2_400_000}
         part = await file_read(
             ctx, ReadParameters(node="n1", vmid=100, file="/etc/hostname", count=3, offset=2)
         )
@@ -289,11 +289,11 @@ async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
 async def test_a_program_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.guests.methods.agent._POLL_S", 0.01)
     guest = Files()
-    async with answering(tmp_path / "qga", guest) as channel:
+    async with fake_agent(tmp_path / "qga", guest) as channel:
         ctx = context(channel)
         ended = await run(ctx, RunParameters(node="n1", vmid=100, command=["ls", "-l"]))
         assert ended == {"exited": True, "exitcode": 2, "out-data": "hello"}
         assert guest.ran == ["ls", "-l"]
         guest.polls = -1_000_000
-        late = await run(ctx, RunParameters(node="n1", vmid=100, command=["sleep"], timeout=1))
-        assert late == {"pid": 7, "exited": False}
+        timed_out = await run(ctx, RunParameters(node="n1", vmid=100, command=["sleep"], timeout=1))
+        assert timed_out == {"pid": 7, "exited": False}

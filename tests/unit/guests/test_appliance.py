@@ -86,9 +86,9 @@ async def world(tmp_path: Path) -> World:
 
 
 async def test_the_guest_is_created_from_the_metadata(world: World) -> None:
-    asked = content.MetadataParameters(node="n1", storage="local", volume="import/x.ova")
-    found = await content.metadata(world.context, asked)
-    assert found == {
+    params = content.MetadataParameters(node="n1", storage="local", volume="import/x.ova")
+    metadata = await content.metadata(world.context, params)
+    assert metadata == {
         "type": "vm",
         "source": "esxi",
         "create-args": {"cores": 2, "memory": 512, "name": "web", "boot": "order=sata0"},
@@ -96,8 +96,8 @@ async def test_the_guest_is_created_from_the_metadata(world: World) -> None:
         "net": {"net0": {"model": "e1000"}},
         "warnings": [{"type": "cdrom-image-ignored"}],
     }
-    disks = {key: f"local:0,import-from={volume},format=qcow2" for key, volume in found["disks"].items()}
-    values = {"node": "n1", "vmid": 100, **found["create-args"], **disks}
+    disks = {key: f"local:0,import-from={volume},format=qcow2" for key, volume in metadata["disks"].items()}
+    values = {"node": "n1", "vmid": 100, **metadata["create-args"], **disks}
     work = await configuration.create(world.context, configuration.CreateParameters.model_validate(values))
     await work.run(world.log)
     assert world.settings["sata0"].startswith("local:100/vm-100-disk-0.qcow2,size=")
@@ -115,7 +115,7 @@ async def test_root_makes_a_guest_from_a_path(world: World, manifest: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("volume", "said"),
+    ("volume", "message"),
     [
         ("import/nothing.ova", "can't be read"),
         ("import/x.iso", "not an appliance"),
@@ -124,15 +124,15 @@ async def test_root_makes_a_guest_from_a_path(world: World, manifest: str) -> No
         ("import/../x.ova", "leads out of the storage"),
     ],
 )
-async def test_an_invalid_appliance_is_refused(world: World, volume: str, said: str) -> None:
+async def test_an_invalid_appliance_is_refused(world: World, volume: str, message: str) -> None:
     with pytest.raises(KvorumError) as error:
         await content.metadata(
             world.context, content.MetadataParameters(node="n1", storage="local", volume=volume)
         )
-    assert said in f"{error.value} {getattr(error.value, 'errors', '')}"
+    assert message in f"{error.value} {getattr(error.value, 'errors', '')}"
 
 
-async def test_a_manifest_without_its_disk_makes_nothing(world: World) -> None:
+async def test_a_manifest_without_its_disk_creates_nothing(world: World) -> None:
     (world.root / "appliance/disk.img").unlink()
     with pytest.raises(KvorumError, match=r"disk\.img"):
         await world.import_ovf(str(world.root / "appliance/x.ovf"))

@@ -57,15 +57,15 @@ async def ctx(tmp_path: Path) -> AsyncIterator[Context]:
     yield Context(node.store, services, Identity("root@pam"), Everything())
 
 
-def least(method: Method) -> dict[str, str]:
+def required_values(method: Method) -> dict[str, str]:
     """Returns values for a method's required parameters."""
     fields = {field.alias or name: field for name, field in method.parameters.model_fields.items()}
     needed = {name for name, field in fields.items() if field.is_required()}
-    likely = {
+    plausible = {
         "newid": "200", "target": "n2", "snapname": "s1", "disk": "scsi0", "size": "1G", "storage": "local",
         "source": "/x", "idlist": "scsi0", "command": "ping", "type": "user", "feature": "copy",
     }  # fmt: skip
-    return {name: PATH.get(name) or likely.get(name, "x") for name in needed}
+    return {name: PATH.get(name) or plausible.get(name, "x") for name in needed}
 
 
 @pytest.mark.parametrize("method", METHODS, ids=lambda method: f"{method.verb} {method.path}")
@@ -78,8 +78,8 @@ async def test_every_wrong_text_gives_an_error_message(method: Method, ctx: Cont
             continue
         families.add(family)
         for text in TEXTS:
-            given = {**least(method), name: text}
+            params = {**required_values(method), name: text}
             try:
-                await method.handler(ctx, decoder.decode({}, list(given.items())))
+                await method.handler(ctx, decoder.decode({}, list(params.items())))
             except KvorumError as error:
                 assert str(error), (name, text)

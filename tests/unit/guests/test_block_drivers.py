@@ -26,7 +26,7 @@ def test_only_a_device_is_opened_as_a_device(path, driver):
     clone = Drive(path, "qcow2", backing=Drive(path, "raw"))
     node = blockdev("scsi0", Disk.parse("local:100/vm-100-disk-0.qcow2"), clone)
     exported = storage_daemon.node(Source(Path(path), "raw"))
-    assert [each["file"]["driver"] for each in (node, node["backing"], exported)] == [driver] * 3
+    assert [block_node["file"]["driver"] for block_node in (node, node["backing"], exported)] == [driver] * 3
 
 
 def test_only_one_module_names_the_driver_for_devices():

@@ -15,13 +15,13 @@ class Qemu:
 
     async def execute(self, command: str) -> Any:
         assert command == "query-block"
-        found = {
+        answers = {
             "/machine/system.flash0": ("pflash0", "code"),
             "/machine/system.flash1": ("drive-efidisk0", "variables"),
             "/machine/peripheral/virtio1/virtio-backend": ("drive-virtio1-moved", "data"),
             "scsi0": ("drive-scsi0", "system"),
         }
-        full = [{"qdev": q, "inserted": {"node-name": n, "file": f}} for q, (n, f) in found.items()]
+        full = [{"qdev": q, "inserted": {"node-name": n, "file": f}} for q, (n, f) in answers.items()]
         return [*full, {"qdev": "ide2"}]
 
 

@@ -46,21 +46,21 @@ def test_other_drives_and_explicit_orders_change_nothing(changes: dict[str, str]
 @pytest.mark.parametrize("new", ["ide0", "sata0", "scsi0", "scsi3", "virtio0"])
 def test_a_further_disk_never_takes_the_place_of_the_one_that_the_guest_boots_from(new: str) -> None:
     config = GuestConfig.parse(100, f"{DRIVE}{CARD}scsi1: {DISK}\n")
-    then = config.edit({new: DISK}).edit(boot_order_for_new_disk(config, {new: DISK})[0])
-    assert then.boot_devices == config.boot_devices == ("scsi1", "ide2", "net0")
+    edited = config.edit({new: DISK}).edit(boot_order_for_new_disk(config, {new: DISK})[0])
+    assert edited.boot_devices == config.boot_devices == ("scsi1", "ide2", "net0")
 
 
 @pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
-@pytest.mark.parametrize("way", ["import with a target", "import, then attach", "import-from"])
+@pytest.mark.parametrize("operation", ["import with a target", "import, then attach", "import-from"])
 @pytest.mark.parametrize(
-    ("order", "then", "said"),
+    ("order", "expected_order", "message"),
     [
         ("ide2;net0", "scsi0;ide2;net0", "is now first"),
         ("net0;ide2", "net0;ide2", "'net0;ide2' is unchanged"),
     ],
 )
 async def test_every_kind_of_import_respects_the_order_and_reports_it(
-    tmp_path: Path, way: str, order: str, then: str, said: str
+    tmp_path: Path, operation: str, order: str, expected_order: str, message: str
 ) -> None:
     world = World(tmp_path)
     await world.setup()
@@ -70,9 +70,9 @@ async def test_every_kind_of_import_respects_the_order_and_reports_it(
         configuration.create, {"net0": "virtio", "ide2": "none,media=cdrom", "boot": f"order={order}"}
     )
     image = {"source": str(source), "storage": "local"}
-    if way == "import with a target":
+    if operation == "import with a target":
         await world.do(disks.import_disk, {**image, "target-disk": "scsi0"})
-    elif way == "import-from":
+    elif operation == "import-from":
         await world.do(configuration.update_task, {"scsi0": f"local:0,import-from={source}"})
     else:
         await world.do(disks.import_disk, image)
@@ -81,5 +81,5 @@ async def test_every_kind_of_import_respects_the_order_and_reports_it(
         await world.do(configuration.update_task, {"scsi0": config.settings["unused0"]})
     config = world.config()
     assert config is not None
-    assert config.settings["boot"] == f"order={then}"
-    assert sum(said in line for line in world.log.lines) == 1
+    assert config.settings["boot"] == f"order={expected_order}"
+    assert sum(message in line for line in world.log.lines) == 1

@@ -36,30 +36,30 @@ class Rights:
 class Bulk:
     def __init__(self, node: object) -> None:
         self.node = node
-        self.works: list[Work] = []
+        self.queued_work: list[Work] = []
         self.services = services = Services()
         services.add(GuestManager, node.manager)  # type: ignore[attr-defined]
         self.caller = Caller(node.store, services, Rights(), self)  # type: ignore[attr-defined]
 
     def start(self, work: Work, user: str) -> str:
-        self.works.append(work)
+        self.queued_work.append(work)
         return "UPID:kept"
 
     async def call(
-        self, what: str, given: Mapping[str, str] | None = None, who: Identity = ROOT
+        self, action: str, params: Mapping[str, str] | None = None, identity: Identity = ROOT
     ) -> list[str]:
         """Runs a call and its task, and returns the task's log."""
-        match = ROUTER.match("POST", f"/nodes/n1/{what}")
-        pairs = list((given or {}).items())
-        self.caller.authorise(match, who, pairs)
-        await self.caller.call(match, who, pairs)
+        match = ROUTER.match("POST", f"/nodes/n1/{action}")
+        pairs = list((params or {}).items())
+        self.caller.authorise(match, identity, pairs)
+        await self.caller.call(match, identity, pairs)
         log = guests_world.Lines()
-        await self.works[-1].run(log)
+        await self.queued_work[-1].run(log)
         lines: list[str] = [*log.lines, *log.warnings]
         return lines
 
     @property
-    def awake(self) -> list[int]:
+    def running_vmids(self) -> list[int]:
         return sorted(guest.vmid for guest in self.node.manager.all_running())  # type: ignore[attr-defined]
 
 
@@ -75,12 +75,12 @@ async def bulk(tmp_path: Path) -> AsyncIterator[Bulk]:
 
 async def test_boot_starts_the_onboot_guests_and_reports_failures(bulk: Bulk) -> None:
     lines = await bulk.call("startall")
-    assert bulk.awake == [100]
+    assert bulk.running_vmids == [100]
     assert any("102" in line and "locked (backup)" in line for line in lines), lines
-    assert bulk.works[-1].type == "startall"
+    assert bulk.queued_work[-1].type == "startall"
 
 
-def test_guests_go_in_the_order_of_their_startup_and_back_in_reverse() -> None:
+def test_guests_start_in_startup_order_and_stop_in_reverse() -> None:
     parse = Startup.parse
     startups = {
         103: parse("order=2"), 102: parse("order=1,up=5"), 101: parse("up=9"), 100: parse("1,up=3"),
@@ -100,19 +100,19 @@ async def test_a_group_waits_for_the_one_before_and_its_delay(bulk: Bulk) -> Non
 
 async def test_stopping_all_ends_those_that_ignore_the_power_button(bulk: Bulk) -> None:
     await bulk.call("startall", {"vms": "100,101"})
-    assert bulk.awake == [100, 101]
+    assert bulk.running_vmids == [100, 101]
     await bulk.call("stopall", {"timeout": "0"})
-    assert bulk.awake == []
+    assert bulk.running_vmids == []
 
 
-async def test_who_may_only_power_one_must_name_it(bulk: Bulk) -> None:
+async def test_a_user_with_rights_on_one_guest_must_name_it(bulk: Bulk) -> None:
     user = Identity("user@pve")
     with pytest.raises(PermissionDenied, match=r"/, VM\.PowerMgmt"):
         await bulk.call("startall", {}, user)
     with pytest.raises(PermissionDenied, match="/vms/100"):
         await bulk.call("startall", {"vms": "100;101"}, user)
     await bulk.call("startall", {"vms": "101"}, user)
-    assert bulk.awake == [101]
+    assert bulk.running_vmids == [101]
 
 
 async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
@@ -121,24 +121,24 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
     assert caught.value.errors == {"vms": "VM 900 is not on node 'n1'"}
 
 
-class Refusing(HighAvailability):
+class RefusingHa(HighAvailability):
     """A fake HA that refuses every request for VM 100, and manages no other guest."""
 
-    def work(self, wanted: HaRequest) -> Work | None:
-        if wanted.vmid == 100:
-            raise KvorumError(f"HA refuses to {wanted.action} vm:100")
+    def work(self, request: HaRequest) -> Work | None:
+        if request.vmid == 100:
+            raise KvorumError(f"HA refuses to {request.action} vm:100")
         return None
 
 
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bulk: Bulk) -> None:
-    bulk.services.add(HighAvailability, Refusing())
+    bulk.services.add(HighAvailability, RefusingHa())
     lines = await bulk.call("startall", {"force": "1"})
-    assert bulk.awake == [101]
+    assert bulk.running_vmids == [101]
     assert "VM 100: HA refuses to start vm:100" in lines
 
 
 async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bulk) -> None:
-    bulk.services.add(HighAvailability, Refusing())
+    bulk.services.add(HighAvailability, RefusingHa())
     store = bulk.node.store  # type: ignore[attr-defined]
     await store.write("nodes/n1/qemu-server/100.conf", f"{SMALL}lock: suspended\n")
     with pytest.raises(KvorumError, match="HA refuses to start vm:100"):

@@ -43,19 +43,19 @@ async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
 
 
 async def change(node: Node, changes: dict[str, str], *delete: str, **options: object) -> None:
-    changing = Changes(node.manager, node.storages, node.unfinished)
-    await changing.make(100, ConfigChange(changes, frozenset(delete), **options), who="root@pam")  # type: ignore[arg-type]
+    changer = Changes(node.manager, node.storages, node.unfinished)
+    await changer.make(100, ConfigChange(changes, frozenset(delete), **options), who="root@pam")  # type: ignore[arg-type]
 
 
 def config(node: Node) -> GuestConfig:
-    found: GuestConfig = node.manager.registry.config(100)
-    return found
+    current: GuestConfig = node.manager.registry.config(100)
+    return current
 
 
 async def devices(node: Node) -> set[str]:
     monitor = node.manager.need_running(100).monitor
-    found = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
-    return {entry["name"] for entry in found if entry["type"].startswith("child<")}
+    children = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
+    return {entry["name"] for entry in children if entry["type"].startswith("child<")}
 
 
 def volumes(storages: Storages) -> list[object]:
@@ -85,50 +85,50 @@ async def test_a_hot_plugged_guest_matches_a_new_command_line(node: Node) -> Non
 
 
 @pytest.fixture
-def refusing(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
+def refuse_command(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
     """Returns a function ``refuse(wanted, name)`` that makes QEMU report a locked volume.
 
-    QEMU then refuses the command ``wanted`` whenever its arguments contain ``name``.
+    QEMU then refuses the command ``refused_command`` whenever its arguments contain ``name``.
     """
     execute = Monitor.execute
 
-    def refuse(wanted: str, name: str) -> None:
-        async def but(self: Monitor, command: str, arguments: Any = None, **more: Any) -> Any:
-            if command == wanted and name in str(arguments):
-                raise QmpError(f"VM 100: QEMU refused '{wanted}': Failed to get \"write\" lock")
+    def refuse(refused_command: str, name: str) -> None:
+        async def refusing_execute(self: Monitor, command: str, arguments: Any = None, **more: Any) -> Any:
+            if command == refused_command and name in str(arguments):
+                raise QmpError(f"VM 100: QEMU refused '{refused_command}': Failed to get \"write\" lock")
             return await execute(self, command, arguments, **more)
 
-        monkeypatch.setattr(Monitor, "execute", but)
+        monkeypatch.setattr(Monitor, "execute", refusing_execute)
 
     return refuse
 
 
-async def test_a_disk_that_can_not_be_opened_brings_no_controller(
-    node: Node, refusing: Callable[[str, str], None]
+async def test_a_disk_that_cannot_be_opened_adds_no_controller(
+    node: Node, refuse_command: Callable[[str, str], None]
 ) -> None:
     await node.manager.start(100)
-    refusing("blockdev-add", "scsi0")
+    refuse_command("blockdev-add", "scsi0")
     with pytest.raises(ParameterError, match="scsi0"):
         await change(node, {"scsi0": "local:0.01"})
     assert "virtioscsi0" not in await devices(node)
 
 
-async def test_a_disk_that_can_not_be_plugged_takes_its_controller_and_its_thread_out_again(
-    node: Node, refusing: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch
+async def test_a_failed_disk_hotplug_removes_its_controller_and_io_thread(
+    node: Node, refuse_command: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked = []
+    released = []
 
-    async def lets_go(monitor: Monitor, device: str) -> None:
-        asked.append(device)
+    async def release(monitor: Monitor, device: str) -> None:
+        released.append(device)
 
-    monkeypatch.setattr("kvorum.guests.qemu.hotplug.unplug", lets_go)
+    monkeypatch.setattr("kvorum.guests.qemu.hotplug.unplug", release)
     await node.manager.start(100)
-    refusing("device_add", "'scsi0'")
+    refuse_command("device_add", "'scsi0'")
     with pytest.raises(ParameterError) as refused:
         await change(node, {"scsi0": "local:0.01"})
-    assert asked == ["virtioscsi0"]
+    assert released == ["virtioscsi0"]
     assert "stays" not in refused.value.errors["scsi0"]
-    refusing("device_add", "'virtio0'")
+    refuse_command("device_add", "'virtio0'")
     with pytest.raises(ParameterError):
         await change(node, {"virtio0": "local:0.01,iothread=1"})
     monitor = node.manager.need_running(100).monitor
@@ -136,14 +136,14 @@ async def test_a_disk_that_can_not_be_plugged_takes_its_controller_and_its_threa
 
 
 async def test_a_controller_that_the_guest_keeps_serves_the_next_disk(
-    node: Node, refusing: Callable[[str, str], None]
+    node: Node, refuse_command: Callable[[str, str], None]
 ) -> None:
     await node.manager.start(100)
-    refusing("device_add", "'scsi0'")
+    refuse_command("device_add", "'scsi0'")
     with pytest.raises(ParameterError) as refused:
         await change(node, {"scsi0": "local:0.01"})
     assert "virtioscsi0 stays in QEMU until the next start" in refused.value.errors["scsi0"]
-    refusing("nothing", "")
+    refuse_command("nothing", "")
     await change(node, {"scsi1": "local:0.01"})
     assert {"virtioscsi0", "scsi1"} <= await devices(node)
 
@@ -156,12 +156,12 @@ def stand_in(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(usb, "device", lambda key: f"usb-tablet,id={key},bus=xhci.0,port={int(key[3:]) + 1}")
 
 
-async def _sets(node: Node) -> set[int]:
-    found = await node.manager.need_running(100).monitor.execute("query-fdsets")
-    return {each["fdset-id"] for each in found if each["fds"]}
+async def _fd_sets(node: Node) -> set[int]:
+    fd_sets = await node.manager.need_running(100).monitor.execute("query-fdsets")
+    return {fd_set["fdset-id"] for fd_set in fd_sets if fd_set["fds"]}
 
 
-async def test_usb_devices_are_plugged_with_their_controller_as_a_new_command_line_has_them(
+async def test_usb_devices_and_their_controller_are_plugged_as_on_a_new_command_line(
     node: Node, stand_in: None
 ) -> None:
     await node.manager.start(100)
@@ -169,7 +169,7 @@ async def test_usb_devices_are_plugged_with_their_controller_as_a_new_command_li
     await change(node, {"usb3": "host=1050:0407,usb3=1"})
     assert not config(node).pending and config(node).usbs.keys() == {"usb1", "usb3"}
     assert {"xhci", "usb1", "usb3"} <= await devices(node)
-    assert await _sets(node) == {901, 903}
+    assert await _fd_sets(node) == {901, 903}
     plugged = await _addresses(node), await _ports(node)
     await node.manager.stop(100)
     await node.manager.start(100)
@@ -178,9 +178,9 @@ async def test_usb_devices_are_plugged_with_their_controller_as_a_new_command_li
 
 async def _ports(node: Node) -> list[str]:
     monitor = node.manager.need_running(100).monitor
-    shown = await monitor.execute("human-monitor-command", {"command-line": "info usb"})
+    output = await monitor.execute("human-monitor-command", {"command-line": "info usb"})
     return sorted(
-        line.partition("Port ")[2] for line in str(shown).splitlines() if "xhci" in line or "usb" in line
+        line.partition("Port ")[2] for line in str(output).splitlines() if "xhci" in line or "usb" in line
     )
 
 
@@ -190,9 +190,9 @@ async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_contro
     await node.store.write("nodes/n1/qemu-server/100.conf", f"{BASE}usb0: host=1-2\nusb1: host=1-3\n")
     await node.manager.start(100)
     await change(node, {"usb1": "host=1-4"})
-    assert config(node).settings["usb1"] == "host=1-4" and await _sets(node) == {900, 901}
+    assert config(node).settings["usb1"] == "host=1-4" and await _fd_sets(node) == {900, 901}
     await change(node, {}, "usb1")
-    assert not config(node).pending and await _sets(node) == {900}
+    assert not config(node).pending and await _fd_sets(node) == {900}
     assert "usb1" not in await devices(node)
     with pytest.raises(ParameterError, match="xhci: the guest did not release the device"):
         await change(node, {}, "usb0")
@@ -215,7 +215,7 @@ async def test_a_usb_device_that_qemu_does_not_take_is_pending_and_leaves_nothin
     with pytest.raises(ParameterError) as refused:
         await change(node, {"usb0": "host=1-2"})
     assert "QEMU refused 'device_add'" in refused.value.errors["usb0"]
-    assert await _sets(node) == set() and config(node).pending.changes.keys() == {"usb0"}
+    assert await _fd_sets(node) == set() and config(node).pending.changes.keys() == {"usb0"}
     assert len(list(Path("/proc/self/fd").iterdir())) == before
 
 
@@ -268,22 +268,22 @@ async def test_a_guest_that_closes_its_tray_meanwhile_gets_the_cd_all_the_same(
 
 async def test_a_cable_is_unplugged_and_stays_so(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """QEMU can't report a link's state, so the test checks the commands that QEMU receives."""
-    asked: list[object] = []
+    commands: list[object] = []
     execute = Monitor.execute
 
     async def spy(self: Monitor, command: str, arguments: Any = None, **more: Any) -> Any:
         if command == "set_link":
-            asked.append((arguments["name"], arguments["up"]))
+            commands.append((arguments["name"], arguments["up"]))
         return await execute(self, command, arguments, **more)
 
     monkeypatch.setattr(Monitor, "execute", spy)
     await node.manager.start(100)
     await change(node, {"net0": "virtio=BC:24:11:00:00:01,link_down=1"})
-    assert asked == [("net0", False)]
+    assert commands == [("net0", False)]
     assert (bool(config(node).pending), config(node).nics["net0"].link_down) == (False, True)
     await node.manager.stop(100)
     await node.manager.start(100)
-    assert asked == [("net0", False)] * 2, "a new QEMU has every cable plugged in"
+    assert commands == [("net0", False)] * 2, "a new QEMU has every cable plugged in"
 
 
 async def test_changes_that_qemu_cannot_apply_wait_for_the_next_start(node: Node) -> None:
@@ -312,7 +312,7 @@ async def test_a_device_that_the_guest_does_not_release_is_reported_and_stays_pe
     assert "unused0" in config(node).settings
 
 
-async def test_a_disk_that_is_destroyed_later_is_there_until_then(node: Node) -> None:
+async def test_a_disk_with_a_pending_deletion_exists_until_it_applies(node: Node) -> None:
     await change(node, {"sata0": "local:0.01"})
     await node.manager.start(100)
     await change(node, {}, "sata0", destroy=True)
@@ -323,7 +323,7 @@ async def test_a_disk_that_is_destroyed_later_is_there_until_then(node: Node) ->
     assert not {"sata0", "unused0"} & config(node).settings.keys()
 
 
-async def test_an_unused_volume_is_destroyed_when_its_setting_goes(node: Node) -> None:
+async def test_deleting_an_unused_setting_destroys_its_volume(node: Node) -> None:
     await change(node, {"scsi0": "local:0.01"})
     await change(node, {}, "scsi0")
     assert len(volumes(node.storages)) == 1
@@ -331,7 +331,7 @@ async def test_an_unused_volume_is_destroyed_when_its_setting_goes(node: Node) -
     assert volumes(node.storages) == []
 
 
-async def test_a_change_that_waits_can_be_dropped(node: Node) -> None:
+async def test_a_pending_change_can_be_reverted(node: Node) -> None:
     await node.manager.start(100)
     await change(node, {"sata0": "local:0.01", "cores": "2"})
     await change(node, {}, revert=frozenset({"sata0", "cores"}))
@@ -339,7 +339,7 @@ async def test_a_change_that_waits_can_be_dropped(node: Node) -> None:
     assert "unused0" in config(node).settings, "its volume was made already, and is not lost"
 
 
-async def test_a_daemon_that_dies_after_it_plugged_leaves_the_change_waiting(node: Node) -> None:
+async def test_a_daemon_that_dies_after_a_hotplug_leaves_the_change_pending(node: Node) -> None:
     await node.manager.start(100)
     node.store.failures = [None, OutcomeUnknown("the daemon is gone")]
     with pytest.raises(OutcomeUnknown):
@@ -375,7 +375,9 @@ async def length(node: Node, key: str) -> int:
 
 @pytest.mark.parametrize("running", [False, True])
 @pytest.mark.parametrize("format", ["qcow2", "raw"])
-async def test_a_disk_grows_to_a_size_and_by_one(node: Node, running: bool, format: str) -> None:
+async def test_a_disk_grows_to_an_absolute_or_by_a_relative_size(
+    node: Node, running: bool, format: str
+) -> None:
     await change(node, {"scsi0": f"local:0.01,format={format},discard=on"})
     if running:
         await node.manager.start(100)
@@ -424,14 +426,14 @@ async def cpus(node: Node) -> int:
 
 
 async def modules(node: Node) -> list[str]:
-    found = await node.manager.need_running(100).monitor.execute("query-memory-devices")
-    return [device["data"]["id"] for device in found]
+    dimms = await node.manager.need_running(100).monitor.execute("query-memory-devices")
+    return [device["data"]["id"] for device in dimms]
 
 
 PLUGGABLE = "memory: 1024\nvga: none\nhotplug: cpu,memory\nsockets: 2\ncores: 2\nvcpus: 1\n"
 
 
-async def test_cpus_and_memory_are_plugged_and_the_guest_is_the_one_a_new_command_line_makes(
+async def test_hot_plugged_cpus_and_memory_match_a_new_command_line(
     node: Node,
 ) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", PLUGGABLE)
@@ -440,12 +442,12 @@ async def test_cpus_and_memory_are_plugged_and_the_guest_is_the_one_a_new_comman
     assert (await cpus(node), await modules(node)) == (3, ["dimm0", "dimm1"])
     assert not config(node).pending
     monitor = node.manager.need_running(100).monitor
-    places = [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")]
+    positions = [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")]
     memory = [device["data"]["addr"] for device in await monitor.execute("query-memory-devices")]
     await node.manager.stop(100)
     await node.manager.start(100)
     monitor = node.manager.need_running(100).monitor
-    assert [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")] == places
+    assert [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")] == positions
     assert [d["data"]["addr"] for d in await monitor.execute("query-memory-devices")] == memory
 
 
@@ -539,8 +541,8 @@ async def test_a_disk_that_is_imported_into_a_running_guest_is_plugged_or_pendin
         services.add(type(service), service)
     ctx = Context(node.store, services, Identity("root@pam"), Everything())
     for key in ("sata0", "scsi1"):
-        given = {"node": "n1", "vmid": 100, "source": str(image), "storage": "local", "format": "raw"}
-        work = await import_disk(ctx, ImportParameters.model_validate({**given, "target-disk": key}))
+        params = {"node": "n1", "vmid": 100, "source": str(image), "storage": "local", "format": "raw"}
+        work = await import_disk(ctx, ImportParameters.model_validate({**params, "target-disk": key}))
         await work.run(guests_world.Lines())
     assert config(node).settings["sata0"] == in_use
     assert "sata0" in config(node).pending.changes
@@ -561,7 +563,7 @@ async def test_deleting_the_balloon_target_gives_the_guest_all_its_memory(
 
 
 @pytest.mark.parametrize(
-    ("accelerator", "releases", "left", "said"),
+    ("accelerator", "releases", "cpus_left", "message"),
     [
         ("kvm", True, 2, "keeps its 2 CPUs"),
         ("kvm", False, 3, "now has 3 CPUs instead of 4"),
@@ -569,7 +571,7 @@ async def test_deleting_the_balloon_target_gives_the_guest_all_its_memory(
     ],
 )
 async def test_a_failed_cpu_hotplug_is_undone_or_names_the_real_number(
-    monkeypatch: pytest.MonkeyPatch, accelerator: str, releases: bool, left: int, said: str
+    monkeypatch: pytest.MonkeyPatch, accelerator: str, releases: bool, cpus_left: int, message: str
 ) -> None:
     slots: list[dict[str, object]] = [{"type": "cpu", "props": {"core-id": n}} for n in range(4)]
     for number in (0, 1):
@@ -589,6 +591,6 @@ async def test_a_failed_cpu_hotplug_is_undone_or_names_the_real_number(
 
     monkeypatch.setattr(plug, "unplug", unplug)
     monitor = AsyncMock(execute=execute)
-    with pytest.raises(GuestError, match=f"{said}.*no more CPUs"):
+    with pytest.raises(GuestError, match=f"{message}.*no more CPUs"):
         await plug.change_cpus(monitor, 4, accelerator)
-    assert await plug.cpu_count(monitor) == left
+    assert await plug.cpu_count(monitor) == cpus_left

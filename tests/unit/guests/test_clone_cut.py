@@ -71,7 +71,7 @@ class World(ImagesWorld):
 
         Also check that no orphaned image and no record in the intent log is left.
         """
-        named = set()
+        referenced = set()
         for vmid in self.texts:
             config = self.config(vmid)
             assert config.lock is None
@@ -79,11 +79,11 @@ class World(ImagesWorld):
                 assert disk.volume is not None
                 kind = self.node.storages.of(disk.volume)
                 path = kind.path(disk.volume)
-                named.add(path)
+                referenced.add(path)
                 image_io(path, kind.format(disk.volume), f"read -P {number + 1} 0 64k")
                 if config.template:
                     assert kind.name_as_base(disk.volume) == disk.volume and path.stat().st_mode & 0o222 == 0
-        assert self.images == named
+        assert self.images == referenced
         self.assert_nothing_noted()
 
 
@@ -123,7 +123,7 @@ def prepared(tmp_path_factory: pytest.TempPathFactory) -> dict[bool, World]:
 
 
 @pytest.mark.parametrize("step", STEPS)
-async def test_whenever_the_daemon_dies_there_is_a_whole_clone_or_none(
+async def test_a_crash_at_any_step_leaves_a_complete_clone_or_none(
     prepared: dict[bool, World], tmp_path: Path, step: str
 ) -> None:
     make, of_template = STEPS[step]
@@ -136,17 +136,17 @@ async def test_whenever_the_daemon_dies_there_is_a_whole_clone_or_none(
     assert after != before and len(moments) >= 8
     ends = set()
     for moment in moments:
-        later = await opened(World, moment.at, moment.texts)
-        await later.next_daemon()
+        restarted = await opened(World, moment.at, moment.texts)
+        await restarted.next_daemon()
         try:
-            later.assert_sound()
-            assert later.texts in (before, after)
+            restarted.assert_sound()
+            assert restarted.texts in (before, after)
         except AssertionError as error:
             raise AssertionError(f"{moment.when} ({moment.at.name}): {error}") from error
-        ends.add(later.texts == after)
-        if later.texts == before:
-            await make(later)
-            later.assert_sound()
+        ends.add(restarted.texts == after)
+        if restarted.texts == before:
+            await make(restarted)
+            restarted.assert_sound()
     assert ends == {False, True}
 
 
@@ -156,27 +156,29 @@ async def test_a_clone_that_fails_or_is_stopped_leaves_nothing(
     prepared: dict[bool, World], tmp_path: Path, step: str, error: BaseException
 ) -> None:
     make, of_template = STEPS[step]
-    failing, ended = 0, False
+    failing_write, ended = 0, False
     while not ended:
-        world = await copy_of(prepared[of_template], tmp_path / f"{failing}")
+        world = await copy_of(prepared[of_template], tmp_path / f"{failing_write}")
         with contextlib.suppress(StorageError, Conflict, GuestError, asyncio.CancelledError):
-            ended = await fails_at(world, WRITES, make, failing, error)
+            ended = await fails_at(world, WRITES, make, failing_write, error)
         await world.next_daemon()
         world.assert_sound()
-        failing += 1
-    assert failing >= 8
+        failing_write += 1
+    assert failing_write >= 8
 
 
-async def test_without_quorum_the_rest_of_a_template_waits_and_then_is_made(
+async def test_a_conversion_to_a_template_waits_for_quorum_and_then_completes(
     prepared: dict[bool, World], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = await copy_of(prepared[False], tmp_path / "world")
-    whole = world.store.membership
+    membership = world.store.membership
     real = disk_files.rename
 
     def rename_and_the_quorum_goes(source: Path, target: Path) -> None:
         real(source, target)
-        world.store.set_membership(Membership(whole.cluster, whole.members, False, 2, "one of three"))
+        world.store.set_membership(
+            Membership(membership.cluster, membership.members, False, 2, "one of three")
+        )
 
     with monkeypatch.context() as patch:
         patch.setattr(disk_files, "rename", rename_and_the_quorum_goes)
@@ -185,15 +187,15 @@ async def test_without_quorum_the_rest_of_a_template_waits_and_then_is_made(
     assert world.config().lock == "clone"
     recovery = Recovery(world.store.watch_membership)
     recovery.register("templates", world.node.templates.recover_interrupted, world.node.templates.left)
-    settling = asyncio.create_task(recovery.run())
+    recovery_task = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)
-        world.store.set_membership(whole)
+        world.store.set_membership(membership)
         async with asyncio.timeout(10):
             while world.config().lock:
                 await asyncio.sleep(0.01)
     finally:
-        settling.cancel()
+        recovery_task.cancel()
     world.assert_sound()
 
 
@@ -208,15 +210,15 @@ async def test_an_interrupted_conversion_of_one_disk_converts_only_that_disk(
     moments = await moments_of(world, WRITES, one_disk, tmp_path)
     assert world.texts[100].count("base-") == 1 and not list(world.node.paths.state.glob("templates/*"))
     for moment in moments:
-        later = await opened(World, moment.at, moment.texts)
-        await later.next_daemon()
-        assert later.texts in (before, world.texts), moment.when
-        await template(later)
-        later.assert_sound()
-        assert not list(later.node.paths.state.glob("templates/*"))
+        restarted = await opened(World, moment.at, moment.texts)
+        await restarted.next_daemon()
+        assert restarted.texts in (before, world.texts), moment.when
+        await template(restarted)
+        restarted.assert_sound()
+        assert not list(restarted.node.paths.state.glob("templates/*"))
 
 
-async def test_a_template_goes_after_its_clones_and_never_before(
+async def test_a_template_is_destroyed_only_after_its_clones(
     prepared: dict[bool, World], tmp_path: Path
 ) -> None:
     world = await copy_of(prepared[True], tmp_path / "world")
@@ -232,16 +234,16 @@ async def test_a_template_goes_after_its_clones_and_never_before(
     assert world.texts == {} and world.images == set()
 
 
-async def test_a_clone_for_another_node_needs_what_that_node_sees(
+async def test_a_clone_for_another_node_needs_a_shared_storage(
     prepared: dict[bool, World], tmp_path: Path
 ) -> None:
     world = await copy_of(prepared[False], tmp_path / "world")
-    for node, told in (("n9", "the cluster has no node 'n9'"), ("n2", "storage 'local' is not shared")):
+    for node, message in (("n9", "the cluster has no node 'n9'"), ("n2", "storage 'local' is not shared")):
         members = world.store.membership.members
         if node == "n2":
-            both = (*members, Member(name="n2", nodeid=2, address="127.0.0.1", online=True))
-            world.store.set_membership(Membership("c", both, True, 3))
-        with pytest.raises(GuestError, match=told):
+            two_members = (*members, Member(name="n2", nodeid=2, address="127.0.0.1", online=True))
+            world.store.set_membership(Membership("c", two_members, True, 3))
+        with pytest.raises(GuestError, match=message):
             await world.node.clones.make(CloneOptions(100, 101, node=node), who="root@pam", log=world.log)
     text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
     await world.store.write("storage.cfg", text.rstrip("\n") + "\n\tshared 1\n")
@@ -253,11 +255,11 @@ async def test_a_clone_for_another_node_needs_what_that_node_sees(
     assert len(world.images) == 4 and list(world.node.paths.state.glob("unfinished/*")) == []
 
 
-async def test_what_stands_against_it_is_said_and_nothing_changes(
+async def test_obstacles_are_reported_and_nothing_changes(
     prepared: dict[bool, World], tmp_path: Path
 ) -> None:
     world = await copy_of(prepared[False], tmp_path / "world")
-    for options, told in (
+    for options, message in (
         (CloneOptions(100, 100), "VM 100 already exists on node 'n1'"),
         (CloneOptions(100, 101, storage="none"), "none"),
         (
@@ -266,7 +268,7 @@ async def test_what_stands_against_it_is_said_and_nothing_changes(
         ),
         (CloneOptions(100, 101, full=False), "is not a template"),
     ):
-        with pytest.raises((GuestError, StorageError, Conflict), match=told):
+        with pytest.raises((GuestError, StorageError, Conflict), match=message):
             world.node.clones.check(options)
     await world.store.write(config_path(100), "lock: backup\n" + world.texts[100])
     with pytest.raises(GuestError, match=r"locked \(backup\)"):
@@ -275,7 +277,9 @@ async def test_what_stands_against_it_is_said_and_nothing_changes(
         world.node.templates.check(100)
 
 
-async def test_a_guest_with_snapshots_is_no_template(prepared: dict[bool, World], tmp_path: Path) -> None:
+async def test_a_guest_with_snapshots_cannot_become_a_template(
+    prepared: dict[bool, World], tmp_path: Path
+) -> None:
     world = await copy_of(prepared[False], tmp_path / "world")
     await world.store.write(config_path(100), world.texts[100] + "\n[one]\nmemory: 64\n")
     with pytest.raises(GuestError, match=r"contains snapshots \(one\)"):

@@ -59,9 +59,9 @@ def test_a_clone_has_the_settings_and_an_identity_of_its_own() -> None:
 
 
 def test_two_clones_have_different_identities() -> None:
-    one, two = (plan.clone_of(config(), CloneOptions(100, newid), "") for newid in (101, 102))
+    first, second = (plan.clone_of(config(), CloneOptions(100, newid), "") for newid in (101, 102))
     for key in ("net0", "smbios1", "vmgenid"):
-        assert one.text(key) != two.text(key)
+        assert first.text(key) != second.text(key)
 
 
 def test_a_clone_gets_no_setting_that_the_original_lacks() -> None:
@@ -101,11 +101,11 @@ def test_templates_are_linked_and_guests_are_copied(text: str, full: bool | None
 
 def test_contradictory_options_are_refused() -> None:
     template = config("template: 1\nmemory: 64\n")
-    for options, told in (
+    for options, message in (
         (CloneOptions(100, 101, storage="other"), "leave 'storage' out"),
         (CloneOptions(100, 101, format="raw"), "leave 'format' out"),
     ):
-        with pytest.raises(GuestError, match=told):
+        with pytest.raises(GuestError, match=message):
             options.check(template)
     with pytest.raises(GuestError, match="VM 100 is not a template"):
         CloneOptions(100, 101, full=False).check(config())

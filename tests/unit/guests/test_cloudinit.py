@@ -43,12 +43,12 @@ ipconfig1: ip=dhcp,ip6=auto
 """
 
 
-def said(text: str) -> dict[str, str]:
+def generated_from(text: str) -> dict[str, str]:
     return generated(Cloud.of(GuestConfig.parse(100, text)))
 
 
 def test_nocloud_has_user_network_and_meta_data() -> None:
-    texts = said(TEXT)
+    texts = generated_from(TEXT)
     assert (
         texts["user"]
         == f"""#cloud-config
@@ -98,24 +98,24 @@ config:
 
 
 def test_the_instance_id_changes_only_with_the_settings() -> None:
-    assert said(TEXT) == said(TEXT)
-    assert said(TEXT)["meta"] != said(TEXT.replace("192.0.2.7", "192.0.2.8"))["meta"]
-    assert said(TEXT)["meta"] == said(TEXT + "memory: 1024\n")["meta"]
+    assert generated_from(TEXT) == generated_from(TEXT)
+    assert generated_from(TEXT)["meta"] != generated_from(TEXT.replace("192.0.2.7", "192.0.2.8"))["meta"]
+    assert generated_from(TEXT)["meta"] == generated_from(TEXT + "memory: 1024\n")["meta"]
 
 
 def test_root_may_log_in_when_it_is_the_user() -> None:
-    texts = said("ciuser: root\n")
+    texts = generated_from("ciuser: root\n")
     assert "disable_root: false\n" in texts["user"]
     assert "default" not in texts["user"]
 
 
-def test_a_config_drive_has_the_places_that_openstack_gives_them() -> None:
+def test_a_config_drive_has_openstacks_file_layout() -> None:
     cloud = Cloud.of(GuestConfig.parse(100, TEXT + "citype: configdrive2\n"))
-    label, made = files(cloud, generated(cloud))
+    label, drive_files = files(cloud, generated(cloud))
     assert label == "config-2"
-    meta = json.loads(made["/openstack/latest/meta_data.json"])
+    meta = json.loads(drive_files["/openstack/latest/meta_data.json"])
     assert (meta["hostname"], meta["public_keys"]) == ("web", {"SSHKEY0": KEY})
-    network = made[f"/openstack{meta['network_config']['content_path']}"]
+    network = drive_files[f"/openstack{meta['network_config']['content_path']}"]
     assert "iface eth0 inet static\n        address 192.0.2.7\n        netmask 255.255.255.0\n" in network
     assert "iface eth0 inet6 static\n        address 2001:db8::7\n        netmask 64\n" in network
     assert "dns-nameservers 192.0.2.53 2001:db8::53\n" in network
@@ -128,13 +128,13 @@ def test_a_config_drive_has_the_places_that_openstack_gives_them() -> None:
 )
 def test_a_comment_of_a_key_stays_in_its_place(comment: str) -> None:
     line = f"ssh-ed25519 AAAA {comment}".strip()
-    texts = said(f"sshkeys: {quote(line, safe='')}\n")
+    texts = generated_from(f"sshkeys: {quote(line, safe='')}\n")
     entry = next(line for line in texts["user"].splitlines() if line.startswith('  - "ssh'))
     assert json.loads(entry.removeprefix("  - ")) == line
 
 
 @pytest.mark.parametrize(
-    ("line", "why"),
+    ("line", "reason"),
     [
         ("ipconfig0: ip=192.0.2.7", "not an address with a prefix length, such as 192.0.2.7/24"),
         ("ipconfig0: ip=2001:db8::7/64", "not an address with a prefix length"),
@@ -149,8 +149,8 @@ def test_a_comment_of_a_key_stays_in_its_place(comment: str) -> None:
         ("cicustom: password=local:snippets/x", "'password' is not an option of cicustom"),
     ],
 )
-def test_a_wrong_value_is_one_sentence(line: str, why: str) -> None:
-    assert why in GuestConfig.parse(100, line + "\n").fault_summary
+def test_a_wrong_value_is_one_sentence(line: str, reason: str) -> None:
+    assert reason in GuestConfig.parse(100, line + "\n").fault_summary
 
 
 def test_a_password_is_hashed_with_a_new_salt_and_a_hash_is_kept() -> None:
@@ -168,20 +168,20 @@ def contents(image: bytes) -> tuple[str, dict[str, str]]:
     """
     iso = pycdlib.PyCdlib()
     iso.open_fp(io.BytesIO(image))
-    found: list[dict[str, str]] = []
-    for way in ("rr_path", "joliet_path"):
+    listings: list[dict[str, str]] = []
+    for path_kind in ("rr_path", "joliet_path"):
         texts = {}
-        for folder, _, names in iso.walk(**{way: "/"}):
+        for folder, _, names in iso.walk(**{path_kind: "/"}):
             for name in names:
                 out = io.BytesIO()
                 path = f"{folder.rstrip('/')}/{name}"
-                iso.get_file_from_iso_fp(out, **{way: path})
+                iso.get_file_from_iso_fp(out, **{path_kind: path})
                 texts[path] = out.getvalue().decode()
-        found.append(texts)
-    assert found[0] == found[1]
+        listings.append(texts)
+    assert listings[0] == listings[1]
     label = iso.pvd.volume_identifier.decode().strip()
     iso.close()
-    return label, found[0]
+    return label, listings[0]
 
 
 def test_a_drive_reads_as_it_was_written() -> None:
@@ -210,13 +210,13 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
 
 
 async def change(node: Node, changes: dict[str, str], *delete: str) -> None:
-    changing = Changes(node.manager, node.storages, node.unfinished)
-    await changing.make(100, ConfigChange(changes, frozenset(delete)), who="root@pam")
+    changer = Changes(node.manager, node.storages, node.unfinished)
+    await changer.make(100, ConfigChange(changes, frozenset(delete)), who="root@pam")
 
 
 def config(node: Node) -> GuestConfig:
-    found: GuestConfig = node.manager.registry.config(100)
-    return found
+    current: GuestConfig = node.manager.registry.config(100)
+    return current
 
 
 def on_disk(node: Node) -> dict[str, str]:
@@ -252,7 +252,7 @@ async def test_the_drive_is_regenerated_while_the_guest_runs(node: Node) -> None
     assert drive["inserted"]["file"].endswith("vm-100-cloudinit.raw")
 
 
-async def test_a_drive_that_goes_takes_its_volume_along(node: Node) -> None:
+async def test_deleting_the_drive_deletes_its_volume(node: Node) -> None:
     await change(node, {"ide2": "local:cloudinit"})
     await change(node, {}, "ide2")
     assert node.storages.get("local").list_blocking(100) == []
@@ -266,7 +266,7 @@ async def test_a_drive_that_goes_takes_its_volume_along(node: Node) -> None:
     assert node.storages.get("local").list_blocking(100) == []
 
 
-async def test_a_drive_is_the_guests_own_and_one_only(node: Node) -> None:
+async def test_a_guest_has_only_one_drive_and_owns_it(node: Node) -> None:
     await change(node, {"ide2": "local:cloudinit"})
     assert [str(volume) for volume in own_volumes(config(node))] == ["local:100/vm-100-cloudinit.raw"]
     await change(node, {"sata0": "local:cloudinit"})
@@ -314,12 +314,12 @@ JUNK = {
 }
 
 
-@pytest.mark.parametrize("lies_there", JUNK)
+@pytest.mark.parametrize("existing", JUNK)
 @pytest.mark.parametrize(
     "name", ["100/vm-100-cloudinit.raw", "100/vm-100-cloudinit.qcow2", "101/vm-101-cloudinit.qcow2"]
 )
 async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
-    node: Node, name: str, lies_there: str
+    node: Node, name: str, existing: str
 ) -> None:
     """The cloud-init drive can have an unusual name.
 
@@ -327,7 +327,7 @@ async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
     """
     path = node.storages.get("local").root / "images" / name
     path.parent.mkdir(parents=True)
-    junk, elsewhere = JUNK[lies_there], path.parent / "elsewhere"
+    junk, elsewhere = JUNK[existing], path.parent / "elsewhere"
     elsewhere.write_bytes(b"another file")
     if isinstance(junk, Path):
         path.symlink_to(junk)
@@ -342,4 +342,4 @@ async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
     subprocess.run(command, check=True)
     assert 'user: "admin"\n' in contents(raw.read_bytes())[1]["/user-data"]
     assert elsewhere.read_bytes() == b"another file"
-    assert {each.name for each in path.parent.iterdir()} == {path.name, "raw", "elsewhere"}
+    assert {entry.name for entry in path.parent.iterdir()} == {path.name, "raw", "elsewhere"}

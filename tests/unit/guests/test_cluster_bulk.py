@@ -19,8 +19,8 @@ pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no 
 
 @pytest.fixture
 async def daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
-    async with two_daemons(tmp_path) as both:
-        yield both
+    async with two_daemons(tmp_path) as pair:
+        yield pair
 
 
 async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: Daemons) -> None:
@@ -37,7 +37,7 @@ async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: D
 
 
 @pytest.mark.parametrize(
-    ("action", "given", "request_to_ha"),
+    ("action", "params", "request_to_ha"),
     [
         ("start", {}, "start"),
         ("startall", {}, "start"),
@@ -48,29 +48,29 @@ async def test_each_guest_gets_a_task_on_its_node_as_the_calling_user(daemons: D
     ],
 )
 async def test_every_bulk_action_leaves_a_guest_under_ha_to_ha(
-    daemons: Daemons, action: str, given: dict[str, str], request_to_ha: str
+    daemons: Daemons, action: str, params: dict[str, str], request_to_ha: str
 ) -> None:
     if request_to_ha != "start":
         await daemons.bulk("start", {"vms": "100"})
     daemons.ha.managed.add(100)
     before = daemons.states()
-    assert (await daemons.bulk(action, {"vms": "100", **given}))[0] == "OK"
-    assert daemons.ha.asked == [(request_to_ha, 100, given.get("target", ""))]
+    assert (await daemons.bulk(action, {"vms": "100", **params}))[0] == "OK"
+    assert daemons.ha.asked == [(request_to_ha, 100, params.get("target", ""))]
     assert daemons.states() == before
 
 
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_running(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse_100(wanted: HaRequest) -> None:
-        if wanted.vmid == 100:
+    def refuse_100(request: HaRequest) -> None:
+        if request.vmid == 100:
             raise KvorumError("HA is disarmed")
 
     await daemons.world.shared.write("nodes/n1/qemu-server/103.conf", SMALL)
     await daemons.bulk("start", {"vms": "100,103"})
     monkeypatch.setattr(daemons.ha, "work", refuse_100)
     assert (await daemons.bulk("stopall", {"timeout": "0"}))[0].startswith("WARNINGS")
-    assert [each.vmid for each in daemons.world.nodes["n1"].manager.all_running()] == [100]
+    assert [guest.vmid for guest in daemons.world.nodes["n1"].manager.all_running()] == [100]
 
 
 async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Daemons) -> None:
@@ -83,7 +83,7 @@ async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Dae
     assert daemons.ha.asked == []
 
 
-async def test_a_guest_that_fails_or_whose_node_is_away_is_a_warning(
+async def test_a_failing_guest_or_an_offline_node_gives_a_warning(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cluster_bulk, "RETRY_DELAY_S", 0.0)
@@ -94,7 +94,7 @@ async def test_a_guest_that_fails_or_whose_node_is_away_is_a_warning(
     assert (await daemons.bulk("start", {"vms": "103"}))[0] == "WARNINGS: 1"
 
 
-async def test_who_may_only_power_one_must_name_it(daemons: Daemons) -> None:
+async def test_a_user_with_rights_on_one_guest_must_name_it(daemons: Daemons) -> None:
     with pytest.raises(PermissionDenied, match=r"/, VM\.PowerMgmt"):
         await daemons.bulk("start", {}, USER)
     with pytest.raises(PermissionDenied, match=r"/vms/100, VM\.PowerMgmt"):
@@ -109,7 +109,7 @@ async def test_who_may_only_power_one_must_name_it(daemons: Daemons) -> None:
 
 
 @pytest.mark.parametrize(
-    ("action", "given", "wrong"),
+    ("action", "params", "parameter"),
     [
         ("start", {"vms": "999"}, "vms"),
         ("migrate", {"target": "n9"}, "target"),
@@ -118,11 +118,11 @@ async def test_who_may_only_power_one_must_name_it(daemons: Daemons) -> None:
     ],
 )
 async def test_wrong_parameters_are_named(
-    daemons: Daemons, action: str, given: dict[str, str], wrong: str
+    daemons: Daemons, action: str, params: dict[str, str], parameter: str
 ) -> None:
     with pytest.raises(ParameterError) as caught:
-        await daemons.bulk(action, given)
-    assert list(caught.value.errors) == [wrong]
+        await daemons.bulk(action, params)
+    assert list(caught.value.errors) == [parameter]
 
 
 async def test_only_a_node_may_ask_for_a_part(daemons: Daemons) -> None:

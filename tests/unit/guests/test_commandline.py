@@ -24,13 +24,13 @@ GOLDEN = Path(__file__).with_name("golden")
 
 def test_a_machine_type_that_qemu_lacks_is_refused_with_the_command_that_changes_it() -> None:
     facts = replace(FACTS, machine_types=frozenset(FACTS.machines.values()) | {"pc-q35-7.2"})
-    for known in ("pc", "q35", "pc-q35-7.2+pve1"):
-        assert machine_type(GuestConfig.parse(100, f"machine: {known}\n"), facts) in facts.machine_types
-    for text, instead in (
+    for supported in ("pc", "q35", "pc-q35-7.2+pve1"):
+        assert machine_type(GuestConfig.parse(100, f"machine: {supported}\n"), facts) in facts.machine_types
+    for text, replacement in (
         ("pc-q35-10.1,viommu=intel", "pc-q35-10.0,viommu=intel"),
         ("pc-i440fx-11.0+pve0", "pc-i440fx-10.0"),
     ):
-        with pytest.raises(GuestConfigError, match=f"run 'qm set 100 --machine {instead}'"):
+        with pytest.raises(GuestConfigError, match=f"run 'qm set 100 --machine {replacement}'"):
             machine_type(GuestConfig.parse(100, f"machine: {text}\n"), facts)
 
 
@@ -140,7 +140,7 @@ def test_the_command_line_matches_the_golden_file(name: str) -> None:
     assert text == path.read_text()
 
 
-def test_an_incoming_guest_gets_the_very_machine_it_runs_on() -> None:
+def test_an_incoming_guest_gets_the_machine_type_it_runs_on() -> None:
     line = build(CONFIGS["small"], machine="pc-i440fx-7.2", accel_override="kvm", incoming=True)
     assert "type=pc-i440fx-7.2" in line
     assert line[line.index("-accel") + 1] == "kvm"
@@ -160,7 +160,7 @@ def test_unsupported_hardware_is_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("bios: ovmf\nefidisk0: local:100/vm-100-disk-0.raw\n", "efitype=2m is not supported"),
         (
@@ -175,12 +175,12 @@ def test_unsupported_hardware_is_refused(text: str) -> None:
         ("numa: 1\nnuma0: cpus=0-1,memory=512\n", "CPUs 0 to 0 must belong to exactly one"),
     ],
 )
-def test_conflicting_settings_give_one_error_message(text: str, why: str) -> None:
-    with pytest.raises(GuestConfigError, match=why):
+def test_conflicting_settings_give_one_error_message(text: str, reason: str) -> None:
+    with pytest.raises(GuestConfigError, match=reason):
         build(text)
 
 
-def test_a_guest_without_variables_has_uefi_all_the_same() -> None:
+def test_a_guest_without_an_efi_disk_still_has_uefi() -> None:
     line = build("bios: ovmf\n")
     assert line[line.index("-bios") + 1] == "/usr/share/ovmf/OVMF.fd"
 

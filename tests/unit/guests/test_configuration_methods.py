@@ -32,7 +32,7 @@ def test_a_volume_that_becomes_a_drive_is_unused_no_longer() -> None:
     assert reattached_unused_keys(CONFIG.settings, {"name": "web"}) == frozenset()
 
 
-def test_a_drive_that_is_taken_away_is_kept_as_unused() -> None:
+def test_a_detached_drive_is_kept_as_unused() -> None:
     assert kept_volumes(CONFIG.settings, frozenset({"scsi0"}), {}) == {"unused2": "local:100/a.qcow2"}
 
 
@@ -47,15 +47,15 @@ def test_cdrom_is_an_alias_for_ide2() -> None:
         with_generated_values(100, {"cdrom": "none", "ide2": "none,media=cdrom"})
 
 
-def given(**settings: object) -> ConfigParameters:
+def parameters_with(**settings: object) -> ConfigParameters:
     return ConfigParameters(node="n1", vmid=100, **settings)
 
 
-OWN = frozenset({"node", "vmid", "delete", "revert", "digest", "skiplock", "force"})
+NON_SETTINGS = frozenset({"node", "vmid", "delete", "revert", "digest", "skiplock", "force"})
 
 
 @pytest.mark.parametrize(
-    ("key", "typed", "kept"),
+    ("key", "typed", "stored"),
     [
         ("onboot", "true", "1"), ("onboot", True, "1"), ("cores", 4, "4"), ("tags", "b,a", "a;b"),
         ("ide2", "file=local:cloudinit,media=cdrom,", "local:cloudinit,media=cdrom"),
@@ -65,33 +65,33 @@ OWN = frozenset({"node", "vmid", "delete", "revert", "digest", "skiplock", "forc
         ("nameserver", "192.0.2.1,2001:db8::1", "192.0.2.1 2001:db8::1"),
     ],
 )  # fmt: skip
-def test_a_request_is_kept_in_the_one_spelling(key: str, typed: object, kept: str) -> None:
-    assert settings_of(given(**{key: typed}), OWN) == {key: kept}
+def test_a_request_is_stored_in_its_canonical_spelling(key: str, typed: object, stored: str) -> None:
+    assert settings_of(parameters_with(**{key: typed}), NON_SETTINGS) == {key: stored}
 
 
 @pytest.mark.parametrize("key", sorted(set(options.names()) - {"cdrom"}))
 @pytest.mark.parametrize("value", ["", " "])
 def test_a_setting_without_a_value_goes_and_a_drive_refers_to_delete(key: str, value: str) -> None:
-    request = given(**{key.replace("-", "_"): value})
+    request = parameters_with(**{key.replace("-", "_"): value})
     if key == "description" and value:
         return
-    assert settings_of(request, OWN) == {}
+    assert settings_of(request, NON_SETTINGS) == {}
     if is_disk_key(key):
         with pytest.raises(ParameterError, match=f"delete={key}"):
-            emptied(request, OWN)
+            emptied(request, NON_SETTINGS)
     else:
-        assert emptied(request, OWN) == {key}
+        assert emptied(request, NON_SETTINGS) == {key}
 
 
 def test_ssh_keys_that_are_not_encoded_are_a_mistake_of_the_caller() -> None:
     with pytest.raises(ParameterError, match="write %0A instead"):
-        settings_of(given(sshkeys="ssh-ed25519 AAAA a\nssh-ed25519 AAAA b"), OWN)
+        settings_of(parameters_with(sshkeys="ssh-ed25519 AAAA a\nssh-ed25519 AAAA b"), NON_SETTINGS)
 
 
 @pytest.mark.parametrize(
     "text", ["memory: 64\r\nname: a\r\n", "name:a\n\n\nmemory: 64", "#B\udcfcro\nboot: \n"]
 )
-async def test_whether_somebody_else_changed_a_file_is_decided_by_its_version(text: str) -> None:
+async def test_a_concurrent_change_is_detected_by_the_files_version(text: str) -> None:
     store = MemoryStore("n1")
     registry = Registry(store)
     await store.write("nodes/n1/qemu-server/100.conf", text)
@@ -109,7 +109,7 @@ async def test_whether_somebody_else_changed_a_file_is_decided_by_its_version(te
         await registry.replace(now, now.edit({"cores": "4"}), who="b")
 
 
-async def test_a_cd_that_is_not_there_is_refused_at_once(tmp_path: Path) -> None:
+async def test_a_missing_cd_is_refused_at_once(tmp_path: Path) -> None:
     world = World(tmp_path)
     await world.setup()
     image = tmp_path / "vz/template/iso/a.iso"
@@ -147,15 +147,15 @@ async def test_a_disk_that_is_not_replicated_may_move_to_any_storage(replicated:
     assert "vm-100-disk-0.raw" not in replicated.images
 
 
-@pytest.mark.parametrize("way", ["set", "import", "reassign"])
-async def test_every_disk_that_joins_a_replication_is_checked(replicated: World, way: str) -> None:
+@pytest.mark.parametrize("operation", ["set", "import", "reassign"])
+async def test_every_disk_that_joins_a_replication_is_checked(replicated: World, operation: str) -> None:
     image = replicated.root / "vz/images/101/vm-101-disk-0.raw"
     with pytest.raises(ParameterError, match="VM 100 can't replicate it"):
-        if way == "set":
+        if operation == "set":
             await replicated.do(configuration.update, {"scsi0": "local:100/vm-100-disk-0.raw"})
-        elif way == "import":
-            given = {"source": str(image), "storage": "local", "format": "raw", "target-disk": "scsi1"}
-            await replicated.do(disks.import_disk, {**given})
+        elif operation == "import":
+            params = {"source": str(image), "storage": "local", "format": "raw", "target-disk": "scsi1"}
+            await replicated.do(disks.import_disk, {**params})
         else:
             move = {"node": "n1", "vmid": 101, "disk": "scsi0", "target-vmid": 100, "target-disk": "scsi1"}
             await disks.move(replicated.context, disks.MoveParameters.model_validate(move))
@@ -164,29 +164,34 @@ async def test_every_disk_that_joins_a_replication_is_checked(replicated: World,
 @pytest.mark.parametrize("key", ["scsi99", "scsi31", "ide4", "sata6", "virtio16", "scsi01"])
 async def test_a_target_disk_that_no_vm_can_have_is_refused(replicated: World, key: str) -> None:
     image, before = replicated.root / "vz/images/101/vm-101-disk-0.raw", replicated.images
-    given: dict[str, object] = {"source": str(image), "storage": "local", "format": "raw", "target-disk": key}
+    params: dict[str, object] = {
+        "source": str(image),
+        "storage": "local",
+        "format": "raw",
+        "target-disk": key,
+    }
     with pytest.raises(ParameterError, match=f"'{key}' is out of range"):
-        await replicated.do(disks.import_disk, given)
+        await replicated.do(disks.import_disk, params)
     with pytest.raises(ParameterError, match=f"'{key}' is out of range"):
         await replicated.do(disks.move, {"disk": "scsi0", "target-vmid": 101, "target-disk": key})
     assert replicated.images == before
 
 
-@pytest.mark.parametrize("way", ["delete", "import", "move", "rollback"])
-async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Path, way: str) -> None:
+@pytest.mark.parametrize("operation", ["delete", "import", "move", "rollback"])
+async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Path, operation: str) -> None:
     world, invalid = World(tmp_path), "local:100/vm-100-disk-7.raw,colour=red"
     await world.setup()
     volume = await world.node.storages.get("local").allocate(100, 1 << 20, "raw")
     await world.store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {volume}\nunused0: {invalid}\n")
     after = world.node.manager.registry.config(100)
     assert "unused0" in after.ignored
-    if way == "import":
+    if operation == "import":
         image = str(tmp_path / "vz/images/100/vm-100-disk-0.raw")
         await world.do(disks.import_disk, {"source": image, "storage": "local", "format": "raw"})
         after = world.node.manager.registry.config(100)
-    elif way == "delete":
+    elif operation == "delete":
         after = after.changed({}, frozenset({"scsi0"}))
-    elif way == "move":
+    elif operation == "move":
         after = after.with_unused(after.disks["scsi0"])
     else:
         after = tree._with_unused(after, [Disk.parse("local:100/vm-100-disk-1.raw")])
@@ -208,11 +213,11 @@ async def test_a_snapshot_is_shown_with_its_own_description_and_other_sections_a
     )
     await world.store.write("nodes/n1/qemu-server/100.conf", text)
 
-    async def shown(snapshot: str | None) -> object:
-        asked = configuration.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
-        return (await configuration.read(world.context, asked)).get("description")
+    async def read_config(snapshot: str | None) -> object:
+        params = configuration.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
+        return (await configuration.read(world.context, params)).get("description")
 
-    assert [await shown(name) for name in (None, "one", "two")] == ["now\n", "then\n", None]
+    assert [await read_config(name) for name in (None, "one", "two")] == ["now\n", "then\n", None]
     for name in ("PENDING", "special:cloudinit"):
         with pytest.raises(GuestError, match=f"snapshot '{name}' does not exist"):
-            await shown(name)
+            await read_config(name)

@@ -26,17 +26,17 @@ ECHO = bytes.fromhex("baf803 b03e ee bafd03 ec a801 74f8 baf803 ec ee ebf1")
 
 It polls the line status register (0x3fd) for input.
 """
-SEEN = "memory: 32\nserial0: socket\nboot: order=net0\n"
+DISPLAY_CONFIG = "memory: 32\nserial0: socket\nboot: order=net0\n"
 
 
 class Client(Ends):
     """A client of a display or a serial port."""
 
     async def until(self, text: bytes) -> None:
-        seen = b""
+        received = b""
         async with asyncio.timeout(30):
-            while text not in seen:
-                seen += await self.shown.get()
+            while text not in received:
+                received += await self.shown.get()
 
     async def size(self, password: str) -> tuple[int, int]:
         """Logs in as a VNC client does, and returns the display's width and height."""
@@ -60,17 +60,17 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     await node.close()
 
 
-async def start(node: Node, text: str = SEEN) -> None:
+async def start(node: Node, text: str = DISPLAY_CONFIG) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", text)
     await node.manager.start(100)
 
 
-def is_seen(size: tuple[int, int]) -> bool:
+def is_firmware_size(size: tuple[int, int]) -> bool:
     """Returns whether this is one of the display sizes that the firmware uses during boot."""
     return size in ((640, 480), (720, 400))
 
 
-def shown(node: Node, client: Client, password: str = "12345678") -> asyncio.Task[str]:
+def start_relay(node: Node, client: Client, password: str = "12345678") -> asyncio.Task[str]:
     guest = node.manager.need_running(100)
     return asyncio.create_task(
         display.relay_vnc(client, node.manager, guest, password, password_required=True)
@@ -80,72 +80,72 @@ def shown(node: Node, client: Client, password: str = "12345678") -> asyncio.Tas
 async def test_two_clients_share_a_display_and_both_close_with_the_guest(node: Node) -> None:
     await start(node)
     clients = Client(), Client()
-    talks = [shown(node, client) for client in clients]
+    relays = [start_relay(node, client) for client in clients]
     sizes = [await client.size("12345678") for client in clients]
-    assert all(is_seen(size) for size in sizes)
+    assert all(is_firmware_size(size) for size in sizes)
     await node.manager.stop(100)
     async with asyncio.timeout(30):
-        assert [await talk for talk in talks] == ["VM 100 is off (stopped by request)"] * 2
+        assert [await relay for relay in relays] == ["VM 100 is off (stopped by request)"] * 2
 
 
-async def test_a_client_that_goes_leaves_the_other(node: Node) -> None:
+async def test_a_client_that_disconnects_does_not_affect_the_other(node: Node) -> None:
     await start(node)
     first, second = Client(), Client()
-    talks = shown(node, first), shown(node, second)
+    relays = start_relay(node, first), start_relay(node, second)
     for client in (first, second):
         await client.size("12345678")
     await first.close()
-    assert await talks[0] == ""
+    assert await relays[0] == ""
     await second.put(struct.pack(">BBHHHH", 3, 0, 0, 0, 16, 16))  # FramebufferUpdateRequest
     async with asyncio.timeout(30):
         await second.stream.exactly(24)  # the rest of ServerInit: pixel format and name
-        assert not talks[1].done()
+        assert not relays[1].done()
     await second.close()
-    assert await talks[1] == ""
+    assert await relays[1] == ""
 
 
 async def test_a_wrong_password_shows_nothing(node: Node) -> None:
     await start(node)
     client = Client()
-    talk = shown(node, client, "right123")
+    relay = start_relay(node, client, "right123")
     with pytest.raises(AssertionError):
         await client.size("wrong123")
     with pytest.raises(KvorumError, match="password is wrong"):
-        await talk
+        await relay
 
 
 async def test_a_killed_qemu_is_reported(node: Node) -> None:
     await start(node)
     client = Client()
-    talk = shown(node, client)
+    relay = start_relay(node, client)
     await client.size("12345678")
     node.manager.need_running(100).process.signal(signal.SIGKILL)
-    assert await talk == "VM 100: QEMU crashed; see its last output in the journal of node 'n1'"
+    assert await relay == "VM 100: QEMU crashed; see its last output in the journal of node 'n1'"
 
 
 async def test_the_console_of_a_migrated_guest_names_the_new_node(node: Node) -> None:
     await start(node)
     client, guest = Client(), node.manager.need_running(100)
-    talk = shown(node, client)
+    relay = start_relay(node, client)
     await client.size("12345678")
     await node.store.write("nodes/n2/qemu-server/101.conf", "memory: 32\n")  # creates n2's folder
     await node.store.transact([Rename("nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf")])
     await guest.stop("migrated to 'n2'")
-    assert await talk == "VM 100 has moved to node 'n2'; open the console again"
+    assert await relay == "VM 100 has moved to node 'n2'; open the console again"
 
 
 async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = commandline.command_line
+    real_command_line = commandline.command_line
     monkeypatch.setattr(
         "kvorum.guests.qemu.starter.command_line",
-        lambda *a, **k: [w for w in whole(*a, **k) if w not in ("-vnc", commandline.VNC_OPTIONS)],
+        lambda *a, **k: [w for w in real_command_line(*a, **k) if w not in ("-vnc", commandline.VNC_OPTIONS)],
     )
     await start(node)
     client = Client()
-    talk = shown(node, client)
+    relay = start_relay(node, client)
     login = asyncio.create_task(client.size("12345678"))
     with pytest.raises(GuestError, match="start it again"):
-        await talk
+        await relay
     login.cancel()
     await asyncio.gather(login, return_exceptions=True)
 
@@ -157,15 +157,15 @@ async def test_many_consoles_are_opened_at_once(node: Node) -> None:
     """
     await start(node)
     clients = [Client() for _ in range(12)]
-    talks = [shown(node, client) for client in clients]
+    relays = [start_relay(node, client) for client in clients]
     sizes = await asyncio.gather(*(client.size("12345678") for client in clients))
-    assert all(is_seen(size) for size in sizes)
+    assert all(is_firmware_size(size) for size in sizes)
     for client in clients:
         await client.close()
-    assert await asyncio.gather(*talks) == [""] * 12
+    assert await asyncio.gather(*relays) == [""] * 12
 
 
-async def test_a_picture_of_the_display_is_a_png_of_root_alone(node: Node) -> None:
+async def test_a_screenshot_is_a_png_that_only_root_can_read(node: Node) -> None:
     await start(node)
     guest, path = node.manager.need_running(100), node.paths.guests_run / "100.png"
     await asyncio.gather(*(display.write_screenshot(guest, path) for _ in range(3)))
@@ -181,44 +181,47 @@ async def test_a_guest_without_display_has_no_picture(node: Node) -> None:
     assert not list(node.paths.guests_run.glob("*.png*"))
 
 
-async def speaking(node: Node) -> None:
+async def start_echo_guest(node: Node) -> None:
     """Starts a guest that writes ``>`` to its serial port and then echoes its input."""
     volume = await node.storages.get("local").allocate(100, 1 << 20, "raw")
     node.storages.of(volume).path(volume).write_bytes(ECHO.ljust(510, b"\0") + b"\x55\xaa" + bytes(1 << 19))
     await start(node, f"memory: 32\nvga: none\nserial0: socket\nide0: {volume}\nboot: order=ide0\n")
 
 
-async def looking(node: Node, ports: SerialPorts) -> tuple[Client, asyncio.Task[str]]:
+async def connect_serial(node: Node, ports: SerialPorts) -> tuple[Client, asyncio.Task[str]]:
     """Connects a client to the port and waits until the guest echoes."""
     client, guest = Client(), node.manager.need_running(100)
-    talk = asyncio.create_task(ports.relay(client, guest, "serial0"))
+    relay = asyncio.create_task(ports.relay(client, guest, "serial0"))
     answered = asyncio.create_task(client.until(b"x"))
     async with asyncio.timeout(30):
         while not answered.done():  # the firmware discards input until the guest has booted
             await client.put(b"0:1:x")
             await asyncio.wait({answered}, timeout=0.1)
-    return client, talk
+    return client, relay
 
 
 async def test_a_serial_port_is_shared_and_ends_with_its_guest(node: Node) -> None:
-    await speaking(node)
+    await start_echo_guest(node)
     ports = SerialPorts(node.manager)
-    (first, first_talk), (second, second_talk) = await looking(node, ports), await looking(node, ports)
+    (first, first_relay), (second, second_relay) = (
+        await connect_serial(node, ports),
+        await connect_serial(node, ports),
+    )
     await first.put(b"0:5:hello1:80:24:2")
     await asyncio.gather(first.until(b"hello"), second.until(b"hello"))
     await first.close()
-    assert await first_talk == ""
+    assert await first_relay == ""
     await second.put(b"0:5:still")
     await second.until(b"still")
     await node.manager.stop(100)
-    assert await second_talk == "VM 100 is off (stopped by request)"
+    assert await second_relay == "VM 100 is off (stopped by request)"
 
 
 async def test_a_port_without_clients_is_free_for_other_tools(node: Node) -> None:
-    await speaking(node)
-    client, talk = await looking(node, SerialPorts(node.manager))
+    await start_echo_guest(node)
+    client, relay = await connect_serial(node, SerialPorts(node.manager))
     await client.close()
-    assert await talk == ""
+    assert await relay == ""
     reader, writer = await asyncio.open_unix_connection(str(node.paths.guests_run / "100.serial0"))
     writer.write(b"another tool")
     async with asyncio.timeout(30):

@@ -54,7 +54,7 @@ COMMANDS: dict[str, tuple[ModuleType, str, dict[str, object], str]] = {
 LOCKS = {"snapshot", "snapshot-delete", "rollback", "migrate", "clone"}
 
 
-class Held:
+class WriteGate:
     """Blocks a store's next write until the test releases it."""
 
     def __init__(self, node: Node, patch: pytest.MonkeyPatch) -> None:
@@ -93,7 +93,7 @@ class Guest:
         await self.world.shared.write(CONF, text)
         await self.node.snapshots.take(100, "old", who="root@pam", log=self.world.log)
 
-    async def do(self, name: str) -> None:
+    async def call(self, name: str) -> None:
         """Calls the method and runs its task."""
         module, function, values, _ = COMMANDS[name]
         method: Method = getattr(module, function)
@@ -124,22 +124,22 @@ async def test_commands_on_a_busy_guest_are_refused_with_the_name_of_the_running
     guest: Guest, monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
     monkeypatch.setattr(holds, "BUSY_WAIT_S", 0.02)
-    held = Held(guest.node, monkeypatch)
+    gate = WriteGate(guest.node, monkeypatch)
     if first == "start":  # a start writes nothing, so it is paused where it launches QEMU
-        _hold_starting(guest, monkeypatch, held)
-    doing = asyncio.create_task(guest.do(first))
-    await asyncio.wait_for(held.reached.wait(), 10)
+        _hold_starting(guest, monkeypatch, gate)
+    first_task = asyncio.create_task(guest.call(first))
+    await asyncio.wait_for(gate.reached.wait(), 10)
     before = guest.text
     for second in COMMANDS:
         with pytest.raises(GuestLocked) as refused:
-            await guest.do(second)
+            await guest.call(second)
         holder = f"VM 100 is busy ({COMMANDS[first][3]})"
         if (first, second) == ("clone", "clone"):
             holder = "VM 101 is busy (clone of 100)"
         assert str(refused.value) == f"{holder}; wait until this has ended, then try again", (first, second)
     assert guest.text == before and guest.world.shared.read("nodes/n1/qemu-server/101.conf") is None
-    held.go.set()
-    await asyncio.wait_for(doing, 30)
+    gate.go.set()
+    await asyncio.wait_for(first_task, 30)
     assert "lock:" not in guest.text
 
 
@@ -159,17 +159,17 @@ ENDS = re.compile(
 async def test_the_second_command_waits_and_then_runs_or_gives_a_reason(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, first: str, second: str
 ) -> None:
-    held = Held(guest.node, monkeypatch)
+    gate = WriteGate(guest.node, monkeypatch)
     if first == "start":
-        _hold_starting(guest, monkeypatch, held)
-    doing = asyncio.create_task(guest.do(first))
-    await asyncio.wait_for(held.reached.wait(), 10)
-    waiting = asyncio.create_task(guest.do(second))
+        _hold_starting(guest, monkeypatch, gate)
+    first_task = asyncio.create_task(guest.call(first))
+    await asyncio.wait_for(gate.reached.wait(), 10)
+    waiting = asyncio.create_task(guest.call(second))
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(asyncio.shield(waiting), 0.05)
     assert not waiting.done() or isinstance(waiting.exception(), KvorumError)
-    held.go.set()
-    await asyncio.wait_for(doing, 30)
+    gate.go.set()
+    await asyncio.wait_for(first_task, 30)
     try:
         await asyncio.wait_for(waiting, 30)
     except (GuestError, KvorumError, ParameterError) as error:
@@ -180,12 +180,12 @@ async def test_the_second_command_waits_and_then_runs_or_gives_a_reason(
     assert len(owners) == (0 if "destroy" in (first, second) and not guest.node.manager.running(100) else 1)
 
 
-def _hold_starting(guest: Guest, patch: pytest.MonkeyPatch, held: Held) -> None:
+def _hold_starting(guest: Guest, patch: pytest.MonkeyPatch, gate: WriteGate) -> None:
     real = guest.node.manager.starter.start
 
     async def start(*arguments: Any, **options: Any) -> Any:
-        held.reached.set()
-        await held.go.wait()
+        gate.reached.set()
+        await gate.go.wait()
         return await real(*arguments, **options)
 
     patch.setattr(guest.node.manager.starter, "start", start)

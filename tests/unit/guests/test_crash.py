@@ -8,7 +8,7 @@ from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, crash_message
 
 
 @pytest.mark.parametrize(
-    ("status", "output", "said"),
+    ("status", "output", "expected"),
     [
         (None, "", "VM 100: QEMU (pid 7) crashed; it printed nothing"),
         (-9, "",
@@ -20,10 +20,10 @@ from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, crash_message
         (-99, "no", "VM 100: QEMU (pid 7) crashed by signal 99; its last output: no"),
     ],
 )  # fmt: skip
-def test_the_crash_line_shows_how_qemu_ended(status: int | None, output: str, said: str) -> None:
-    assert crash_message(100, 7, status, output) == said
+def test_the_crash_line_shows_how_qemu_ended(status: int | None, output: str, expected: str) -> None:
+    assert crash_message(100, 7, status, output) == expected
 
 
-def test_the_last_of_a_long_output_is_shown() -> None:
+def test_only_the_end_of_a_long_output_is_shown() -> None:
     line = crash_message(100, 7, -6, "x" * 4000 + "\nthe reason")
     assert line.endswith("the reason") and len(line) < OUTPUT_CHARACTERS + 100

@@ -14,11 +14,11 @@ from kvorum.guests.qemu.disks import Drive, blockdev
 
 @pytest.mark.parametrize("direct_io", [True, False])
 @pytest.mark.parametrize("cache", ["", ",cache=writeback", ",cache=directsync", ",cache=writethrough"])
-def test_a_file_is_opened_past_the_cache_where_its_block_node_is(
+def test_a_file_is_opened_with_direct_io_if_its_block_node_uses_it(
     cache: str, direct_io: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     flags = []
-    monkeypatch.setattr(os, "open", lambda path, asked: flags.append(asked) or 7)
+    monkeypatch.setattr(os, "open", lambda path, flag: flags.append(flag) or 7)
     disk = Disk.parse(f"local:iso/debian.iso,media=cdrom{cache}")
     drive = Drive("/debian.iso", "raw", direct_io, pass_fd=True)
     descriptors.open_one(100, "ide2", disk, drive)

@@ -41,18 +41,18 @@ def removal(world: World) -> Removal:
     return Removal(node.manager, node.storages, node.unfinished)
 
 
-def left(world: World) -> set[str]:
+def remaining_volumes(world: World) -> set[str]:
     return {kind for name, kind in NAMES.items() if (world.root / name).exists()}
 
 
 @pytest.mark.parametrize(
     ("unreferenced", "stay"), [(False, {"unreferenced", "another's"}), (True, {"another's"})]
 )
-async def test_volumes_without_a_configuration_go_only_when_asked_for(
+async def test_unreferenced_volumes_are_removed_only_on_request(
     world: World, unreferenced: bool, stay: set[str]
 ) -> None:
     await removal(world).destroy(100, unreferenced=unreferenced, who="root@pam", log=world.log)
-    assert left(world) == stay
+    assert remaining_volumes(world) == stay
     assert all((world.root / name).exists() for name, kind in NAMES.items() if kind in stay)
 
 
@@ -60,4 +60,4 @@ async def test_a_guest_that_stays_keeps_all_volumes(world: World) -> None:
     world.nodes["n1"].store.failures = [NoQuorum("the quorum is lost in this moment")]
     with pytest.raises(KvorumError):
         await removal(world).destroy(100, unreferenced=True, who="root@pam", log=world.log)
-    assert left(world) == set(NAMES.values())
+    assert remaining_volumes(world) == set(NAMES.values())

@@ -29,7 +29,7 @@ acl:1:/vms:a@pve:PVEAuditor:
 acl:1:/vms/100:a@pve,b@pve:PVEVMAdmin:
 acl:0:/vms/1000:b@pve:PVEVMAdmin:
 """
-LEFT = """user:root@pam:1:0::::::
+REMAINING_RIGHTS = """user:root@pam:1:0::::::
 user:a@pve:1:0::::::
 user:b@pve:1:0::::::
 # a note
@@ -60,9 +60,11 @@ def users(tenants: Tenants) -> str:
 
 
 @pytest.mark.parametrize("purge", [False, True])
-async def test_rights_and_membership_go_with_the_guest(tenants: Tenants, purge: bool) -> None:
+async def test_permissions_and_pool_membership_are_removed_with_the_guest(
+    tenants: Tenants, purge: bool
+) -> None:
     await destroy(tenants, purge=purge)
-    assert users(tenants) == LEFT
+    assert users(tenants) == REMAINING_RIGHTS
 
 
 async def test_rights_granted_meanwhile_on_other_guests_are_kept(
@@ -70,14 +72,16 @@ async def test_rights_granted_meanwhile_on_other_guests_are_kept(
 ) -> None:
     transact, added = tenants.store.transact, "acl:1:/vms/200:b@pve:PVEVMUser:\n"
 
-    async def late(operations: list[Operation], expect: tuple[Expect, ...] = (), **more: object) -> int:
+    async def racing_transact(
+        operations: list[Operation], expect: tuple[Expect, ...] = (), **more: object
+    ) -> int:
         monkeypatch.setattr(tenants.store, "transact", transact)
         await tenants.store.write("user.cfg", USERS + added)
         return await transact(operations, expect, **more)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(tenants.store, "transact", late)
+    monkeypatch.setattr(tenants.store, "transact", racing_transact)
     await destroy(tenants)
-    assert users(tenants) == LEFT + added
+    assert users(tenants) == REMAINING_RIGHTS + added
 
 
 async def test_a_guest_that_was_changed_meanwhile_is_not_removed(
@@ -85,12 +89,14 @@ async def test_a_guest_that_was_changed_meanwhile_is_not_removed(
 ) -> None:
     transact = tenants.store.transact
 
-    async def late(operations: list[Operation], expect: tuple[Expect, ...] = (), **more: object) -> int:
+    async def racing_transact(
+        operations: list[Operation], expect: tuple[Expect, ...] = (), **more: object
+    ) -> int:
         monkeypatch.setattr(tenants.store, "transact", transact)
         await tenants.store.write("nodes/n1/qemu-server/100.conf", "cores: 2\n")
         return await transact(operations, expect, **more)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(tenants.store, "transact", late)
+    monkeypatch.setattr(tenants.store, "transact", racing_transact)
     with pytest.raises(Conflict):
         await destroy(tenants)
     assert users(tenants) == USERS and tenants.settings(MINE) == {"cores": "2"}
@@ -98,23 +104,23 @@ async def test_a_guest_that_was_changed_meanwhile_is_not_removed(
 
 async def test_creating_a_guest_reports_existing_rights_on_its_id(tenants: Tenants) -> None:
     await tenants.store.write("user.cfg", USERS.replace("/vms/100", "/vms/101").replace("100,200", "101,200"))
-    given = {("/vms/101", "VM.Allocate")}
-    work = await tenants.call("POST /nodes/{node}/qemu", given, vmid=101, memory="32")
+    granted = {("/vms/101", "VM.Allocate")}
+    work = await tenants.call("POST /nodes/{node}/qemu", granted, vmid=101, memory="32")
     assert isinstance(work, Work)
     log = Lines()
     await work.run(log)
-    said = "a@pve has PVEVMAdmin; b@pve has PVEVMAdmin; it is in pool 'both'"
-    assert f"VM 101: these permissions already exist: {said}" in log.lines
+    message = "a@pve has PVEVMAdmin; b@pve has PVEVMAdmin; it is in pool 'both'"
+    assert f"VM 101: these permissions already exist: {message}" in log.lines
     assert read_users(tenants.store).pools["both"].vms == {101, 200}
 
 
 async def test_a_new_guest_joins_the_pool_whose_right_allowed_its_creation(tenants: Tenants) -> None:
-    given, make = {("/pool/both", "VM.Allocate")}, "POST /nodes/{node}/qemu"
+    granted, create_method = {("/pool/both", "VM.Allocate")}, "POST /nodes/{node}/qemu"
     with pytest.raises(PermissionDenied, match=r"/vms/101, VM.Allocate"):
-        await tenants.call(make, given, vmid=101, memory="32")
+        await tenants.call(create_method, granted, vmid=101, memory="32")
     with pytest.raises(ParameterError, match="pool 'none' does not exist"):
-        await tenants.call(make, {("/vms/101", "VM.Allocate")}, vmid=101, pool="none")
-    work = await tenants.call(make, given, vmid=101, memory="32", pool="both")
+        await tenants.call(create_method, {("/vms/101", "VM.Allocate")}, vmid=101, pool="none")
+    work = await tenants.call(create_method, granted, vmid=101, memory="32", pool="both")
     assert isinstance(work, Work)
     await work.run(Lines())
     assert read_users(tenants.store).pools["both"].vms == {100, 101, 200}
@@ -146,7 +152,7 @@ async def test_purge_takes_the_guest_out_of_backup_jobs(tenants: Tenants, purge:
     services.add(Unfinished, node.unfinished)
     services.add(GuestBackupJobs, JobsOfGuests(node.store))
     ctx = Context(node.store, services, Identity("root@pam"), Everything())
-    given = configuration.DestroyParameters.model_validate({"node": "n1", "vmid": MINE, "purge": purge})
-    await (await configuration.destroy(ctx, given)).run(Lines())
+    params = configuration.DestroyParameters.model_validate({"node": "n1", "vmid": MINE, "purge": purge})
+    await (await configuration.destroy(ctx, params)).run(Lines())
     file = tenants.store.read("jobs.cfg")
     assert file is not None and file.text == (JOBS_LEFT if purge else JOBS)

@@ -68,8 +68,8 @@ class Moves:
         return self.node.manager.registry.config(100)
 
     def images(self) -> set[str]:
-        found = self.world.root.glob("*/images/**/*.*")
-        return {str(path.relative_to(self.world.root)) for path in found}
+        paths = self.world.root.glob("*/images/**/*.*")
+        return {str(path.relative_to(self.world.root)) for path in paths}
 
     def volume(self, key: str = "scsi0") -> VolumeId:
         volume = self.config.disks[key].volume
@@ -88,15 +88,15 @@ class Moves:
     async def file(self, key: str = "scsi0") -> str:
         return await block_nodes.current_file(self.node.manager.need_running(100).monitor, key)
 
-    async def assert_one(self, key: str = "scsi0") -> None:
+    async def assert_one_node(self, key: str = "scsi0") -> None:
         """Check that QEMU has no block job, and exactly one block node for the disk.
 
         The block node must use the volume that the configuration names.
         """
         monitor = self.node.manager.need_running(100).monitor
         assert await mirror.jobs(monitor) == {}
-        present = await block_nodes.query_nodes(monitor)
-        assert sum(name in present for name in block_nodes.names(key)) == 1
+        block_nodes_now = await block_nodes.query_nodes(monitor)
+        assert sum(name in block_nodes_now for name in block_nodes.names(key)) == 1
         volume = self.volume(key)
         assert await self.file(key) == str(self.node.storages.of(volume).path(volume))
         assert list(self.node.paths.state.glob("unfinished/*")) == []
@@ -128,7 +128,7 @@ async def test_a_disk_of_a_stopped_guest_is_copied(moves: Moves, format: str | N
 
 
 @pytest.mark.parametrize("bus", ["scsi0", "virtio0", "sata0", "ide0", "scsi0+thread", "virtio0+thread"])
-async def test_a_running_guest_s_disk_goes_over_there_and_back(moves: Moves, bus: str) -> None:
+async def test_a_running_guests_disk_moves_to_another_storage_and_back(moves: Moves, bus: str) -> None:
     await moves.setup(bus=bus, hardware="virtio-scsi-single" if "+" in bus else "virtio-scsi-pci")
     await moves.start()
     bus, _, thread = bus.partition("+")
@@ -137,7 +137,7 @@ async def test_a_running_guest_s_disk_goes_over_there_and_back(moves: Moves, bus
     guest = moves.node.manager.need_running(100)
     for storage, format, delete in (("shared", "raw", False), ("local", "qcow2", True)):
         await moves.move(storage, bus, format=format, delete=delete)
-        await moves.assert_one(bus)
+        await moves.assert_one_node(bus)
         assert moves.volume(bus).storage == storage and guest.config.disks == moves.config.disks
         assert await guest.refresh() == "running"
     assert "the copy is in sync" in moves.log.text
@@ -148,7 +148,7 @@ async def test_a_running_guest_s_disk_goes_over_there_and_back(moves: Moves, bus
     assert moves.holds(key=bus)
     assert await moves.node.storages.of(moves.volume(bus)).size(moves.volume(bus)) == 16 * MIB
     await moves.start()
-    await moves.assert_one(bus)
+    await moves.assert_one_node(bus)
 
 
 async def test_the_guest_is_trimmed_after_a_move_if_it_asks_for_that(
@@ -163,19 +163,19 @@ async def test_the_guest_is_trimmed_after_a_move_if_it_asks_for_that(
         "VM 100: the guest's file systems could not be trimmed: QEMU guest agent is not running"
     ) in moves.log.text
 
-    asked: list[str] = []
+    commands: list[str] = []
 
     class Agent:
         async def ask(self, command: str, *, deadline_s: float) -> object:
-            asked.append(command)
+            commands.append(command)
             return {"paths": []}
 
     monkeypatch.setattr(moves.node.manager, "agent", lambda vmid: Agent())
     await moves.move("local")
-    assert asked == ["guest-fstrim"]
+    assert commands == ["guest-fstrim"]
 
 
-async def test_the_copy_is_held_to_the_rate_and_a_stop_leaves_nothing(moves: Moves) -> None:
+async def test_the_copy_obeys_the_rate_and_a_cancellation_leaves_nothing(moves: Moves) -> None:
     await moves.setup(format="raw", size_mib=64)
     kind = moves.node.storages.of(moves.volume())
     subprocess.run(
@@ -186,29 +186,29 @@ async def test_the_copy_is_held_to_the_rate_and_a_stop_leaves_nothing(moves: Mov
     for running in (False, True):
         if running:
             await moves.start()
-        moves.log.wanted["moving scsi0"] = begun = asyncio.Event()
+        moves.log.wanted["moving scsi0"] = started = asyncio.Event()
         task = asyncio.create_task(moves.move(rate_kib_s=1024))
-        await asyncio.wait_for(begun.wait(), 20)
+        await asyncio.wait_for(started.wait(), 20)
         if running:
-            moves.log.wanted["transferred"] = moving = asyncio.Event()
-            await asyncio.wait_for(moving.wait(), 20)
+            moves.log.wanted["transferred"] = transferring = asyncio.Event()
+            await asyncio.wait_for(transferring.wait(), 20)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
         assert moves.images() == before and moves.config.document.render() == text
-    await moves.assert_one()
+    await moves.assert_one_node()
     assert moves.node.manager.need_running(100).status == "running"
     await moves.move()
-    await moves.assert_one()
+    await moves.assert_one_node()
 
 
 async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> None:
     await moves.setup(format="raw", size_mib=64)
     await moves.start()
     before = moves.images()
-    moves.log.wanted["transferred"] = moving = asyncio.Event()
+    moves.log.wanted["transferred"] = transferring = asyncio.Event()
     task = asyncio.create_task(moves.move(rate_kib_s=64))
-    await asyncio.wait_for(moving.wait(), 20)
+    await asyncio.wait_for(transferring.wait(), 20)
     guest = moves.node.manager.need_running(100)
     await guest.process.kill()
     with pytest.raises(KvorumError):
@@ -247,11 +247,11 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
             patch.setattr(mirror, "close_others", dies)
         with pytest.raises(Died):
             await moves.move(delete=True)
-    there = step != "in step"
-    assert moves.volume().storage == ("shared" if there else "local")
+    committed = step != "in step"
+    assert moves.volume().storage == ("shared" if committed else "local")
     assert len(moves.images()) == 2
     await moves.node.unfinished.recover_interrupted()
-    await moves.assert_one()
+    await moves.assert_one_node()
     assert moves.images() == {str(Path(moves.volume().storage, "images", moves.volume().name))}
     await moves.node.manager.stop(100)
     assert moves.holds()
@@ -265,31 +265,31 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     The configuration must return to the volume that QEMU still uses.
     """
 
-    async def breaks(monitor: object, key: str) -> None:
+    async def failing_switch(monitor: object, key: str) -> None:
         raise GuestError("the copy failed: No space left on device")
 
-    async def gone(monitor: object) -> dict[str, object]:
+    async def no_jobs(monitor: object) -> dict[str, object]:
         return {}
 
     await moves.setup()
     await moves.start()
     monitor = moves.node.manager.need_running(100).monitor
     with monkeypatch.context() as patch:
-        patch.setattr(mirror, "complete", breaks)
+        patch.setattr(mirror, "complete", failing_switch)
         real = mirror.jobs
 
         async def jobs(monitor: object) -> object:
-            found = await real(monitor)  # type: ignore[arg-type]
-            if "scsi0" in found and moves.volume().storage == "shared":
+            nodes = await real(monitor)  # type: ignore[arg-type]
+            if "scsi0" in nodes and moves.volume().storage == "shared":
                 await mirror.cancel_job(monitor, "scsi0")  # type: ignore[arg-type]
                 return {}
-            return found
+            return nodes
 
         patch.setattr(mirror, "jobs", jobs)
         with pytest.raises(GuestError, match="the copy failed"):
             await moves.move(delete=True)
     assert await real(monitor) == {}
-    await moves.assert_one()
+    await moves.assert_one_node()
     assert moves.volume().storage == "local"
     assert moves.images() == {"local/images/100/vm-100-disk-0.qcow2"}
 
@@ -297,13 +297,13 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
 async def test_wrong_options_are_refused_before_anything_is_created(moves: Moves) -> None:
     await moves.setup()
     before = moves.images()
-    for options, said in (
+    for options, message in (
         ({"storage": "local"}, "is already on 'local' as qcow2"),
         ({"storage": "nowhere"}, "storage 'nowhere' does not exist"),
         ({"key": "scsi7"}, "disk 'scsi7' does not exist; VM 100 has scsi0"),
         ({"format": "vmdk"}, "does not support format 'vmdk'"),
     ):
-        with pytest.raises(KvorumError, match=said):
+        with pytest.raises(KvorumError, match=message):
             await moves.move(**{"storage": "shared", **options})  # type: ignore[arg-type]
     with pytest.raises(Conflict):
         await moves.move(digest="0" * 40)
@@ -318,23 +318,23 @@ WITH_SNAPSHOT = "scsi0: local:100/vm-100-disk-0.raw,size=1G\n\n[one]\nscsi0: loc
 
 
 def test_a_volume_that_a_snapshot_needs_is_not_deleted() -> None:
-    given = config(WITH_SNAPSHOT)
+    with_snapshot = config(WITH_SNAPSHOT)
     volume = VolumeId.parse("local:100/vm-100-disk-0.raw")
-    assert snapshots_with(given, volume) == ["one"]
+    assert snapshots_with(with_snapshot, volume) == ["one"]
     with pytest.raises(GuestError, match="snapshot 'one' needs"):
-        check(given, DiskMoveOptions(100, "scsi0", "shared", delete=True), "raw", "raw")
-    check(given, DiskMoveOptions(100, "scsi0", "shared"), "raw", "raw")
+        check(with_snapshot, DiskMoveOptions(100, "scsi0", "shared", delete=True), "raw", "raw")
+    check(with_snapshot, DiskMoveOptions(100, "scsi0", "shared"), "raw", "raw")
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("ide2: local:iso/x.iso,media=cdrom\n", "can't move a CD drive"),
         ("ide2: /dev/sdb\n", "or a path"),
     ],
 )
-def test_a_disk_that_cannot_be_moved_is_reported(text: str, said: str) -> None:
-    with pytest.raises(GuestError, match=said):
+def test_a_disk_that_cannot_be_moved_is_reported(text: str, message: str) -> None:
+    with pytest.raises(GuestError, match=message):
         check(config(text), DiskMoveOptions(100, "ide2", "shared"), "raw", "raw")
 
 
@@ -359,14 +359,15 @@ async def test_a_running_guests_tpm_is_not_moved_and_its_disks_are(moves: Moves)
 
 def test_the_old_volume_is_unused_deleted_or_another_guest_s() -> None:
     new = VolumeId.parse("bb:100/vm-100-disk-1.raw")
-    own = config("scsi0: aa:100/vm-100-disk-0.raw,ssd=1,size=1G\nunused0: aa:100/vm-100-disk-9.raw\n")
-    after = moved(own, DiskMoveOptions(100, "scsi0", "bb"), new, 2 << 30)
+    own_disk = config("scsi0: aa:100/vm-100-disk-0.raw,ssd=1,size=1G\nunused0: aa:100/vm-100-disk-9.raw\n")
+    after = moved(own_disk, DiskMoveOptions(100, "scsi0", "bb"), new, 2 << 30)
     assert after.settings["scsi0"] == "bb:100/vm-100-disk-1.raw,ssd=1,size=2G"
     assert after.settings["unused1"] == "aa:100/vm-100-disk-0.raw"
     assert (
-        "unused1" not in moved(own, DiskMoveOptions(100, "scsi0", "bb", delete=True), new, 1 << 30).settings
+        "unused1"
+        not in moved(own_disk, DiskMoveOptions(100, "scsi0", "bb", delete=True), new, 1 << 30).settings
     )
     other = config("scsi0: aa:99/vm-99-disk-0.raw,size=1G\n")
     assert not moved(other, DiskMoveOptions(100, "scsi0", "bb"), new, 1 << 30).unused
-    unused = moved(own, DiskMoveOptions(100, "unused0", "bb", delete=True), new, 1 << 30)
+    unused = moved(own_disk, DiskMoveOptions(100, "unused0", "bb", delete=True), new, 1 << 30)
     assert unused.settings["unused0"] == "bb:100/vm-100-disk-1.raw"

@@ -72,7 +72,7 @@ class World:
         self.qemu = QmpServer()
         self.log = Lines()
         self.changes = Changes(self.manager, self.node.storages, self.node.unfinished)
-        self.late = LateRemovals(self.manager, self.changes)
+        self.late_removals = LateRemovals(self.manager, self.changes)
         self.node.unfinished.before_removing(DiskReconciler(self.manager, self.node.storages).restore)
 
     async def begin(self) -> None:
@@ -118,16 +118,16 @@ class World:
 
     @property
     def config(self) -> GuestConfig:
-        found: GuestConfig = self.manager.registry.config(100)
-        return found
+        current: GuestConfig = self.manager.registry.config(100)
+        return current
 
     async def close(self) -> None:
-        await self.late.close()
+        await self.late_removals.close()
         self.guest.end_reason = "the test is over"
         await self.qemu.close()
         await self.manager.detach()
 
-    def unsound(self) -> str:
+    def inconsistency(self) -> str:
         """Returns the first inconsistency, or an empty text if there is none."""
         qemu = self.qemu
         if qemu.process.ended.is_set():
@@ -136,7 +136,7 @@ class World:
             return "it runs here though it has left"
         config = self.config
         disks = {key for key, disk in config.bus_disks.items() if disk.file != "none"}
-        found = {
+        checks = {
             "the guest is": (qemu.status, "running"),
             "its record": (self.guest.record.needs_resume, False),
             "locked by": (config.lock, None),
@@ -158,7 +158,9 @@ class World:
             "jobs": (qemu.jobs, {}),
         }
         return "; ".join(
-            f"{what} {has}, not {wanted}" for what, (has, wanted) in found.items() if has != wanted
+            f"{label} {actual}, not {expected}"
+            for label, (actual, expected) in checks.items()
+            if actual != expected
         )
 
     # Operations
@@ -179,9 +181,9 @@ class World:
         options = MigrationOptions(vmid=100, target="n2", online=True, with_local_disks=True)
         await Migration(services, options, self.log).run()
 
-    async def stand_still(self) -> None:
-        async with Quiesce(self.manager, self.guest, self.log) as still:
-            await still.pause()
+    async def quiesce(self) -> None:
+        async with Quiesce(self.manager, self.guest, self.log) as quiesce:
+            await quiesce.pause()
 
 
 OPERATIONS: dict[str, Callable[[World], Awaitable[None]]] = {
@@ -200,19 +202,19 @@ OPERATIONS: dict[str, Callable[[World], Awaitable[None]]] = {
     "a disk moves": World.move,
     "disks are copied": World.copy,
     "the guest migrates": World.migrate,
-    "the guest stands still": World.stand_still,
+    "the guest stands still": World.quiesce,
     "the guest is reset": lambda w: w.manager.reset(100),
 }
 
 
 @contextlib.asynccontextmanager
 async def world(root: Path) -> AsyncIterator[World]:
-    made = World(root)
-    await made.begin()
+    new_world = World(root)
+    await new_world.begin()
     try:
-        yield made
+        yield new_world
     finally:
-        await made.close()
+        await new_world.close()
 
 
 @pytest.mark.parametrize("fate", ["refused", "late", "gone"])
@@ -226,19 +228,19 @@ async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command
         await OPERATIONS[operation](rehearsal)
         commands = list(rehearsal.qemu.commands)
         assert commands
-        assert not rehearsal.unsound()
+        assert not rehearsal.inconsistency()
     for number, command in enumerate(commands):
-        async with world(tmp_path / str(number)) as tried:
+        async with world(tmp_path / str(number)) as trial:
             if fate == "late":
                 monkeypatch.setattr("kvorum.guests.qemu.qmp.DEADLINE_S", DEADLINE_S)
                 monkeypatch.setitem(Monitor.execute.__kwdefaults__, "deadline_s", DEADLINE_S)
-            tried.qemu.fate = lambda n, _, number=number: fate if n == number else ""  # type: ignore[misc]
+            trial.qemu.fate = lambda n, _, number=number: fate if n == number else ""  # type: ignore[misc]
             with contextlib.suppress(KvorumError):
                 async with asyncio.timeout(20):
-                    await OPERATIONS[operation](tried)
+                    await OPERATIONS[operation](trial)
             monkeypatch.setitem(Monitor.execute.__kwdefaults__, "deadline_s", 10.0)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(3):
-                    while tried.unsound():
+                    while trial.inconsistency():
                         await asyncio.sleep(0.01)
-            assert not tried.unsound(), f"'{command}' (number {number} of {commands}) was {fate}"
+            assert not trial.inconsistency(), f"'{command}' (number {number} of {commands}) was {fate}"

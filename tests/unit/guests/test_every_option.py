@@ -195,7 +195,7 @@ REFUSED = (
 )
 """The options for unsupported hardware. Starting a guest that has one fails with an error message."""
 
-WRONG = {
+INVALID_VALUES = {
     "acpi": "maybe", "affinity": "3-1", "agent": "1,type=pci", "allow-ksm": "perhaps", "amd-sev": "=some",
     "arch": "mips",
     "args": "a\x01b", "audio0": "device=gus", "autostart": "x", "balloon": "-1", "bios": "award",
@@ -233,27 +233,27 @@ def families() -> list[str]:
             re.sub(r"\d+$", "0", name) not in names]  # fmt: skip
 
 
-def test_every_option_has_its_place() -> None:
-    places = [*ON_THE_COMMAND_LINE, *ELSEWHERE, *REFUSED]
-    assert sorted(places) == sorted({*families(), "unused0"})
+def test_every_option_is_classified() -> None:
+    classified = [*ON_THE_COMMAND_LINE, *ELSEWHERE, *REFUSED]
+    assert sorted(classified) == sorted({*families(), "unused0"})
 
 
 @pytest.mark.parametrize(
-    ("text", "made"),
+    ("text", "expected"),
     [row for rows in ON_THE_COMMAND_LINE.values() for row in rows],
     ids=lambda text: text[:40],
 )
-def test_a_right_value_reaches_the_command_line(text: str, made: str) -> None:
-    assert made in " ".join(build(text + "\n")) + " "
+def test_a_valid_value_reaches_the_command_line(text: str, expected: str) -> None:
+    assert expected in " ".join(build(text + "\n")) + " "
 
 
-@pytest.mark.parametrize(("text", "gone"), LEFT_OUT)
-def test_some_values_remove_arguments(text: str, gone: str) -> None:
-    assert gone not in " ".join(build(text + "\n"))
+@pytest.mark.parametrize(("text", "removed"), LEFT_OUT)
+def test_some_values_remove_arguments(text: str, removed: str) -> None:
+    assert removed not in " ".join(build(text + "\n"))
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         (f"scsi0: {DISK},snapshot=1", "scsi0: snapshot=1: not supported by this version; remove it"),
         (f"scsi0: {DISK},scsiblock=1", "scsi0: scsiblock=1: not supported by this version; remove it"),
@@ -262,25 +262,25 @@ def test_some_values_remove_arguments(text: str, gone: str) -> None:
         ("virtiofs0: dirid=a", "virtiofs0: not supported by this version; remove it"),
     ],
 )
-def test_unsupported_hardware_is_refused_at_the_start(text: str, why: str) -> None:
-    with pytest.raises(GuestConfigError, match=re.escape(why)):
+def test_unsupported_hardware_is_refused_at_the_start(text: str, reason: str) -> None:
+    with pytest.raises(GuestConfigError, match=re.escape(reason)):
         build(text + "\n")
 
 
-def test_every_option_has_a_wrong_value_here() -> None:
-    assert sorted(WRONG) == sorted({*families(), "unused0"})
+def test_every_option_has_an_invalid_value_to_test() -> None:
+    assert sorted(INVALID_VALUES) == sorted({*families(), "unused0"})
 
 
 @pytest.mark.parametrize(
-    ("key", "value"), [(key, value) for key, value in WRONG.items() if value is not None]
+    ("key", "value"), [(key, value) for key, value in INVALID_VALUES.items() if value is not None]
 )
 def test_a_wrong_value_is_one_sentence(key: str, value: str) -> None:
     with pytest.raises(ValueError, match=f"key '{key}'") as error:
         options.check(key, value)
-    told = str(error.value)
-    assert "; allowed: " in told
-    assert any(word in told for word in re.findall(r"[A-Za-z0-9-]+", value)), told
-    assert len(told.splitlines()) == 1
+    message = str(error.value)
+    assert "; allowed: " in message
+    assert any(word in message for word in re.findall(r"[A-Za-z0-9-]+", value)), message
+    assert len(message.splitlines()) == 1
 
 
 def test_every_option_is_printed_back_unchanged() -> None:
@@ -316,9 +316,9 @@ async def test_a_real_qemu_accepts_the_generated_arguments(tmp_path: Path) -> No
         await node.manager.start(100)
         guest = node.manager.need_running(100)
         blocks = await guest.monitor.execute("query-block")
-        told = {key: one for one in blocks for key in ("scsi1", "virtio0") if key in one["qdev"]}
-        assert told["virtio0"]["inserted"]["iops_rd_max_length"] == 5
-        assert told["scsi1"]["inserted"]["ro"] is True
+        by_key = {key: block for block in blocks for key in ("scsi1", "virtio0") if key in block["qdev"]}
+        assert by_key["virtio0"]["inserted"]["iops_rd_max_length"] == 5
+        assert by_key["scsi1"]["inserted"]["ro"] is True
         await node.manager.stop(100)
     finally:
         await world.close()

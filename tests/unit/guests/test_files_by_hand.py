@@ -97,20 +97,20 @@ def with_line(line: bytes) -> bytes:
     return PLAIN.encode().replace(b"memory: 128\n", b"memory: 128\n" + line, 1)
 
 
-def others(data: bytes, *keys: str) -> list[bytes]:
+def other_lines(data: bytes, *keys: str) -> list[bytes]:
     """Returns a configuration's lines without the settings ``keys``.
 
     Everything from ``[PENDING]`` on is returned unfiltered, as the last element.
     """
     main, title, rest = data.partition(b"[PENDING]")
     starts = [f"{key}:".encode() for key in keys if key != "description"]
-    kept = [
+    remaining = [
         line
         for line in main.split(b"\n")
         if not any(line.replace(b"\t", b"").startswith(start) for start in starts)
         and not ("description" in keys and line.strip().startswith(b"#"))
     ]
-    return [*kept, title + rest]
+    return [*remaining, title + rest]
 
 
 @pytest.mark.parametrize("line", HARMLESS.values(), ids=HARMLESS)
@@ -125,9 +125,11 @@ def test_a_change_keeps_every_other_byte(line: bytes, key: str) -> None:
         assert again.document.description == "neu\n"
     else:
         assert again.settings[key] == CHANGES[key]
-    assert others(written(changed), key) == others(data, key)
-    gone = read(written(changed.edit({}, frozenset({key}))))
-    assert key not in gone.settings and others(written(gone), key) == others(data, key)
+    assert other_lines(written(changed), key) == other_lines(data, key)
+    after_deletion = read(written(changed.edit({}, frozenset({key}))))
+    assert key not in after_deletion.settings and other_lines(written(after_deletion), key) == other_lines(
+        data, key
+    )
 
 
 @pytest.mark.parametrize("line", HARMLESS.values(), ids=HARMLESS)
@@ -141,15 +143,15 @@ def test_one_odd_line_disables_only_itself(line: bytes) -> None:
     assert config.document.sections == plain.document.sections
 
 
-@pytest.mark.parametrize(("line", "named"), OBSTACLES.values(), ids=OBSTACLES)
-def test_a_guest_does_not_start_if_a_required_line_is_invalid(line: bytes, named: str) -> None:
+@pytest.mark.parametrize(("line", "message"), OBSTACLES.values(), ids=OBSTACLES)
+def test_a_guest_does_not_start_if_a_required_line_is_invalid(line: bytes, message: str) -> None:
     config = read(with_line(line))
-    with pytest.raises(GuestConfigError, match=f"VM 450 can't start: {PATH} line 5: .*{named}"):
+    with pytest.raises(GuestConfigError, match=f"VM 450 can't start: {PATH} line 5: .*{message}"):
         config.check_complete()
     assert config.memory_mib == 128, "everything else is read"
     assert written(config.edit({"cores": "4"})) == with_line(line).replace(b"cores: 2", b"cores: 4")
-    if named in ("scsi1", "net1", "cpulimit"):
-        assert written(config.edit({}, frozenset({named}))) == PLAIN.encode()
+    if message in ("scsi1", "net1", "cpulimit"):
+        assert written(config.edit({}, frozenset({message}))) == PLAIN.encode()
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
@@ -170,27 +172,27 @@ def test_all_usual_file_encodings_give_the_same_configuration(encoding: str, end
 
 def test_any_mix_of_odd_lines_stays_through_any_changes() -> None:
     for seed in range(300):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         lines = PLAIN.encode().partition(b"\n[PENDING]")[0].split(b"\n")[:-1]
-        odd = chance.sample([line.rstrip(b"\n") for line in HARMLESS.values()], 5)
-        for line in odd:
-            lines.insert(chance.randrange(len(lines) + 1), line)
-        data = b"".join(line + chance.choice([b"\n", b"\r\n", b" \n"]) for line in lines)
-        data = chance.choice([b"", codecs.BOM_UTF8]) + data.removesuffix(chance.choice([b"", b"\n"]))
+        odd_lines = rng.sample([line.rstrip(b"\n") for line in HARMLESS.values()], 5)
+        for line in odd_lines:
+            lines.insert(rng.randrange(len(lines) + 1), line)
+        data = b"".join(line + rng.choice([b"\n", b"\r\n", b" \n"]) for line in lines)
+        data = rng.choice([b"", codecs.BOM_UTF8]) + data.removesuffix(rng.choice([b"", b"\n"]))
         config = read(data)
         assert written(config) == data, f"seed {seed}"
-        keys = chance.sample(sorted(CHANGES), 3)
+        keys = rng.sample(sorted(CHANGES), 3)
         changed = config.edit({key: CHANGES[key] for key in keys})
         again = read(written(changed))
         for key in keys:
             assert key == "description" or again.settings[key] == CHANGES[key], f"seed {seed}: {key}"
-        for line in odd:
+        for line in odd_lines:
             key = line.partition(b":")[0].decode("latin-1").strip()
             if key not in keys and not line.strip().startswith(b"#") and line.strip():
                 assert line in written(changed), f"seed {seed}: {line!r}"
 
 
-def test_a_section_that_comes_and_goes_leaves_the_file_as_it_was() -> None:
+def test_adding_and_removing_a_section_leaves_the_file_unchanged() -> None:
     for data in (
         PLAIN.encode(),
         b"cores: 1",
@@ -199,22 +201,22 @@ def test_a_section_that_comes_and_goes_leaves_the_file_as_it_was() -> None:
         b"#B\xfcro\n[a]\nx\n\n[b]\ny: 1\n",
     ):
         config = read(data)
-        with_it = config.with_document(config.document.with_section("new", {"cores": "1"}, "notes"))
-        assert read(written(with_it)).document.section_description("new") == "notes\n"
-        without = with_it.with_document(with_it.document.with_section("new", {}))
-        assert written(without).removesuffix(b"\n") == data.removesuffix(b"\n")
+        with_section = config.with_document(config.document.with_section("new", {"cores": "1"}, "notes"))
+        assert read(written(with_section)).document.section_description("new") == "notes\n"
+        without_section = with_section.with_document(with_section.document.with_section("new", {}))
+        assert written(without_section).removesuffix(b"\n") == data.removesuffix(b"\n")
 
 
 def test_a_change_of_a_section_keeps_its_other_lines() -> None:
     data = PLAIN.encode().replace(b"cores: 1\n", b"cores:1 \nodd line\nort: K\xf6ln\n")
     config = read(data)
-    settings = {key: each.value for key, each in config.document.settings("before").items()}
+    settings = {key: setting.value for key, setting in config.document.settings("before").items()}
     after = config.document.with_section("before", {"cores": "1", "agent": "1", **settings}, "a snapshot")
     assert Write.of(PATH, after.render()).data == data.replace(b"odd line", b"agent: 1\nodd line")
 
 
 @pytest.mark.parametrize(
-    ("typed", "shown"),
+    ("typed", "expected"),
     [
         ("onboot: yes", 1), ("onboot: True", 1), ("numa: off", 0), ("template: on", 1), ("kvm: 1", 1),
         ("cores: 2", 2), ("sockets: 02", 2), ("balloon: 0", 0), ("cpuunits: 100", 100), ("cpulimit: 2", 2),
@@ -224,17 +226,17 @@ def test_a_change_of_a_section_keeps_its_other_lines() -> None:
         ("net0: virtio=BC:24:11:00:00:01,firewall=true,", "virtio=BC:24:11:00:00:01,firewall=1"),
     ],
 )  # fmt: skip
-def test_a_value_has_one_spelling_and_its_type(typed: str, shown: object) -> None:
+def test_a_value_has_one_spelling_and_its_type(typed: str, expected: object) -> None:
     key = typed.partition(":")[0]
-    found = options.shown(key, read(typed.encode()).settings[key])
-    assert (found, type(found)) == (shown, type(shown))
+    actual = options.shown(key, read(typed.encode()).settings[key])
+    assert (actual, type(actual)) == (expected, type(expected))
 
 
 def test_an_invisible_character_in_a_message_is_named() -> None:
     assert "'1<U+200B>2'" in read("cores: 1\u200b2\n".encode()).fault_summary
 
 
-def test_guards_that_can_not_be_read_stay_closed() -> None:
+def test_unreadable_guards_stay_in_force() -> None:
     config = read(b"lock: forever\nprotection: ja\ntemplate: ja\n")
     assert (config.lock, config.flag("protection"), config.template) == ("forever", True, True)
 

@@ -36,7 +36,7 @@ pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no 
 FOREIGN = "local:9998/vm-9998-pvc-0c5e-100-bb.qcow2"
 """A name in the style of the Kubernetes CSI plugin. It contains the guest's id by chance."""
 OWN = "local:100/vm-100-disk-0.qcow2"
-PLACES = {
+REFERENCES = {
     "drive": f"scsi1: {FOREIGN},size=1M\n",
     "unused": f"unused0: {FOREIGN}\n",
     "drive that waits": f"\n[PENDING]\nscsi1: {FOREIGN},size=1M\n",
@@ -50,9 +50,9 @@ CALLS: Mapping[str, list[dict[str, object]]] = {
     f"POST {_VM}/clone": [{"newid": 101}, {"newid": 101, "snapname": "one"}],
     f"POST {_VM}/template": [{}, {"disk": "scsi1"}],
     f"POST {_VM}/move_disk": [
-        {"disk": key, "delete": 1, **where}
+        {"disk": key, "delete": 1, **target}
         for key in ("scsi1", "unused0")
-        for where in ({"storage": "shared"}, {"storage": "local", "format": "raw"})
+        for target in ({"storage": "shared"}, {"storage": "local", "format": "raw"})
     ] + [{"disk": key, "target-vmid": 102} for key in ("scsi1", "unused0")],
     f"PUT {_VM}/unlink": [{"idlist": "scsi1,unused0", "force": 1}],
     f"PUT {_VM}/config": [
@@ -75,17 +75,20 @@ TOUCH_NO_VOLUMES = frozenset({
     f"PUT {_VM}/snapshot/{{snapname}}/config", f"POST {_VM}/termproxy", f"POST {_VM}/vncproxy",
     f"POST /kvorum{_VM}/import-ovf", f"POST /kvorum{_VM}/restore",  # they make a new guest
     f"POST /kvorum{_VM}/unlock",
-    *(f"POST {_VM}/status/{how}" for how in ("reboot", "reset", "resume", "shutdown", "stop", "suspend")),
+    *(f"POST {_VM}/status/{verb}" for verb in ("reboot", "reset", "resume", "shutdown", "stop", "suspend")),
 })  # fmt: skip
 
 
 def declared() -> dict[str, object]:
-    found = {f"{method.verb} {method.path}": method for method in packages.methods() if method.verb != "GET"}
-    whole = [f"POST /kvorum/nodes/{{node}}/{name}" for name in ("rescan", "leftovers")]
+    methods = {
+        f"{method.verb} {method.path}": method for method in packages.methods() if method.verb != "GET"
+    }
+    node_wide = [f"POST /kvorum/nodes/{{node}}/{name}" for name in ("rescan", "leftovers")]
     return {
         name: method
-        for name, method in found.items()
-        if name in whole or ("/qemu/{vmid}" in name and not any(p in name for p in ("/agent", "guest-exec")))
+        for name, method in methods.items()
+        if name in node_wide
+        or ("/qemu/{vmid}" in name and not any(p in name for p in ("/agent", "guest-exec")))
     }
 
 
@@ -95,7 +98,7 @@ def test_every_method_that_changes_a_guest_is_tried_or_touches_no_volumes() -> N
 
 
 class Guest:
-    """VM 100 with its own disk, and another owner's volume in one of the ``PLACES``."""
+    """VM 100 with its own disk, and one of the ``REFERENCES`` to another owner's volume."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -114,31 +117,31 @@ class Guest:
             services.add(kind, service)
         self.ctx = Context(self.node.store, services, Identity("root@pam"), Everything())
 
-    async def setup(self, place: str) -> None:
-        for path in (self.foreign, self.own, self.world.root / "new.qcow2"):
+    async def setup(self, reference: str) -> None:
+        for path in (self.foreign_path, self.own_path, self.world.root / "new.qcow2"):
             path.parent.mkdir(parents=True, exist_ok=True)
             subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", path, "1M"], check=True)
-        subprocess.run(["qemu-img", "snapshot", "-c", "one", self.own], check=True)
-        main, _, sections = PLACES[place].partition("\n\n")
+        subprocess.run(["qemu-img", "snapshot", "-c", "one", self.own_path], check=True)
+        main, _, sections = REFERENCES[reference].partition("\n\n")
         text = f"memory: 32\nscsi0: {OWN},size=1M\nvga: none\n{main.strip()}\n"
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", f"{text}\n{sections}")
         await self.world.shared.write("nodes/n1/qemu-server/102.conf", "memory: 32\nvga: none\n")
 
     @property
-    def foreign(self) -> Path:
+    def foreign_path(self) -> Path:
         return self.world.root / "local/images" / FOREIGN.partition(":")[2]
 
     @property
-    def own(self) -> Path:
+    def own_path(self) -> Path:
         return self.world.root / "local/images" / OWN.partition(":")[2]
 
     async def call(self, name: str, parameters: Mapping[str, object]) -> None:
         method = next(m for m in packages.methods() if f"{m.verb} {m.path}" == name)
-        known = {field.alias or key for key, field in method.parameters.model_fields.items()}
-        given = {key: value for key, value in {"node": "n1", "vmid": 100}.items() if key in known}
-        given |= {key: str(self.world.root / "new.qcow2") if value == "IMAGE" else value
+        accepted = {field.alias or key for key, field in method.parameters.model_fields.items()}
+        params = {key: value for key, value in {"node": "n1", "vmid": 100}.items() if key in accepted}
+        params |= {key: str(self.world.root / "new.qcow2") if value == "IMAGE" else value
                   for key, value in parameters.items()}  # fmt: skip
-        done = await method.handler(self.ctx, method.parameters.model_validate(given))
+        done = await method.handler(self.ctx, method.parameters.model_validate(params))
         if isinstance(done, Work):
             await done.run(self.world.log)
 
@@ -151,10 +154,10 @@ async def guest(tmp_path: Path) -> AsyncIterator[Guest]:
     await world.close()
 
 
-@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("reference", REFERENCES)
 @pytest.mark.parametrize("name", CALLS)
-async def test_somebody_elses_volume_stays_whatever_is_done_with_the_guest(
-    guest: Guest, name: str, place: str
+async def test_a_foreign_volume_survives_every_operation_on_the_guest(
+    guest: Guest, name: str, reference: str
 ) -> None:
     for parameters in CALLS[name]:
         shutil.rmtree(guest.world.root / "local/images", ignore_errors=True)
@@ -162,23 +165,23 @@ async def test_somebody_elses_volume_stays_whatever_is_done_with_the_guest(
             for node in ("n1", "n2"):
                 with contextlib.suppress(KvorumError):
                     await guest.world.nodes[node].manager.registry.remove(vmid, "root@pam")
-        await guest.setup(place)
-        before = guest.foreign.read_bytes()
+        await guest.setup(reference)
+        before = guest.foreign_path.read_bytes()
         with contextlib.suppress(KvorumError):
             await guest.call(name, parameters)
-        assert guest.foreign.read_bytes() == before, parameters
+        assert guest.foreign_path.read_bytes() == before, parameters
         for node in ("n1", "n2"):
             with contextlib.suppress(KvorumError):
                 await guest.world.nodes[node].manager.stop(100)
         with contextlib.suppress(KvorumError):
             await guest.call(f"DELETE {_VM}", {})
         await guest.call("POST /kvorum/nodes/{node}/leftovers", {"orphans": 1})
-        assert guest.foreign.read_bytes() == before, parameters
+        assert guest.foreign_path.read_bytes() == before, parameters
 
 
 @pytest.mark.parametrize("running", [False, True])
 @pytest.mark.parametrize(
-    ("place", "said"),
+    ("reference", "message"),
     [
         (
             "drive",
@@ -190,26 +193,26 @@ async def test_somebody_elses_volume_stays_whatever_is_done_with_the_guest(
     ],
 )
 async def test_a_migration_is_refused_with_the_volume_its_owner_and_the_remedy(
-    guest: Guest, place: str, said: str, running: bool
+    guest: Guest, reference: str, message: str, running: bool
 ) -> None:
-    await guest.setup(place)
+    await guest.setup(reference)
     if running:
-        if "waits" in place:
+        if "waits" in reference:
             text = guest.node.manager.registry.file(100).text
             await guest.world.shared.write("nodes/n1/qemu-server/100.conf", text.partition("\n\n")[0] + "\n")
         await guest.node.manager.start(100)
-        if "waits" in place:
+        if "waits" in reference:
             await guest.world.shared.write("nodes/n1/qemu-server/100.conf", text)
-    with pytest.raises(MigrationFailed, match=said):
+    with pytest.raises(MigrationFailed, match=message):
         await guest.world.migration(with_local_disks=True).run()
-    assert guest.foreign.exists() and guest.own.exists()
+    assert guest.foreign_path.exists() and guest.own_path.exists()
 
 
 async def test_a_foreign_volume_on_a_shared_storage_does_not_hinder_a_migration(guest: Guest) -> None:
     await guest.setup("drive")
-    shared = guest.world.root / "shared/images/9998" / guest.foreign.name
+    shared = guest.world.root / "shared/images/9998" / guest.foreign_path.name
     shared.parent.mkdir(parents=True)
-    guest.foreign.rename(shared)
+    guest.foreign_path.rename(shared)
     text = guest.node.manager.registry.file(100).text.replace("local:9998", "shared:9998")
     await guest.world.shared.write("nodes/n1/qemu-server/100.conf", text)
     await guest.world.migration().run()

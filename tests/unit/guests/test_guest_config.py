@@ -96,7 +96,7 @@ def test_an_edit_changes_only_its_lines() -> None:
         ("no colon here", ("not a setting",)),
     ],
 )
-def test_a_wrong_line_is_reported_with_its_place_and_the_allowed_values(
+def test_a_wrong_line_is_reported_with_its_position_and_the_allowed_values(
     line: str, parts: tuple[str, ...]
 ) -> None:
     config = GuestConfig.parse(100, f"name: a\n{line}\n", "nodes/n1/qemu-server/100.conf")

@@ -9,12 +9,12 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate import state
 from kvorum.guests.hibernate.state import SUSPENDED, SUSPENDING, CleanupAction
 
-KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
-        "runningcpu": "qemu64"}  # fmt: skip
+SAVED = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
+         "runningcpu": "qemu64"}  # fmt: skip
 
 
 @pytest.mark.parametrize(
-    ("lock", "status", "needs_resume", "wanted"),
+    ("lock", "status", "needs_resume", "expected"),
     [
         (SUSPENDED, None, False, CleanupAction.NOTHING),
         (SUSPENDED, "postmigrate", True, CleanupAction.END),
@@ -31,22 +31,22 @@ KEPT = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmach
     ],
 )
 def test_the_recovery_step_follows_from_the_lock_and_qemu(
-    lock: str | None, status: str | None, needs_resume: bool, wanted: CleanupAction
+    lock: str | None, status: str | None, needs_resume: bool, expected: CleanupAction
 ) -> None:
-    assert state.cleanup_action(lock, status, needs_resume) is wanted
+    assert state.cleanup_action(lock, status, needs_resume) is expected
 
 
-def test_a_guest_whose_memory_is_whole_waits_for_the_store() -> None:
+def test_a_guest_with_completely_saved_memory_waits_for_the_store() -> None:
     assert state.may_be_committed(SUSPENDING, "postmigrate") and state.may_be_committed(SUSPENDED, "paused")
     assert not state.may_be_committed(SUSPENDING, "finish-migrate"), "nobody can have decided yet"
     assert not state.may_be_committed(None, "paused") and not state.may_be_committed("snapshot", "paused")
 
 
-def test_a_guest_that_was_suspended_and_woken_has_the_configuration_it_had() -> None:
+def test_suspending_and_resuming_restores_the_configuration() -> None:
     before = GuestConfig.parse(100, "memory: 64\nname: a\n[one]\nmemory: 64\nvmstate: local:100/x.raw\n")
-    asleep = state.suspended(state.begun(before), KEPT)
-    assert asleep.lock == "suspended" and str(state.need_memory(asleep)) == KEPT["vmstate"]
-    assert state.awake(asleep).document.render() == before.document.render()
+    hibernated = state.suspended(state.begun(before), SAVED)
+    assert hibernated.lock == "suspended" and str(state.need_memory(hibernated)) == SAVED["vmstate"]
+    assert state.awake(hibernated).document.render() == before.document.render()
     assert state.unlocked(state.begun(before)).document.render() == before.document.render()
 
 

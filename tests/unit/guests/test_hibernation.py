@@ -49,7 +49,6 @@ class World:
         self.node = Node("n1", root / "node", self.store, FACTS)
         self.manager = self.node.manager
         self.log = Lines()
-        self.began: list[dict[str, Any]] = []
         """The options with which each QEMU was started."""
 
     async def setup(self, text: str = TEXT, qemu: Qemu | None = None) -> World:
@@ -106,44 +105,46 @@ class World:
 
 
 @pytest.fixture(autouse=True)
-def begun(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
+def qemu_starts(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     """Replaces new QEMUs with fakes that wait for incoming memory, and records their options."""
-    asked: list[dict[str, Any]] = []
+    starts: list[dict[str, Any]] = []
 
     async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
-        asked.append(options)
+        starts.append(options)
         return Qemu(config, status="inmigrate" if options.get("incoming") else "prelaunch")
 
     monkeypatch.setattr(QemuStarter, "start", start)
-    return asked
+    return starts
 
 
 async def running(at: Path) -> World:
     return await World(at).setup(qemu=Qemu(GuestConfig.parse(100, TEXT)))
 
 
-async def asleep(at: Path) -> World:
+async def hibernated_world(at: Path) -> World:
     world = await running(at)
     await world.suspend()
     return world
 
 
-async def test_a_suspended_guest_is_off_and_a_start_goes_on_from_its_memory(
-    tmp_path: Path, begun: list[dict[str, Any]]
+async def test_a_suspended_guest_is_off_and_a_start_resumes_from_its_memory(
+    tmp_path: Path, qemu_starts: list[dict[str, Any]]
 ) -> None:
     world = await running(tmp_path)
     qemu = world.qemu
     await world.suspend()
     world.assert_sound()
     assert world.qemu is None and qemu is not None and qemu.end_reason
-    kept = world.config
-    assert kept.text("vmstate").startswith("local:100/vm-100-state-suspend-")
-    assert kept.text("runningmachine") == "pc-i440fx-10.0" and kept.text("runningcpu").startswith("qemu64,")
+    saved_config = world.config
+    assert saved_config.text("vmstate").startswith("local:100/vm-100-state-suspend-")
+    assert saved_config.text("runningmachine") == "pc-i440fx-10.0" and saved_config.text(
+        "runningcpu"
+    ).startswith("qemu64,")
     await world.wake()
     world.assert_sound()
     assert world.text == TEXT and world.qemu is not None and world.qemu.config.lock is None
-    assert begun == [
-        {"machine": "pc-i440fx-10.0", "cpu": kept.text("runningcpu"), "incoming": True}
+    assert qemu_starts == [
+        {"machine": "pc-i440fx-10.0", "cpu": saved_config.text("runningcpu"), "incoming": True}
     ]  # fmt: skip
     assert world.qemu.commands.index("migrate-incoming") < world.qemu.commands.index("cont")
 
@@ -163,35 +164,35 @@ class Moment:
 async def test_the_guest_is_consistent_after_a_power_cut_or_crash_at_any_step(
     tmp_path: Path, step: str, dies: str
 ) -> None:
-    world = await (running if step == "suspend" else asleep)(tmp_path / "world")
+    world = await (running if step == "suspend" else hibernated_world)(tmp_path / "world")
     moments: list[Moment] = []
 
-    def copied(when: str) -> None:
+    def copy_state(when: str) -> None:
         at, qemu = tmp_path / f"copy{len(moments)}", world.qemu
         shutil.copytree(world.root, at)
         moments.append(Moment(at, world.text, _copy(qemu) if dies == "daemon" else None, when))
 
     with pytest.MonkeyPatch.context() as patch:
-        around(patch, WRITES, copied)
+        around(patch, WRITES, copy_state)
         await getattr(world, step)()
     world.assert_sound()
     assert len(moments) >= 20
     ends = set()
     for moment in moments:
-        later = await World(moment.at).setup(moment.text, moment.qemu)
+        restarted = await World(moment.at).setup(moment.text, moment.qemu)
         try:
-            await later.next_daemon()
-            later.assert_sound()
-            if later.qemu is None and later.config.lock == "suspended":
+            await restarted.next_daemon()
+            restarted.assert_sound()
+            if restarted.qemu is None and restarted.config.lock == "suspended":
                 ends.add("on disk")
-                await later.wake()
-            elif later.qemu is None:
+                await restarted.wake()
+            elif restarted.qemu is None:
                 ends.add("off")
                 assert dies == "power"
             else:
                 ends.add("runs")
-            later.assert_sound()
-            assert later.text == TEXT
+            restarted.assert_sound()
+            assert restarted.text == TEXT
         except Exception as error:
             raise AssertionError(f"{moment.when} ({moment.at.name}): {error!r}") from error
     assert ends == {"on disk", "off" if dies == "power" else "runs"}
@@ -203,40 +204,40 @@ async def test_a_write_that_takes_effect_after_the_daemon_has_died_decides(tmp_p
 
     The restarted daemon attaches to the guest before this write takes effect.
     """
-    world = await (running if step == "suspend" else asleep)(tmp_path / "world")
+    world = await (running if step == "suspend" else hibernated_world)(tmp_path / "world")
     sent: list[tuple[Path, str, Qemu | None]] = []
-    late: list[str] = []
+    late_writes: list[str] = []
 
-    def copied(when: str) -> None:
+    def copy_state(when: str) -> None:
         if when == "before transact":
             at = tmp_path / f"copy{len(sent)}"
             shutil.copytree(world.root, at)
             sent.append((at, world.text, _copy(world.qemu)))
         elif when == "after transact":
-            late.append(world.text)
+            late_writes.append(world.text)
 
     with pytest.MonkeyPatch.context() as patch:
-        around(patch, [(MemoryStore, "transact")], copied)
+        around(patch, [(MemoryStore, "transact")], copy_state)
         await getattr(world, step)()
-    assert len(sent) == len(late) >= 1 and late[-1] != sent[0][1]
-    for (at, before, qemu), after in zip(sent, late, strict=True):
-        later = await World(at).setup(before, qemu)
-        await later.node.hibernator.resume_left_paused(later.node.manager.all_running())
-        runs = later.qemu is not None and later.qemu.status == "running"
+    assert len(sent) == len(late_writes) >= 1 and late_writes[-1] != sent[0][1]
+    for (at, before, qemu), after in zip(sent, late_writes, strict=True):
+        restarted = await World(at).setup(before, qemu)
+        await restarted.node.hibernator.resume_left_paused(restarted.node.manager.all_running())
+        runs = restarted.qemu is not None and restarted.qemu.status == "running"
         assert not (runs and "lock: suspended" in before + after), "beside memory that a start goes on from"
-        await later.store.write(CONF, after)
-        await later.next_daemon()
-        later.assert_sound()
+        await restarted.store.write(CONF, after)
+        await restarted.next_daemon()
+        restarted.assert_sound()
 
 
 def _copy(qemu: Qemu | None) -> Qemu | None:
     """Returns a copy of the fake QEMU for the next daemon. A running migration continues in the copy."""
     if qemu is None:
         return None
-    made = Qemu(qemu.config, status=qemu.status)
-    made.record, made.migration = qemu.record, qemu.migration
-    made.capabilities = copy.copy(qemu.capabilities)
-    return made
+    duplicate = Qemu(qemu.config, status=qemu.status)
+    duplicate.record, duplicate.migration = qemu.record, qemu.migration
+    duplicate.capabilities = copy.copy(qemu.capabilities)
+    return duplicate
 
 
 @pytest.mark.parametrize(
@@ -249,11 +250,14 @@ def _copy(qemu: Qemu | None) -> Qemu | None:
 async def test_the_guest_is_consistent_after_any_single_failure(
     tmp_path: Path, step: str, error: BaseException
 ) -> None:
-    failing, ended = 0, False
+    failing_step, ended = 0, False
     while not ended:
-        world, count = await (running if step == "suspend" else asleep)(tmp_path / f"{failing}"), 0
+        world, count = (
+            await (running if step == "suspend" else hibernated_world)(tmp_path / f"{failing_step}"),
+            0,
+        )
 
-        def fails(when: str, at: int = failing, world: World = world) -> None:
+        def fails(when: str, at: int = failing_step, world: World = world) -> None:
             nonlocal count
             count += 1
             if count == at + 1:
@@ -266,14 +270,14 @@ async def test_the_guest_is_consistent_after_any_single_failure(
             around(patch, WRITES, fails)
             with contextlib.suppress(KvorumError, asyncio.CancelledError):
                 await getattr(world, step)()
-            ended = count <= failing
+            ended = count <= failing_step
         await world.next_daemon()
         try:
             world.assert_sound()
         except AssertionError as wrong:
-            raise AssertionError(f"the {failing + 1}th: {wrong}") from wrong
-        failing += 1
-    assert failing >= 20
+            raise AssertionError(f"the {failing_step + 1}th: {wrong}") from wrong
+        failing_step += 1
+    assert failing_step >= 20
 
 
 async def test_without_quorum_at_the_commit_the_guest_stays_paused_until_the_outcome_is_known(
@@ -305,7 +309,7 @@ async def test_a_full_storage_under_the_memory_leaves_the_guest_running(tmp_path
 async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = await asleep(tmp_path)
+    world = await hibernated_world(tmp_path)
 
     async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
         return Qemu(config, status="inmigrate", ends="failed")
@@ -321,7 +325,7 @@ async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
 
 
 async def test_missing_memory_is_reported_with_the_remedy(tmp_path: Path) -> None:
-    world = await asleep(tmp_path)
+    world = await hibernated_world(tmp_path)
     for path in world.images.iterdir():
         path.unlink()
     with pytest.raises(GuestError, match=r"does not exist.*'qm unlock 100' to discard the memory"):
@@ -332,7 +336,7 @@ async def test_missing_memory_is_reported_with_the_remedy(tmp_path: Path) -> Non
 
 
 async def test_a_hibernated_guest_is_locked_and_unlock_discards_its_memory(tmp_path: Path) -> None:
-    world = await asleep(tmp_path)
+    world = await hibernated_world(tmp_path)
     with pytest.raises(GuestLocked, match=r"VM is locked \(suspended\)"):
         await world.node.snapshots.take(100, "one", who="root@pam", log=world.log)
     with pytest.raises(GuestLocked, match=r"VM is locked \(suspended\)"):
@@ -343,7 +347,7 @@ async def test_a_hibernated_guest_is_locked_and_unlock_discards_its_memory(tmp_p
 
 
 async def test_a_guest_that_was_resumed_anyway_counts_as_running(tmp_path: Path) -> None:
-    world = await asleep(tmp_path)
+    world = await hibernated_world(tmp_path)
     world.manager.adopt(Qemu(world.config))  # type: ignore[arg-type]
     await world.next_daemon()
     world.assert_sound()

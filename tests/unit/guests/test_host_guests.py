@@ -61,7 +61,7 @@ class World:
         self.tasks = Tasks()
         self.mark = root / "run/guests-at-boot"
         self.host = self.daemon()
-        self.begun: list[int] = []
+        self.started_vmids: list[int] = []
         self.ended: list[int] = []
 
     def daemon(self) -> HostGuests:
@@ -93,21 +93,21 @@ class World:
 
 @pytest.fixture
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    it = World(tmp_path)
-    it.manager.starter.files.prepare()
+    new_world = World(tmp_path)
+    new_world.manager.starter.files.prepare()
 
     async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
-        it.begun.append(config.vmid)
+        new_world.started_vmids.append(config.vmid)
         qemu = Qemu(config, status="inmigrate" if options.get("incoming") else "prelaunch")
         qemu.vmid = config.vmid
         return qemu
 
     monkeypatch.setattr(QemuStarter, "start", start)
-    monkeypatch.setattr(it.manager.starter, "facts", Facts())
-    yield it
-    for task in it.tasks.running.values():
+    monkeypatch.setattr(new_world.manager.starter, "facts", Facts())
+    yield new_world
+    for task in new_world.tasks.running.values():
         task.cancel()
-    await asyncio.gather(*it.tasks.running.values(), return_exceptions=True)
+    await asyncio.gather(*new_world.tasks.running.values(), return_exceptions=True)
 
 
 class Facts:
@@ -115,15 +115,15 @@ class Facts:
     reason = ""
 
 
-async def test_guests_with_onboot_come_up_in_their_order_and_the_rest_stays_off(world: World) -> None:
+async def test_onboot_guests_start_in_order_and_the_others_stay_off(world: World) -> None:
     for vmid, text in {
         100: "onboot: 1\nstartup: order=2\n", 101: "onboot: 1\nstartup: order=1\n", 102: "",
         103: "onboot: 1\n", 104: "onboot: 1\ntemplate: 1\n", 105: "onboot: 1\nlock: backup\n",
     }.items():  # fmt: skip
         await world.guest(vmid, text)
-    said = await world.up()
-    assert world.begun == [101, 100, 103]
-    assert [text.partition(": wait")[0] for text in said.warnings] == ["VM 105: VM is locked (backup)"]
+    output = await world.up()
+    assert world.started_vmids == [101, 100, 103]
+    assert [text.partition(": wait")[0] for text in output.warnings] == ["VM 105: VM is locked (backup)"]
     assert not world.mark.exists()
 
 
@@ -137,13 +137,13 @@ async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
     assert world.host.start_onboot_guests() == upid, "one is enough"
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    assert world.begun == [] and "waiting up to 60 minutes for quorum" in world.tasks.logs[0].text
+    assert world.started_vmids == [] and "waiting up to 60 minutes for quorum" in world.tasks.logs[0].text
     assert "1 vote of 3" in world.tasks.logs[0].text
     world.quorum(True)
-    here, there = (f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2"))
-    await world.store.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(here, there)])
+    old_path, new_path = (f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2"))
+    await world.store.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(old_path, new_path)])
     await asyncio.wait_for(world.tasks.running[upid], DEADLINE_S)
-    assert world.begun == [100]
+    assert world.started_vmids == [100]
 
 
 @pytest.fixture
@@ -152,19 +152,19 @@ def delays(monkeypatch: pytest.MonkeyPatch) -> asyncio.Queue[tuple[float, asynci
 
     The delay lasts until the test sets the event.
     """
-    begun: asyncio.Queue[tuple[float, asyncio.Event]] = asyncio.Queue()
+    queue: asyncio.Queue[tuple[float, asyncio.Event]] = asyncio.Queue()
     real = asyncio.sleep
 
     async def sleep(seconds: float) -> None:
         if seconds < 100:
             await real(seconds)
             return
-        over = asyncio.Event()
-        begun.put_nowait((seconds, over))
-        await over.wait()
+        delay_over = asyncio.Event()
+        queue.put_nowait((seconds, delay_over))
+        await delay_over.wait()
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
-    return begun
+    return queue
 
 
 async def test_guests_start_after_the_delay_of_their_node_unless_they_moved_meanwhile(
@@ -174,14 +174,14 @@ async def test_guests_start_after_the_delay_of_their_node_unless_they_moved_mean
     await world.guest(101, "onboot: 1\n")
     await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
     upid = world.host.start_onboot_guests()
-    seconds, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
-    assert seconds == 120 and world.begun == []
+    seconds, delay_over = await asyncio.wait_for(delays.get(), DEADLINE_S)
+    assert seconds == 120 and world.started_vmids == []
     assert "waiting 120 seconds (startall-onboot-delay)" in world.tasks.logs[0].text
-    here, there = (f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2"))
-    await world.store.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(here, there)])
-    over.set()
+    old_path, new_path = (f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2"))
+    await world.store.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(old_path, new_path)])
+    delay_over.set()
     await asyncio.wait_for(world.tasks.running[upid], DEADLINE_S)
-    assert world.begun == [100]
+    assert world.started_vmids == [100]
 
 
 async def test_quorum_that_is_lost_during_the_delay_is_waited_for_again(
@@ -190,29 +190,29 @@ async def test_quorum_that_is_lost_during_the_delay_is_waited_for_again(
     await world.guest(100, "onboot: 1\n")
     await world.store.write("nodes/n1/config", "startall-onboot-delay: 120\n")
     upid = world.host.start_onboot_guests()
-    _, over = await asyncio.wait_for(delays.get(), DEADLINE_S)
-    world.tasks.logs[0].wanted["minutes for quorum"] = told = asyncio.Event()
+    _, delay_over = await asyncio.wait_for(delays.get(), DEADLINE_S)
+    world.tasks.logs[0].wanted["minutes for quorum"] = logged = asyncio.Event()
     world.quorum(False)
-    over.set()
-    await asyncio.wait_for(told.wait(), DEADLINE_S)
+    delay_over.set()
+    await asyncio.wait_for(logged.wait(), DEADLINE_S)
     world.quorum(True)
     await asyncio.wait_for(world.tasks.running[upid], DEADLINE_S)
-    assert world.begun == [100]
+    assert world.started_vmids == [100]
 
 
 @pytest.mark.parametrize("text", ["soon", "-1", "301"])
 async def test_an_invalid_delay_keeps_no_guest_off(world: World, text: str) -> None:
     await world.guest(100, "onboot: 1\n")
     await world.store.write("nodes/n1/config", f"startall-onboot-delay: {text}\n")
-    said = await world.up()
-    assert world.begun == [100] and f"startall-onboot-delay '{text}' is ignored" in said.warnings[0]
+    output = await world.up()
+    assert world.started_vmids == [100] and f"startall-onboot-delay '{text}' is ignored" in output.warnings[0]
 
 
 async def test_operations_interrupted_by_a_power_cut_keep_no_guest_off(world: World) -> None:
     section = "[one]\nmemory: 64\nsnaptime: 1\nsnapstate: prepare\n"
     await world.guest(100, f"lock: snapshot\nonboot: 1\n{section}")
-    said = await world.up()
-    assert world.begun == [100] and said.warnings == []
+    output = await world.up()
+    assert world.started_vmids == [100] and output.warnings == []
 
 
 async def test_missing_quorum_is_reported_with_the_remedy(
@@ -225,7 +225,7 @@ async def test_missing_quorum_is_reported_with_the_remedy(
         NoQuorum, match="not started; when the cluster has quorum, run: pvesh create /nodes/n1/startall"
     ):
         await world.up()
-    assert world.begun == [] and not world.mark.exists()
+    assert world.started_vmids == [] and not world.mark.exists()
 
 
 async def test_the_next_daemon_continues_an_interrupted_startup(world: World) -> None:
@@ -240,7 +240,7 @@ async def test_the_next_daemon_continues_an_interrupted_startup(world: World) ->
     world.host = world.daemon()
     world.host.resume()
     await asyncio.wait_for(world.tasks.running["UPID:1"], DEADLINE_S)
-    assert world.begun == [100] and not world.mark.exists()
+    assert world.started_vmids == [100] and not world.mark.exists()
     world.daemon().resume()
     assert len(world.tasks.logs) == 2, "what has ended is not begun again"
 
@@ -269,13 +269,13 @@ async def test_shutdown_stops_guests_in_reverse_order_despite_locks_and_lost_quo
     stubborn.obeys_power_button = False
     await world.guest(101, "onboot: 1\nstartup: order=2\nlock: backup\n")
     world.quorum(False)
-    said = await world.down()
+    output = await world.down()
     assert world.manager.all_running() == []
-    assert said.lines == [
+    assert output.lines == [
         "Stopping VM 102 (timeout = 0 seconds)", "Stopping VM 101 (timeout = 180 seconds)",
         "Stopping VM 100 (timeout = 180 seconds)",
     ]  # fmt: skip
-    assert said.warnings == [] and stubborn.end_reason == "stopped by request"
+    assert output.warnings == [] and stubborn.end_reason == "stopped by request"
 
 
 async def test_shutdown_cancels_a_running_startup(world: World) -> None:
@@ -283,11 +283,11 @@ async def test_shutdown_cancels_a_running_startup(world: World) -> None:
     world.quorum(False)
     upid = world.host.start_onboot_guests()
     await asyncio.sleep(0)
-    said = await world.down()
+    output = await world.down()
     assert world.tasks.running[upid].done() and not world.mark.exists()
-    assert "is cancelled" in said.text
+    assert "is cancelled" in output.text
     world.quorum(True)
-    assert world.begun == []
+    assert world.started_vmids == []
 
 
 async def test_shutdown_waits_for_a_running_operation_on_a_guest(
@@ -305,9 +305,9 @@ async def test_shutdown_waits_for_a_running_operation_on_a_guest(
     task = asyncio.create_task(holds())
     await asyncio.sleep(0)
     log = Lines()
-    log.wanted["is busy (migration)"] = told = asyncio.Event()
+    log.wanted["is busy (migration)"] = logged = asyncio.Event()
     down = asyncio.ensure_future(_awaited(world.host.shutdown_work().run(log)))
-    await asyncio.wait_for(told.wait(), DEADLINE_S)
+    await asyncio.wait_for(logged.wait(), DEADLINE_S)
     released.set()
     await asyncio.wait_for(down, DEADLINE_S)
     await task
@@ -317,7 +317,7 @@ async def test_shutdown_waits_for_a_running_operation_on_a_guest(
 async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     woken: list[int] = []
 
-    async def wake(config: GuestConfig, say: object) -> None:
+    async def wake(config: GuestConfig, log: object) -> None:
         woken.append(config.vmid)
 
     world.manager.set_wake(wake)

@@ -53,17 +53,17 @@ async def test_qemu_and_swtpm_go_into_one_scope_with_the_guests_limits() -> None
     )
     (member, body) = systemd.sent.pop()
     assert (member, body[0]) == ("StartTransientUnit", "100.scope")
-    found = properties(body[2])
-    assert (found["PIDs"], found["Slice"], found["Description"]) == ([7, 8], "qemu.slice", "VM 100 (web)")
-    assert (found["CPUQuotaPerSecUSec"], found["CPUWeight"]) == (1_500_000, 10_000)
+    scope = properties(body[2])
+    assert (scope["PIDs"], scope["Slice"], scope["Description"]) == ([7, 8], "qemu.slice", "VM 100 (web)")
+    assert (scope["CPUQuotaPerSecUSec"], scope["CPUWeight"]) == (1_500_000, 10_000)
 
 
 async def test_a_guest_without_limits_has_a_scope_that_ends_after_the_hosts_guests_went_down() -> None:
     systemd = Recorded()
     await SystemHostResources(systemd).move_to_scope(GuestConfig.parse(100, "name: web\n"), [7])
-    found = properties(systemd.sent[0][1][2])
-    assert found.keys() == {"PIDs", "Description", "Slice", "CollectMode", "Before"}
-    assert found["Before"] == ["pve-guests.service"]
+    scope = properties(systemd.sent[0][1][2])
+    assert scope.keys() == {"PIDs", "Description", "Slice", "CollectMode", "Before"}
+    assert scope["Before"] == ["pve-guests.service"]
 
 
 async def test_a_backup_gets_less_processor_time_than_a_guest() -> None:
@@ -71,11 +71,11 @@ async def test_a_backup_gets_less_processor_time_than_a_guest() -> None:
     await SystemHostResources(systemd).lower_priority(7, "backup")
     (member, body) = systemd.sent.pop()
     assert (member, body[0]) == ("StartTransientUnit", "kvorum-backup-7.scope")
-    found = properties(body[2])
-    assert (found["PIDs"], found["Slice"], found["CPUWeight"]) == ([7], "qemu.slice", 10)
+    scope = properties(body[2])
+    assert (scope["PIDs"], scope["Slice"], scope["CPUWeight"]) == ([7], "qemu.slice", 10)
 
 
-async def test_limits_change_and_go_while_the_guest_runs() -> None:
+async def test_limits_are_changed_and_removed_while_the_guest_runs() -> None:
     systemd = Recorded()
     resources = SystemHostResources(systemd)
     await resources.limit(GuestConfig.parse(100, "cpulimit: 0.5\n"))
@@ -91,9 +91,9 @@ def test_a_limit_that_the_hosts_cgroups_do_not_support_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "cgroup.controllers").write_text("memory pids\n")
-    carried = launchers._controllers(tmp_path)
-    assert carried == {"memory", "pids"}
-    monkeypatch.setattr(launchers, "_controllers", lambda: carried)
+    controllers = launchers._controllers(tmp_path)
+    assert controllers == {"memory", "pids"}
+    monkeypatch.setattr(launchers, "_controllers", lambda: controllers)
     system, limited = SystemHostResources(Recorded()), GuestConfig.parse(100, "cpulimit: 1\ncpuunits: 5\n")
     assert system.unenforced_limits_warning(limited) == (
         "cpulimit and cpuunits can't be enforced: the host's control groups have no 'cpu' controller"
@@ -103,7 +103,7 @@ def test_a_limit_that_the_hosts_cgroups_do_not_support_is_reported(
         PlainHostResources().unenforced_limits_warning(limited)
         == "cpulimit and cpuunits need a node with systemd"
     )
-    monkeypatch.setattr(launchers, "_controllers", lambda: carried | {"cpu"})
+    monkeypatch.setattr(launchers, "_controllers", lambda: controllers | {"cpu"})
     assert system.unenforced_limits_warning(limited) == ""
 
 

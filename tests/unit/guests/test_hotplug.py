@@ -63,7 +63,7 @@ def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
     assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.LATER
 
 
-def test_a_controller_that_guests_can_not_take_later_waits() -> None:
+def test_a_controller_that_cannot_be_hot_plugged_stays_pending() -> None:
     single = GuestConfig.parse(100, "scsihw: virtio-scsi-single\n")
     assert apply_mode(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER, (
         "its bridge is missing"
@@ -88,7 +88,7 @@ def test_a_limit_that_is_no_number_is_refused(option: str) -> None:
         Disk.parse(f"local:a,{option}").check()
 
 
-def test_room_for_cpus_and_memory_comes_with_the_next_start() -> None:
+def test_slots_for_cpus_and_memory_come_with_the_next_start() -> None:
     """Enabling hotplug for CPUs or memory must stay pending until the guest's next start.
 
     If it applied at once, a migration's target would start QEMU with slots that the source lacks, and would

@@ -19,7 +19,7 @@ from kvorum.store import Membership
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 FACTS: Any = None
 """A placeholder for the host's facts, which are not needed because these tests start no guest."""
-HERE, THERE = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
+TARGET_PATH, SOURCE_PATH = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
 CONFIG = "memory: 32\nname: t\nscsi0: local:100/vm-100-disk-0.qcow2,size=1M\n"
 VERSION_0_1_0 = (
     '[{"vmid":100,"source":"n1","token":"0123","config":CONFIG,"online":false,"running":false,"disks":[{"key":'
@@ -58,15 +58,15 @@ async def until_no_record(world: World) -> None:
             await asyncio.sleep(0.01)
 
 
-async def test_a_copy_recorded_by_version_0_1_0_goes_when_the_guest_stayed(world: World) -> None:
-    await world.shared.write(THERE, CONFIG)
+async def test_a_copy_recorded_by_version_0_1_0_is_removed_if_the_guest_stayed(world: World) -> None:
+    await world.shared.write(SOURCE_PATH, CONFIG)
     await world.nodes["n2"].incoming.recover([])
     await until_no_record(world)
     assert disks(world) == {"vm-100-disk-0.qcow2"}
 
 
 async def test_the_copy_is_kept_if_the_guest_has_arrived(world: World) -> None:
-    await world.shared.write(HERE, CONFIG.replace("disk-0", "disk-1"))
+    await world.shared.write(TARGET_PATH, CONFIG.replace("disk-0", "disk-1"))
     await world.nodes["n2"].incoming.recover([])
     await until_no_record(world)
     assert disks(world) == {"vm-100-disk-0.qcow2", "vm-100-disk-1.qcow2"}
@@ -76,9 +76,9 @@ async def test_a_failure_is_retried_and_reported_once(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(target, "RETRY_S", 0.01)
-    await world.shared.write(HERE, CONFIG.replace("disk-0", "disk-1"))
-    whole = world.shared.membership
-    world.shared.set_membership(Membership(whole.cluster, whole.members, False, 2, "one of two"))
+    await world.shared.write(TARGET_PATH, CONFIG.replace("disk-0", "disk-1"))
+    membership = world.shared.membership
+    world.shared.set_membership(Membership(membership.cluster, membership.members, False, 2, "one of two"))
     with caplog.at_level(logging.ERROR):
         await world.nodes["n2"].incoming.recover([])
         async with asyncio.timeout(10):
@@ -86,7 +86,7 @@ async def test_a_failure_is_retried_and_reported_once(
                 await asyncio.sleep(0.01)
         await asyncio.sleep(0.05)
     assert caplog.text.count("one of two") == 1
-    world.shared.set_membership(whole)
+    world.shared.set_membership(membership)
     await until_no_record(world)
 
 
@@ -96,7 +96,7 @@ async def test_an_unreadable_record_is_reported_and_kept(
 ) -> None:
     file = world.nodes["n2"].paths.state / "incoming/100.json"
     file.write_text(text)
-    await world.shared.write(THERE, CONFIG)
+    await world.shared.write(SOURCE_PATH, CONFIG)
     with caplog.at_level(logging.ERROR):
         await world.nodes["n2"].incoming.recover([])
     assert str(file) in caplog.text

@@ -48,11 +48,11 @@ async def test_a_commit_that_did_not_happen_leaves_the_guest_running_at_the_sour
     migration = world.migration()
     commit = migration._commit
 
-    async def failing() -> None:
+    async def failing_commit() -> None:
         world.nodes["n1"].store.failures = [error]
         await commit()
 
-    migration._commit = failing
+    migration._commit = failing_commit
     with pytest.raises(MigrationFailed, match=str(error)):
         await migration.run()
     assert_still_at_source(world)
@@ -100,11 +100,11 @@ async def test_a_daemon_that_exits_during_the_commit_does_not_resume_the_guest(w
     migration = world.migration()
     commit = migration._commit
 
-    async def exiting() -> None:
+    async def exit_daemon() -> None:
         await commit()
         raise asyncio.CancelledError  # the event loop cancels all tasks at its end
 
-    migration._commit = exiting
+    migration._commit = exit_daemon
     with pytest.raises(asyncio.CancelledError):
         await migration.run()
     source = world.nodes["n1"].manager
@@ -118,12 +118,12 @@ async def test_a_target_whose_qemu_dies_leaves_the_guest_running_at_the_source(w
     migration = world.migration()
     send = migration._send
 
-    async def dying() -> None:
+    async def kill_target_qemu() -> None:
         guest = world.nodes["n2"].manager.running(100)
         await guest.process.kill()
         await send()
 
-    migration._send = dying
+    migration._send = kill_target_qemu
     with pytest.raises(MigrationFailed):
         await migration.run()
     assert_still_at_source(world)
@@ -201,13 +201,13 @@ async def test_a_target_whose_qemu_dies_after_the_commit_does_not_wait_for_it_fo
     migration = world.migration()
     commit = migration._commit
 
-    async def dying() -> None:
+    async def kill_target_qemu() -> None:
         guest = world.nodes["n2"].manager.running(100)
         assert guest is not None
         await guest.process.kill()
         await commit()
 
-    migration._commit = dying
+    migration._commit = kill_target_qemu
     await migration.run()
     assert world.log.warnings
     async with asyncio.timeout(20):
@@ -218,11 +218,11 @@ async def test_a_target_whose_qemu_dies_after_the_commit_does_not_wait_for_it_fo
 async def test_the_target_cleans_up_when_the_sources_lock_disappears(world: World) -> None:
     """The source's daemon dies before any memory is sent. After its restart, it only unlocks the guest."""
     await begin(world, "local")
-    migration, reached, over = world.migration(with_local_disks=True), asyncio.Event(), asyncio.Event()
+    migration, reached, may_end = world.migration(with_local_disks=True), asyncio.Event(), asyncio.Event()
 
     async def dead() -> None:
         reached.set()
-        await over.wait()
+        await may_end.wait()
 
     migration._send = dead
     task = asyncio.create_task(migration.run())
@@ -232,20 +232,20 @@ async def test_the_target_cleans_up_when_the_sources_lock_disappears(world: Worl
     await asyncio.wait_for(asyncio.shield(watcher), 10)
     assert world.nodes["n2"].incoming._sessions == {}
     assert [p.name for p in (world.root / "local/images/100").iterdir()] == ["vm-100-disk-0.qcow2"]
-    over.set()
+    may_end.set()
     with pytest.raises(MigrationFailed):
         await asyncio.wait_for(task, 30)
 
 
 @pytest.mark.parametrize("moment", ["while memory moves", "guest stands still at both sides"])
-async def test_the_next_daemon_lets_the_guest_go_on_at_the_source(world: World, moment: str) -> None:
+async def test_the_next_daemon_resumes_the_guest_at_the_source(world: World, moment: str) -> None:
     await begin(world)
     node, migration, reached = world.nodes["n1"], world.migration(rate_kib_s=64), asyncio.Event()
-    over = asyncio.Event()
+    may_end = asyncio.Event()
 
     async def dead(*_: object) -> None:
         reached.set()
-        await over.wait()
+        await may_end.wait()
         raise NoQuorum("the daemon was dead all the time")
 
     if moment == "while memory moves":
@@ -263,12 +263,12 @@ async def test_the_next_daemon_lets_the_guest_go_on_at_the_source(world: World, 
     assert await node.manager.need_running(100).refresh() == "running"
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
     assert world.shared.read("nodes/n2/qemu-server/100.conf") is None
-    over.set()
+    may_end.set()
     with pytest.raises(MigrationFailed):
         await asyncio.wait_for(task, 10)
 
 
-async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_target_lets_go(
+async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_target_cleans_up(
     world: World,
 ) -> None:
     """The source's restarted daemon finds the migration's lock but no QEMU, and removes the lock.
@@ -276,23 +276,23 @@ async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_targ
     The target then gives up the migration and deletes its copy of the disk.
     """
     await create(world, "local", "")
-    migration, hanging = world.migration(with_local_disks=True), asyncio.Event()
+    migration, is_hanging = world.migration(with_local_disks=True), asyncio.Event()
 
     async def hang() -> None:
-        hanging.set()
+        is_hanging.set()
         await asyncio.get_running_loop().create_future()
 
     migration._copy = hang
     task = asyncio.create_task(migration.run())
-    await asyncio.wait_for(hanging.wait(), 20)
-    made = world.root / "local/images/100/vm-100-disk-1.qcow2"
-    assert made.exists()
+    await asyncio.wait_for(is_hanging.wait(), 20)
+    target_copy = world.root / "local/images/100/vm-100-disk-1.qcow2"
+    assert target_copy.exists()
     node = world.nodes["n1"]
     node.manager = GuestManager(node.store, node.manager.starter)
     await recover_stopped(node.manager)
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
     async with asyncio.timeout(10):
-        while made.exists():
+        while target_copy.exists():
             await asyncio.sleep(0.02)
     assert (world.root / "local/images/100/vm-100-disk-0.qcow2").exists()
     task.cancel()
@@ -303,11 +303,11 @@ async def die_before_the_commit(world: World) -> Migration:
     """Sends all memory, and then replaces the source's daemon with a new one that has not recovered yet."""
     node, migration = world.nodes["n1"], world.migration()
 
-    async def exiting() -> None:
+    async def exit_daemon() -> None:
         raise asyncio.CancelledError  # the event loop cancels all tasks at its end
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(asyncio.CancelledError):
-        patch.setattr(migration, "_commit", exiting)
+        patch.setattr(migration, "_commit", exit_daemon)
         await migration.run()
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
@@ -318,21 +318,21 @@ async def die_before_the_commit(world: World) -> Migration:
     return migration
 
 
-@pytest.mark.parametrize("during", ["_stop_sending", "settle"])
+@pytest.mark.parametrize("step", ["_stop_sending", "settle"])
 async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
-    world: World, monkeypatch: pytest.MonkeyPatch, during: str
+    world: World, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     await begin(world)
     migration = await die_before_the_commit(world)
-    real = getattr(recovery, during)
+    real = getattr(recovery, step)
 
     async def overtaken(*_: object) -> None:
-        monkeypatch.setattr(recovery, during, real)
+        monkeypatch.setattr(recovery, step, real)
         await migration._commit()
-        if during == "settle":
+        if step == "settle":
             raise OutcomeUnknown("the membership has changed")
 
-    monkeypatch.setattr(recovery, during, overtaken)
+    monkeypatch.setattr(recovery, step, overtaken)
     source = world.nodes["n1"].manager
     await recover_source(source, source.need_running(100))
     assert source.running(100) is None

@@ -38,7 +38,7 @@ class Guest:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.late = LateRemovals(node.manager, self.changes)
+        self.late_removals = LateRemovals(node.manager, self.changes)
 
     @property
     def changes(self) -> Changes:
@@ -46,8 +46,8 @@ class Guest:
 
     @property
     def config(self) -> GuestConfig:
-        found: GuestConfig = self.node.manager.registry.config(100)
-        return found
+        current: GuestConfig = self.node.manager.registry.config(100)
+        return current
 
     async def change(self, changes: dict[str, str], *delete: str, revert: tuple[str, ...] = ()) -> None:
         change = ConfigChange(changes, frozenset(delete), frozenset(revert))
@@ -55,21 +55,21 @@ class Guest:
 
     async def devices(self) -> set[str]:
         monitor = self.node.manager.need_running(100).monitor
-        found = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
-        return {entry["name"] for entry in found if entry["type"].startswith("child<")}
+        children = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
+        return {entry["name"] for entry in children if entry["type"].startswith("child<")}
 
     async def restart_daemon(self) -> None:
         await self.end_daemon()
         await self.begin_daemon()
 
     async def end_daemon(self) -> None:
-        await self.late.close()
+        await self.late_removals.close()
         await self.node.manager.detach()
 
     async def begin_daemon(self) -> None:
         node = self.node
         node.manager = GuestManager(node.store, node.manager.starter)
-        self.late = LateRemovals(node.manager, self.changes)
+        self.late_removals = LateRemovals(node.manager, self.changes)
         await attach_all(node.manager)
 
     async def settled(self) -> None:
@@ -90,7 +90,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await node.store.write("nodes/n1/qemu-server/100.conf", text)
     await node.manager.start(100)
     yield guest
-    await guest.late.close()
+    await guest.late_removals.close()
     await node.close()
 
 
@@ -117,7 +117,7 @@ async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
     else:
         monitor = guest.node.manager.need_running(100).monitor
         async with monitor.listen("DEVICE_DELETED") as events:
-            await guest.late.close()
+            await guest.late_removals.close()
             await monitor.execute("system_reset")
             await events.next(10)
         await guest.end_daemon()
@@ -139,7 +139,7 @@ async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
 
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize("key", list(NEW))
-async def test_a_removal_that_was_requested_can_not_be_reverted_but_the_device_comes_again(
+async def test_a_requested_removal_cannot_be_reverted_but_the_device_is_plugged_again(
     guest: Guest, key: str, restarted: bool
 ) -> None:
     former = guest.config.settings[key]
@@ -158,7 +158,7 @@ async def test_a_removal_that_was_requested_can_not_be_reverted_but_the_device_c
 
 
 async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
-    await guest.late.close()
+    await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")
     monitor = guest.node.manager.need_running(100).monitor
@@ -173,21 +173,21 @@ async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning
     guest: Guest, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("kvorum.guests.qemu.late_removals.RETRY_S", 0.01)
-    await guest.late.close()
+    await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")
-    store, (here, there) = guest.node.store, (f"nodes/{n}/qemu-server/100.conf" for n in ("n1", "n2"))
+    store, (old_path, new_path) = guest.node.store, (f"nodes/{n}/qemu-server/100.conf" for n in ("n1", "n2"))
     await store.transact(
-        [MakeDirectory("nodes/n2"), MakeDirectory("nodes/n2/qemu-server"), Rename(here, there)]
+        [MakeDirectory("nodes/n2"), MakeDirectory("nodes/n2/qemu-server"), Rename(old_path, new_path)]
     )
     running = guest.node.manager.need_running(100)
     monitor = running.monitor
     async with monitor.listen("DEVICE_DELETED") as events:
         await monitor.execute("system_reset")
         await events.next(10)
-    guest.late.follow(running)
+    guest.late_removals.follow(running)
     await asyncio.sleep(0.1)
     assert "removal" not in caplog.text
-    await store.transact([Rename(there, here)])
+    await store.transact([Rename(new_path, old_path)])
     await guest.settled()
     assert "net0" not in guest.config.settings

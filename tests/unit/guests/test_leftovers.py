@@ -58,7 +58,7 @@ class World:
         return {path.name for path in self.root.glob("vz/images/*/*")}
 
     async def kinds(self) -> list[tuple[str, str]]:
-        return [(left.kind, left.volume) for left in await self.leftovers.found()]
+        return [(leftover.kind, leftover.volume) for leftover in await self.leftovers.found()]
 
 
 @pytest.fixture
@@ -104,17 +104,17 @@ async def test_recorded_leftovers_are_listed_and_removed_on_request(
 async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
     async with (
         world.node.manager.exclusive(100, "clone"),
-        world.node.unfinished.operation(100, "clone") as under_way,
+        world.node.unfinished.operation(100, "clone") as operation,
     ):
-        made = await world.node.storages.get("local").allocate(
-            100, 1 << 20, "raw", on_reserve=under_way.reserving
+        volume = await world.node.storages.get("local").allocate(
+            100, 1 << 20, "raw", on_reserve=operation.reserving
         )
         await world.store.write(CONF, "lock: clone\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
         assert await world.leftovers.found() == []
-        assert VolumeId.parse(str(made)).name in {f"100/{name}" for name in world.images}
+        assert VolumeId.parse(str(volume)).name in {f"100/{name}" for name in world.images}
 
 
-async def test_volumes_of_guests_that_dont_exist_go_only_when_that_is_asked(world: World) -> None:
+async def test_volumes_of_nonexistent_guests_are_removed_only_on_request(world: World) -> None:
     orphan, unnamed = await world.volume(103, 0), await world.volume(100, 2)
     assert await world.kinds() == [("unnamed", unnamed), ("orphan", orphan)]
     await world.leftovers.clean(world.log)
@@ -126,8 +126,8 @@ async def test_volumes_of_guests_that_dont_exist_go_only_when_that_is_asked(worl
 async def test_a_hibernated_guest_is_not_a_leftover(world: World) -> None:
     """Removing a hibernated guest's lock would discard its saved memory."""
     memory = await world.node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-suspend.raw")
-    kept = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
-    await world.store.write(CONF, f"{kept}scsi0: same:100/vm-100-disk-0.raw,size=1M\n")
+    settings = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
+    await world.store.write(CONF, f"{settings}scsi0: same:100/vm-100-disk-0.raw,size=1M\n")
     assert await world.leftovers.found() == []
     await world.leftovers.clean(world.log, orphans=True)
     assert "vm-100-state-suspend.raw" in world.images
@@ -143,8 +143,8 @@ async def test_an_unfinished_hibernation_is_given_up_on_request(world: World) ->
 
 async def test_a_stale_lock_is_reported_with_the_way_to_remove_it(world: World) -> None:
     await world.store.write(CONF, "lock: backup\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
-    (left,) = await world.leftovers.found()
-    assert left.why == "VM 100 is locked (backup), but no operation is running; run 'qm unlock 100'"
+    (leftover,) = await world.leftovers.found()
+    assert leftover.why == "VM 100 is locked (backup), but no operation is running; run 'qm unlock 100'"
 
 
 def test_a_guest_of_another_node_has_its_shared_volumes_and_no_local_ones_here() -> None:
@@ -152,7 +152,7 @@ def test_a_guest_of_another_node_has_its_shared_volumes_and_no_local_ones_here()
         Volume(volid=f"{storage}:7/vm-7-disk-0.raw", content="images", format="raw", size=1, used=1, vmid=7)
         for storage in ("local", "shared")
     ]
-    (left,) = strays(volumes, {7: False}, (), {"local"}, ())
-    assert (left.kind, left.volume) == ("unnamed", "local:7/vm-7-disk-0.raw")
-    assert "which is on another node; run: pvesm free local:7/vm-7-disk-0.raw" in left.why
+    (leftover,) = strays(volumes, {7: False}, (), {"local"}, ())
+    assert (leftover.kind, leftover.volume) == ("unnamed", "local:7/vm-7-disk-0.raw")
+    assert "which is on another node; run: pvesm free local:7/vm-7-disk-0.raw" in leftover.why
     assert strays(volumes, {7: False}, (), {"local"}, {7}) == [], "it is on its way"

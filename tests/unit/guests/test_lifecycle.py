@@ -117,12 +117,12 @@ async def test_a_crash_is_noticed_and_logged_within_a_second(
 ) -> None:
     await configure(node, SMALL)
     await node.manager.start(100)
-    told: list[str] = []
-    node.manager.on_crash(told.append)
+    logged: list[str] = []
+    node.manager.on_crash(logged.append)
     with caplog.at_level(logging.ERROR):
         os.kill(pid := node.manager.record(100).pid, signal.SIGKILL)
         await asyncio.wait_for(node.manager._wait_for_cleanup(100), 1.0)
-    assert f"VM 100: QEMU (pid {pid}) crashed by SIGKILL" in caplog.text and told[0] in caplog.text
+    assert f"VM 100: QEMU (pid {pid}) crashed by SIGKILL" in caplog.text and logged[0] in caplog.text
     assert node.manager.record(100).status == "stopped"
 
 
@@ -175,13 +175,13 @@ async def hookscript(node: Node, fails: str = "") -> Path:
     return phases
 
 
-async def test_a_hookscript_accompanies_the_guest(node: Node) -> None:
+async def test_a_hookscript_runs_in_every_phase(node: Node) -> None:
     phases = await hookscript(node)
-    said: list[str] = []
-    await node.manager.start(100, log_line=said.append)
-    await node.manager.stop(100, log_line=said.append)
+    output: list[str] = []
+    await node.manager.start(100, log_line=output.append)
+    await node.manager.stop(100, log_line=output.append)
     assert phases.read_text().split() == ["pre-start", "post-start", "pre-stop", "post-stop"]
-    assert {"pre-start of VM 100", "post-start of VM 100", "pre-stop of VM 100"} <= set(said)
+    assert {"pre-start of VM 100", "post-start of VM 100", "pre-stop of VM 100"} <= set(output)
 
 
 async def test_a_hookscript_that_fails_before_the_start_stops_it_and_later_changes_nothing(
@@ -194,23 +194,23 @@ async def test_a_hookscript_that_fails_before_the_start_stops_it_and_later_chang
         await node.manager.start(100)
     assert node.manager.running(100) is None
     await hookscript(node, fails="post-start")
-    said: list[str] = []
-    await node.manager.start(100, log_line=said.append)
+    output: list[str] = []
+    await node.manager.start(100, log_line=output.append)
     assert node.manager.running(100) is not None
-    assert any("phase post-start: the script failed" in line for line in said)
+    assert any("phase post-start: the script failed" in line for line in output)
 
 
 async def test_an_invalid_hookscript_is_reported(node: Node) -> None:
-    for volume, why in (
+    for volume, reason in (
         ("local:snippets/none.sh", "can't be run: No such file"),
         ("local:iso/x.iso", "is not a snippet"),
     ):
         await configure(node, SMALL + f"hookscript: {volume}\n")
-        with pytest.raises(GuestError, match=why):
+        with pytest.raises(GuestError, match=reason):
             await node.manager.start(100)
 
 
-async def test_a_guest_that_begins_frozen_waits_for_its_resume(node: Node) -> None:
+async def test_a_guest_that_starts_frozen_waits_for_its_resume(node: Node) -> None:
     await configure(node, SMALL + "freeze: 1\n")
     await node.manager.start(100)
     assert await node.manager.need_running(100).refresh() == "prelaunch"
@@ -233,9 +233,9 @@ async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:
 
 async def test_limits_that_cannot_be_applied_are_reported(node: Node) -> None:
     await configure(node, SMALL + "cpulimit: 0.5\ncpuunits: 50\n")
-    said: list[str] = []
-    await node.manager.start(100, log_line=said.append)
-    assert "cpulimit and cpuunits need a node with systemd" in said
+    output: list[str] = []
+    await node.manager.start(100, log_line=output.append)
+    assert "cpulimit and cpuunits need a node with systemd" in output
 
 
 async def test_without_quorum_nothing_starts(node: Node) -> None:
@@ -270,7 +270,7 @@ async def test_a_guests_state_is_published_to_all_nodes(node: Node) -> None:
     assert [r.name for r in read_records(node.store)["n1"]] == ["told"]
 
 
-async def test_a_guest_is_suspended_goes_on_and_is_asked_things(node: Node) -> None:
+async def test_a_guest_is_suspended_resumed_and_queried(node: Node) -> None:
     await configure(node, SMALL)
     with pytest.raises(GuestError, match="not running"):
         await node.manager.suspend(100)
@@ -283,7 +283,7 @@ async def test_a_guest_is_suspended_goes_on_and_is_asked_things(node: Node) -> N
         node.manager.agent(100)
 
 
-async def test_a_hookscript_accompanies_a_rollback_with_memory(
+async def test_a_hookscript_runs_for_a_rollback_with_memory(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def without_memory(manager: object, config: object, machine: str, cpu: str) -> object:

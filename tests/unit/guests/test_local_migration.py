@@ -62,15 +62,15 @@ async def test_a_file_written_by_hand_arrives_with_all_its_bytes(world: World, r
     path = "nodes/n1/qemu-server/100.conf"
     file = world.shared.read(path)
     assert file is not None
-    odd = b"\xef\xbb\xbf#B\xfcro\r\nonbot: 1\r\nort: K\xf6ln\r\n" + file.data.replace(b"\n", b" \r\n")
-    await world.shared.write(path, odd)
+    odd_data = b"\xef\xbb\xbf#B\xfcro\r\nonbot: 1\r\nort: K\xf6ln\r\n" + file.data.replace(b"\n", b" \r\n")
+    await world.shared.write(path, odd_data)
     if runs:
         await world.nodes["n1"].manager.start(100)
     await world.migration(with_local_disks=True).run()
     moved = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert moved is not None
     assert [line for line in moved.data.split(b"\n") if b"scsi0" not in line] == [
-        line for line in odd.split(b"\n") if b"scsi0" not in line
+        line for line in odd_data.split(b"\n") if b"scsi0" not in line
     ]
     assert GuestConfig.parse(100, moved.text).disks.keys() == {"scsi0"}
 
@@ -86,24 +86,24 @@ async def test_memory_is_sent_over_tls_unless_that_is_disabled(world: World, sec
     assert bool(parameters.get("tls-creds")) == secure
 
 
-async def test_memory_and_disks_go_to_the_target_s_address_in_the_network_asked_for(
+async def test_memory_and_disks_go_to_the_targets_address_in_the_requested_network(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The target reports 127.9.0.7 as its address. This works because loopback has all of 127.0.0.0/8."""
     monkeypatch.setattr(network, "own_addresses", lambda: ["127.0.0.1", "127.9.0.7"])
-    execute, told = Monitor.execute, list[str]()
+    execute, commands = Monitor.execute, list[str]()
 
-    async def listening(self: Monitor, command: str, arguments: Any = None, **more: Any) -> Any:
+    async def recording_execute(self: Monitor, command: str, arguments: Any = None, **more: Any) -> Any:
         if command in ("migrate", "blockdev-add"):
-            told.append(str(arguments))
+            commands.append(str(arguments))
         return await execute(self, command, arguments, **more)
 
-    monkeypatch.setattr(Monitor, "execute", listening)
+    monkeypatch.setattr(Monitor, "execute", recording_execute)
     await begin(world, "local")
     await world.migration(with_local_disks=True, network="127.9.0.0/16").run()
     await assert_at_target(world)
-    assert any("'tcp:127.9.0.7:" in one for one in told)
-    assert any("'driver': 'nbd'" in one and "127.9.0.7" in one for one in told)
+    assert any("'tcp:127.9.0.7:" in entry for entry in commands)
+    assert any("'driver': 'nbd'" in entry and "127.9.0.7" in entry for entry in commands)
     assert "memory and disks are sent to 127.9.0.7, in the network 127.9.0.0/16" in world.log.lines
 
 
@@ -165,7 +165,7 @@ async def test_a_stopped_guest_moves_with_its_disk(world: World) -> None:
 @pytest.mark.parametrize("format", ["qcow2", "raw"])
 @pytest.mark.parametrize("start", [create, begin])
 @pytest.mark.parametrize("storage", ["local", "shared"])
-async def test_an_unused_volume_of_this_node_goes_along(
+async def test_an_unused_local_volume_is_migrated_too(
     world: World, start: Callable[..., Awaitable[None]], storage: str, format: str
 ) -> None:
     local = world.nodes["n1"].storages.get("local")
@@ -175,18 +175,18 @@ async def test_an_unused_volume_of_this_node_goes_along(
     await world.migration(with_local_disks=True).run()
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None
-    (there,) = (disk.volume for disk in GuestConfig.parse(100, file.text).unused.values())
-    assert there is not None and there != spare
+    (moved_volume,) = (disk.volume for disk in GuestConfig.parse(100, file.text).unused.values())
+    assert moved_volume is not None and moved_volume != spare
     guest = world.nodes["n2"].manager.running(100)
     if start is begin:
         assert guest is not None
         await assert_at_target(world)
         assert "drive-unused0" not in await block_nodes.query_nodes(guest.monitor)
-    _io(local.path(there), format, "read -P 7 1M 1M")
+    _io(local.path(moved_volume), format, "read -P 7 1M 1M")
     assert not local.path(spare).exists()
 
 
-async def test_unused_volumes_are_local_disks_that_go_along_only_when_asked(world: World) -> None:
+async def test_unused_volumes_count_as_local_disks_and_migrate_only_on_request(world: World) -> None:
     spare = await world.nodes["n1"].storages.get("local").allocate(100, 8 << 20, "qcow2")
     await begin(world, extra=f"unused0: {spare}\n")
     with pytest.raises(MigrationFailed, match=f"local disks .{spare}.*--with-local-disks"):
@@ -194,16 +194,16 @@ async def test_unused_volumes_are_local_disks_that_go_along_only_when_asked(worl
     assert_still_at_source(world)
 
 
-async def test_a_template_goes_alone_and_stays_where_clones_rest_on_it(world: World) -> None:
+async def test_a_template_with_linked_clones_does_not_migrate_but_one_without_does(world: World) -> None:
     await create(world, "local")
     node = world.nodes["n1"]
     await node.templates.make(100, who="root@pam", log=world.log)
     await node.clones.make(CloneOptions(100, 101), who="root@pam", log=world.log)
-    told = (
+    message = (
         "can't migrate template VM 100: its disk 'local:100/base-100-disk-0.qcow2' is only on this node, "
         "and these linked clones need it: 'local:100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2'"
     )
-    with pytest.raises(MigrationFailed, match=re.escape(told)):
+    with pytest.raises(MigrationFailed, match=re.escape(message)):
         await world.migration().run()
     assert world.peers.calls == []
     await node.storages.get("local").free(
@@ -220,7 +220,7 @@ async def test_a_template_goes_alone_and_stays_where_clones_rest_on_it(world: Wo
     await world.nodes["n2"].clones.make(CloneOptions(100, 102), who="root@pam", log=world.log)
 
 
-async def test_a_template_on_a_shared_storage_moves_and_its_clones_rest_on_it(world: World) -> None:
+async def test_a_template_on_a_shared_storage_migrates_and_its_clones_stay_linked(world: World) -> None:
     await create(world, "shared")
     node = world.nodes["n1"]
     await node.templates.make(100, who="root@pam", log=world.log)

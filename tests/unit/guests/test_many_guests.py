@@ -26,12 +26,12 @@ async def node(tmp_path: Path) -> Node:
 
 
 async def test_the_daemon_answers_while_it_scans_for_leftovers(node: Node) -> None:
-    turns = 0
+    iterations = 0
 
     async def others() -> None:
-        nonlocal turns
+        nonlocal iterations
         while True:
-            turns += 1
+            iterations += 1
             await asyncio.sleep(0)
 
     running = asyncio.create_task(others())
@@ -41,9 +41,9 @@ async def test_the_daemon_answers_while_it_scans_for_leftovers(node: Node) -> No
         node.hibernator.recover_interrupted,
         node.templates.recover_interrupted,
     ):
-        turns = 0
+        iterations = 0
         await work()
-        assert turns >= GUESTS, work
+        assert iterations >= GUESTS, work
     running.cancel()
 
 

@@ -6,7 +6,7 @@ from kvorum.guests.config import options
 from kvorum.guests.config.meanings import MEANINGS, meaning
 
 
-def test_every_setting_has_a_meaning_and_no_other_has() -> None:
+def test_exactly_the_existing_settings_have_a_description() -> None:
     names = options.names()
     assert [name for name in names if not meaning(name)] == []
     assert MEANINGS.keys() <= {*names, *(name.rstrip("0123456789") for name in names)}

@@ -27,7 +27,7 @@ async def world(tmp_path: Path) -> World:
 
 
 @pytest.mark.parametrize(
-    ("unshared", "why"),
+    ("unshared", "reason"),
     [
         (
             ["local"],
@@ -36,7 +36,7 @@ async def world(tmp_path: Path) -> World:
         ([], "storage 'local' is shared; run 'pvesm status' there"),
     ],
 )
-def test_an_iso_that_the_target_lacks(unshared: list[str], why: str) -> None:
+def test_an_iso_that_the_target_lacks(unshared: list[str], reason: str) -> None:
     volid = "local:iso/x.iso"
     disk = DiskRequest(key="ide2", volid=volid, storage="local", format="raw", size=0, shared=True)
     request = Request(vmid=100, source="n1", token="t", config="", online=False, disks=[disk])
@@ -44,8 +44,8 @@ def test_an_iso_that_the_target_lacks(unshared: list[str], why: str) -> None:
         node="n2", version="", accelerator="", reason="", machine_types=(), storages={"local": ""},
         free_bytes={}, missing=[volid], unshared=unshared, bridges=(), owner="n1",
     )  # fmt: skip
-    (said,) = problems(request, facts)
-    assert said.startswith("ide2: 'local:iso/x.iso' ") and why in said
+    (message,) = problems(request, facts)
+    assert message.startswith("ide2: 'local:iso/x.iso' ") and reason in message
 
 
 def test_a_name_with_a_blank() -> None:
@@ -61,24 +61,26 @@ def test_a_list_that_is_given_as_several_parameters() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "why"),
+    ("data", "reason"),
     [
         (gzip.compress(b"#cloud-config", mtime=0), "unpack it with gunzip"),
         ("#ü".encode("latin-1"), "save it as UTF-8"),
     ],
 )
-async def test_a_snippet_that_is_no_plain_text(world: World, data: bytes, why: str) -> None:
+async def test_a_snippet_that_is_no_plain_text(world: World, data: bytes, reason: str) -> None:
     folder = world.root / "local/snippets"
     folder.mkdir(parents=True)
     (folder / "user.yaml").write_bytes(data)
     config = GuestConfig.parse(100, "ide2: local:cloudinit\ncicustom: user=local:snippets/user.yaml\n")
-    with pytest.raises(KvorumError, match=rf"cicustom: user=local:snippets/user.yaml can't be read: .*{why}"):
+    with pytest.raises(
+        KvorumError, match=rf"cicustom: user=local:snippets/user.yaml can't be read: .*{reason}"
+    ):
         await CloudInit(world.nodes["n1"].storages).texts(config)
 
 
 async def test_a_vm_that_is_elsewhere_or_nowhere(world: World) -> None:
     await world.shared.write("nodes/n2/qemu-server/100.conf", "memory: 32\n")
     registry = world.nodes["n1"].manager.registry
-    for vmid, why in ((100, "VM 100 is on node 'n2'"), (101, "no node has a VM 101")):
-        with pytest.raises(KvorumError, match=f"does not exist: {why}"):
+    for vmid, reason in ((100, "VM 100 is on node 'n2'"), (101, "no node has a VM 101")):
+        with pytest.raises(KvorumError, match=f"does not exist: {reason}"):
             registry.config(vmid)

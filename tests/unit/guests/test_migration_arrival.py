@@ -10,11 +10,11 @@ from kvorum.guests.migration.arrival import Ending, wait_for_ending
 from kvorum.store import MakeDirectory, Member, Membership, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 
-HERE, THERE = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
+TARGET_PATH, SOURCE_PATH = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
 LOCKED, FREE = "name: t\nlock: migrate\n", "name: t\n"
 
-COMMIT = [(Rename(THERE, HERE), Write.of(HERE, FREE))]
-MOVED_AND_UNLOCKED_BY_HAND = [(Rename(THERE, HERE),), (Write.of(HERE, FREE),)]
+COMMIT = [(Rename(SOURCE_PATH, TARGET_PATH), Write.of(TARGET_PATH, FREE))]
+MOVED_AND_UNLOCKED_BY_HAND = [(Rename(SOURCE_PATH, TARGET_PATH),), (Write.of(TARGET_PATH, FREE),)]
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
 ) -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
-    await store.write(THERE, LOCKED)
+    await store.write(SOURCE_PATH, LOCKED)
     await store.transact([MakeDirectory("nodes/n2"), MakeDirectory("nodes/n2/qemu-server")])
     waiting = asyncio.create_task(wait_for_ending(store, 100, "n1", locked=True))
     for _ in range(5):
@@ -39,5 +39,5 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
 async def test_a_daemon_that_starts_later_does_not_know_who_moved_the_guest() -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
-    await store.write(HERE, FREE)
+    await store.write(TARGET_PATH, FREE)
     assert await asyncio.wait_for(wait_for_ending(store, 100, "n1", locked=True), 10) is Ending.UNLOCKED

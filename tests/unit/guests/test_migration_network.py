@@ -12,7 +12,7 @@ from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration import network
 from kvorum.guests.migration.request import Request, TargetFacts, problems
 
-HERE = ("127.0.0.1", "::1", "198.51.100.7", "198.51.100.9", "192.0.2.7", "2001:db8::7")
+OWN_ADDRESSES = ("127.0.0.1", "::1", "198.51.100.7", "198.51.100.9", "192.0.2.7", "2001:db8::7")
 
 
 @pytest.mark.parametrize(
@@ -20,31 +20,35 @@ HERE = ("127.0.0.1", "::1", "198.51.100.7", "198.51.100.9", "192.0.2.7", "2001:d
     [("192.0.2.0/24", "192.0.2.7"), ("198.51.100.7/32", "198.51.100.7"), ("2001:db8::/64", "2001:db8::7")],
 )
 def test_the_one_address_in_the_network_is_taken(cidr: str, address: str) -> None:
-    assert network.within(cidr, [*HERE, address]) == [address], "also when it stands on two interfaces"
-    assert network.problem(cidr, HERE, "n2") == ""
+    assert network.within(cidr, [*OWN_ADDRESSES, address]) == [address], (
+        "also when it stands on two interfaces"
+    )
+    assert network.problem(cidr, OWN_ADDRESSES, "n2") == ""
 
 
 def test_no_address_and_several_addresses_give_different_errors() -> None:
     facts = TargetFacts(
         node="n2", version="", accelerator="", reason="", machine_types=(), storages={}, free_bytes={},
-        bridges=(), owner="n1", addresses=HERE,
+        bridges=(), owner="n1", addresses=OWN_ADDRESSES,
     )  # fmt: skip
 
-    def said(cidr: str) -> list[str]:
+    def errors_for(cidr: str) -> list[str]:
         return problems(Request(vmid=1, source="n1", token="", config="", online=False, network=cidr), facts)
 
-    assert said("") == said("192.0.2.0/24") == []
-    (none,) = said("203.0.113.0/24")
+    assert errors_for("") == errors_for("192.0.2.0/24") == []
+    (none,) = errors_for("203.0.113.0/24")
     assert none.startswith("node 'n2' has no address in the migration network 203.0.113.0/24; add one")
-    (two,) = said("198.51.100.0/24")
-    assert "has 2 addresses in the migration network 198.51.100.0/24: 198.51.100.7, 198.51.100.9; " in two
-    assert two.endswith("such as 198.51.100.7/32")
+    (ambiguous,) = errors_for("198.51.100.0/24")
+    assert (
+        "has 2 addresses in the migration network 198.51.100.0/24: 198.51.100.7, 198.51.100.9; " in ambiguous
+    )
+    assert ambiguous.endswith("such as 198.51.100.7/32")
 
 
-def test_this_node_s_addresses_are_the_kernel_s() -> None:
-    found = network.own_addresses()
-    assert "127.0.0.1" in found
-    assert all(ipaddress.ip_address(each) for each in found)
+def test_this_nodes_addresses_come_from_the_kernel() -> None:
+    addresses = network.own_addresses()
+    assert "127.0.0.1" in addresses
+    assert all(ipaddress.ip_address(address) for address in addresses)
 
 
 async def store_with(option: str) -> MemoryStore:
@@ -55,7 +59,7 @@ async def store_with(option: str) -> MemoryStore:
 
 
 @pytest.mark.parametrize(
-    ("option", "asked", "expected"),
+    ("option", "options", "expected"),
     [
         ("", {}, (True, "")),
         ("secure,network=192.0.2.0/24", {}, (True, "192.0.2.0/24")),
@@ -66,10 +70,10 @@ async def store_with(option: str) -> MemoryStore:
     ],
 )
 async def test_the_callers_network_overrides_the_cluster_option(
-    option: str, asked: dict[str, str], expected: tuple[bool, str]
+    option: str, options: dict[str, str], expected: tuple[bool, str]
 ) -> None:
-    found = transport(await store_with(option), **asked)
-    assert (found["secure"], found["network"]) == expected
+    actual = transport(await store_with(option), **options)
+    assert (actual["secure"], actual["network"]) == expected
 
 
 async def test_an_invalid_network_is_refused() -> None:

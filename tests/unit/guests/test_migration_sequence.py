@@ -35,7 +35,7 @@ def test_the_guest_never_runs_twice_and_is_never_lost(
     online: bool, local: bool, results: list[Outcome]
 ) -> None:
     state, trace, moved = walk(begin(online=online, local_disks=local), results)
-    done = [do for do, _ in trace]
+    done = [action for action, _ in trace]
     assert state.committed is moved
     if moved:
         assert not {Do.RESUME_SOURCE, Do.ABORT_TARGET, Do.UNLOCK, Do.CANCEL_DISKS} & set(done)
@@ -48,14 +48,14 @@ def test_the_guest_never_runs_twice_and_is_never_lost(
         assert (Do.RESUME_SOURCE in done) == (Do.SEND in done)
         if Do.RESUME_SOURCE in done:
             assert done.index(Do.ABORT_TARGET) < done.index(Do.RESUME_SOURCE)
-    for do in (Do.RESUME_TARGET, Do.RESUME_SOURCE):
-        if do in done and Do.SETTLE in done:
+    for action in (Do.RESUME_TARGET, Do.RESUME_SOURCE):
+        if action in done and Do.SETTLE in done:
             last = max(index for index, name in enumerate(done) if name is Do.SETTLE)
-            assert last < done.index(do)
+            assert last < done.index(action)
 
 
 def test_the_steps_of_a_live_migration_with_local_disks() -> None:
-    names = [do.name for do in begin(online=True, local_disks=True).remaining]
+    names = [action.name for action in begin(online=True, local_disks=True).remaining]
     assert names == [
         "CHECK", "LOCK", "PREPARE", "MIRROR", "SEND", "FINISH_DISKS", "FINISH_MEMORY",
         "COMMIT", "RESUME_TARGET",
@@ -64,7 +64,7 @@ def test_the_steps_of_a_live_migration_with_local_disks() -> None:
 
 
 def test_only_local_disks_need_a_pause_before_the_last_memory_and_a_wait_at_the_end() -> None:
-    names = [do.name for do in begin(online=True, local_disks=False).remaining]
+    names = [action.name for action in begin(online=True, local_disks=False).remaining]
     assert names == ["CHECK", "LOCK", "PREPARE", "SEND", "COMMIT", "RESUME_TARGET"]
 
 

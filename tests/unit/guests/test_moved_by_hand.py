@@ -31,7 +31,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here"),
 ]
-HERE = "nodes/n1/qemu-server/100.conf"
+SOURCE_PATH = "nodes/n1/qemu-server/100.conf"
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ async def begin(world: World, storage: str) -> Path:
     kind = world.nodes["n1"].storages.get(storage)
     volume = await kind.allocate(100, 8 << 20, "qcow2")
     disk = f"scsihw: virtio-scsi-pci\nscsi0: {volume},size=8M\n"
-    await world.shared.write(HERE, f"memory: 32\nname: t\n{disk}serial0: socket\nvga: none\n")
+    await world.shared.write(SOURCE_PATH, f"memory: 32\nname: t\n{disk}serial0: socket\nvga: none\n")
     await world.nodes["n1"].manager.start(100)
     return kind.path(volume)
 
@@ -56,7 +56,7 @@ async def begin(world: World, storage: str) -> Path:
 async def move(world: World, node: str) -> None:
     folder = f"nodes/{node}/qemu-server"
     operations = [] if world.shared.names(folder) else [MakeDirectory(folder)]
-    await world.shared.transact([*operations, Rename(HERE, f"{folder}/100.conf")])
+    await world.shared.transact([*operations, Rename(SOURCE_PATH, f"{folder}/100.conf")])
 
 
 @pytest.mark.parametrize("node", ["n2", "n3"])
@@ -85,11 +85,11 @@ async def test_the_guest_keeps_running_and_its_disk_when_the_migration_fails_the
 async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: str) -> None:
     disk = await begin(world, "local")
     source, migration = world.nodes["n1"], world.migration(with_local_disks=True)
-    reached, over = asyncio.Event(), asyncio.Event()
+    reached, may_end = asyncio.Event(), asyncio.Event()
 
     async def dead(*_: object) -> None:
         reached.set()
-        await over.wait()
+        await may_end.wait()
 
     migration._commit = dead
     task = asyncio.create_task(migration.run())
@@ -99,14 +99,14 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     source.manager = type(source.manager)(source.store, source.manager.starter)
     await attach_all(source.manager)
     await recover_source(source.manager, source.manager.need_running(100))
-    later = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
-    await later.recover_interrupted()
-    assert await later.interrupted() == []
+    restarted = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
+    await restarted.recover_interrupted()
+    assert await restarted.interrupted() == []
     assert disk.exists()
     assert await source.manager.need_running(100).refresh() == "running"
     migration._carry_out = dead
     task.cancel()
-    over.set()
+    may_end.set()
     await asyncio.gather(task, return_exceptions=True)
 
 
@@ -115,18 +115,18 @@ async def test_a_half_migrated_guest_restarts_with_its_disk_once_its_source_is_o
 ) -> None:
     """The source loses power during the memory transfer. Its connections stay open but silent."""
     disk = await begin(world, "local")
-    migration, sending = world.migration(with_local_disks=True), asyncio.Event()
+    migration, is_sending = world.migration(with_local_disks=True), asyncio.Event()
     source = world.nodes["n1"].manager.need_running(100)
     send = migration._send
 
     async def cut() -> None:
         migration._options = replace_wish(migration._options, rate_kib_s=64)
-        sending.set()
+        is_sending.set()
         await send()
 
     migration._send = cut
     task = asyncio.create_task(migration.run())
-    await asyncio.wait_for(sending.wait(), 20)
+    await asyncio.wait_for(is_sending.wait(), 20)
     incoming = world.nodes["n2"].manager.running(100)
     assert incoming is not None
     async with asyncio.timeout(10), incoming.monitor.listen("MIGRATION") as events:
@@ -135,14 +135,14 @@ async def test_a_half_migrated_guest_restarts_with_its_disk_once_its_source_is_o
     os.kill(source.process.pid, signal.SIGSTOP)
     await move(world, "n2")
     assert await incoming.refresh() == "inmigrate", "while its source is there, that one has the guest"
-    members = tuple(replace(each, online=each.name != "n1") for each in world.shared.membership.members)
+    members = tuple(replace(member, online=member.name != "n1") for member in world.shared.membership.members)
     world.shared.set_membership(replace(world.shared.membership, members=members, version=2))
     await asyncio.wait_for(incoming.process.ended.wait(), 10)
     async with asyncio.timeout(20):
-        while (anew := world.nodes["n2"].manager.running(100)) in (
+        while (new_guest := world.nodes["n2"].manager.running(100)) in (
             None,
             incoming,
-        ) or anew.status != "running":
+        ) or new_guest.status != "running":
             await asyncio.sleep(0.01)
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "lock" not in file.text

@@ -29,7 +29,7 @@ def test_settings_that_do_not_affect_qemu_change_at_once() -> None:
     assert (config.name, config.pending.changes) == ("db", {"cores": "2"})
 
 
-def test_a_setting_that_is_set_back_waits_no_longer() -> None:
+def test_a_setting_that_is_set_back_is_no_longer_pending() -> None:
     waiting = staged(parse(BASE), ConfigChange({"cores": "2"}))
     assert text(staged(waiting, ConfigChange({"cores": "1"}))) == BASE
 
@@ -42,17 +42,17 @@ def test_the_last_change_of_a_setting_wins() -> None:
     assert (dict(config.pending.changes), dict(config.pending.delete)) == ({"memory": "2048"}, {})
 
 
-def test_the_start_takes_everything_into_effect() -> None:
+def test_a_start_applies_all_pending_changes() -> None:
     config = staged(parse(BASE + TREE), ConfigChange({"cores": "2"}, frozenset({"memory"})))
     assert text(config.applied()) == BASE.replace("cores: 1", "cores: 2").replace("memory: 512\n", "") + TREE
 
 
-def test_a_stopped_guest_has_nothing_waiting_after_a_change() -> None:
+def test_a_change_of_a_stopped_guest_is_never_pending() -> None:
     config = applied_to_stopped(parse(BASE + "\n[PENDING]\ncores: 4\n"), ConfigChange({"memory": "1024"}))
     assert (config.cores, config.memory_mib, bool(config.pending)) == (4, 1024, False)
 
 
-def test_a_drive_that_goes_is_kept_as_unused_once_it_is_gone() -> None:
+def test_a_removed_drive_is_kept_as_unused_once_the_removal_applies() -> None:
     waiting = staged(parse(BASE), ConfigChange({}, frozenset({"scsi0"})))
     assert "scsi0" in waiting.settings
     assert waiting.applied().settings["unused0"] == "local:100/vm-100-disk-0.qcow2"
@@ -70,14 +70,14 @@ def test_a_running_guest_remembers_that_a_drive_is_to_be_destroyed() -> None:
     assert "vm-100-disk-0" not in text(promoted(config, "scsi0"))
 
 
-def test_a_volume_made_for_a_change_that_is_dropped_becomes_unused() -> None:
+def test_a_volume_created_for_a_reverted_change_becomes_unused() -> None:
     waiting = staged(parse(BASE), ConfigChange({"sata0": "local:100/vm-100-disk-1.qcow2,size=1G"}))
     dropped = reverted(waiting, {"sata0"})
     assert not dropped.pending
     assert dropped.settings["unused0"] == "local:100/vm-100-disk-1.qcow2"
 
 
-def test_an_unused_volume_is_listed_once_when_a_drive_that_waits_for_it_is_dropped() -> None:
+def test_an_unused_volume_is_listed_once_when_its_pending_drive_is_reverted() -> None:
     start = parse(BASE + "unused0: local:100/vm-100-disk-1.qcow2\n")
     waiting = staged(start, ConfigChange({"sata0": "local:100/vm-100-disk-1.qcow2,size=1G"}))
     assert text(reverted(waiting, {"sata0"})) == text(start)
@@ -86,11 +86,11 @@ def test_an_unused_volume_is_listed_once_when_a_drive_that_waits_for_it_is_dropp
 
 def test_each_row_has_the_current_and_the_pending_value() -> None:
     config = staged(parse(BASE), ConfigChange({"cores": "2", "sockets": "2"}, frozenset({"memory"})))
-    shown = {row["key"]: row for row in rows(config.settings, config.pending)}
-    assert shown["cores"] == {"key": "cores", "value": 1, "pending": 2}
-    assert shown["sockets"] == {"key": "sockets", "pending": 2}
-    assert shown["memory"] == {"key": "memory", "value": "512", "delete": 1}
-    assert shown["name"] == {"key": "name", "value": "web"}
+    by_key = {row["key"]: row for row in rows(config.settings, config.pending)}
+    assert by_key["cores"] == {"key": "cores", "value": 1, "pending": 2}
+    assert by_key["sockets"] == {"key": "sockets", "pending": 2}
+    assert by_key["memory"] == {"key": "memory", "value": "512", "delete": 1}
+    assert by_key["name"] == {"key": "name", "value": "web"}
 
 
 def test_an_unreadable_pending_value_is_reported_and_ignored() -> None:
@@ -105,18 +105,21 @@ def test_an_unreadable_pending_value_is_reported_and_ignored() -> None:
 
 
 WAITING = "local:100/vm-100-disk-1.raw,size=1G"
-ANEW = "local:100/vm-100-disk-2.raw,size=1G"
+SECOND_VOLUME = "local:100/vm-100-disk-2.raw,size=1G"
 
 
 def test_replacing_a_pending_disk_leaves_its_first_volume_unused() -> None:
     """A second ``qm set --sata0 local:4`` creates a second volume, and the first must not be orphaned."""
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
-    config = staged(waiting, ConfigChange({"sata0": ANEW}))
-    assert (config.pending.changes["sata0"], config.settings["unused0"]) == (ANEW, WAITING.partition(",")[0])
+    config = staged(waiting, ConfigChange({"sata0": SECOND_VOLUME}))
+    assert (config.pending.changes["sata0"], config.settings["unused0"]) == (
+        SECOND_VOLUME,
+        WAITING.partition(",")[0],
+    )
     assert "unused0" not in staged(waiting, ConfigChange({"sata0": f"{WAITING},ssd=1"})).settings
 
 
-def test_a_disk_that_waits_and_is_deleted_leaves_its_volume_unused() -> None:
+def test_deleting_a_pending_disk_leaves_its_volume_unused() -> None:
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
     config = staged(waiting, ConfigChange({}, frozenset({"sata0"})))
     assert (bool(config.pending), config.settings["unused0"]) == (False, WAITING.partition(",")[0])
@@ -124,7 +127,10 @@ def test_a_disk_that_waits_and_is_deleted_leaves_its_volume_unused() -> None:
 
 def test_a_pending_disk_that_is_replaced_while_the_guest_is_off_is_kept_too() -> None:
     waiting = staged(parse(BASE), ConfigChange({"sata0": WAITING}))
-    config = applied_to_stopped(waiting, ConfigChange({"sata0": ANEW}))
-    assert (config.settings["sata0"], config.settings["unused0"]) == (ANEW, WAITING.partition(",")[0])
+    config = applied_to_stopped(waiting, ConfigChange({"sata0": SECOND_VOLUME}))
+    assert (config.settings["sata0"], config.settings["unused0"]) == (
+        SECOND_VOLUME,
+        WAITING.partition(",")[0],
+    )
     config = applied_to_stopped(waiting, ConfigChange({"cores": "2"}))
     assert config.settings["sata0"] == WAITING and "unused0" not in config.settings

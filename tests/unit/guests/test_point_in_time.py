@@ -28,7 +28,7 @@ KEYS = ("scsi0", "virtio1")
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
 
-class Reading:
+class PointGuest:
     """A guest on node n1 with a qcow2 disk on SCSI, and a raw disk on virtio with its own I/O thread."""
 
     def __init__(self, world: World) -> None:
@@ -59,8 +59,8 @@ class Reading:
         for key in KEYS:
             device = f"/machine/peripheral/{key}/virtio-backend" if key.startswith("virtio") else key
             command = f'qemu-io -d {device} "write -P {byte} {at_mib}M {length_mib}M"'
-            said = await monitor.execute("human-monitor-command", {"command-line": command})
-            assert not said.strip(), said
+            output = await monitor.execute("human-monitor-command", {"command-line": command})
+            assert not output.strip(), output
 
     async def read(self, disk: PointDisk, at_mib: int = 0) -> int:
         """Returns the byte that fills one MiB of a disk."""
@@ -86,12 +86,12 @@ class Reading:
 
 
 @pytest.fixture
-async def reading(tmp_path: Path) -> AsyncIterator[Reading]:
+async def point_guest(tmp_path: Path) -> AsyncIterator[PointGuest]:
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    it = Reading(world)
-    await it.setup()
-    yield it
+    guest = PointGuest(world)
+    await guest.setup()
+    yield guest
     await world.close()
 
 
@@ -101,100 +101,104 @@ def extents(disk: PointDisk) -> list[tuple[int, int]]:
         return [(e.offset // MIB, e.length // MIB) for e in source.extents() if e.data]
 
 
-async def test_the_reader_sees_the_point_in_time_and_no_later_writes(reading: Reading) -> None:
-    await reading.node.manager.start(100)
-    async with reading.points.take(100, "backup", reading.log) as point:
-        await reading.write(2)
-        await reading.write(3, at_mib=6)
+async def test_the_reader_sees_the_point_in_time_and_no_later_writes(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        await point_guest.write(2)
+        await point_guest.write(3, at_mib=6)
         assert set(point.disks) == set(KEYS)
         for disk in point.disks.values():
-            assert [await reading.read(disk, at) for at in (0, 1, 6)] == [1, 1, 0]
+            assert [await point_guest.read(disk, at) for at in (0, 1, 6)] == [1, 1, 0]
             assert (0, 4) in await asyncio.to_thread(extents, disk)
-    await reading.assert_nothing_left()
-    async with reading.points.take(100, "backup", reading.log) as point:
-        assert [await reading.read(disk) for disk in point.disks.values()] == [2, 2]
-    await reading.assert_nothing_left()
+    await point_guest.assert_nothing_left()
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        assert [await point_guest.read(disk) for disk in point.disks.values()] == [2, 2]
+    await point_guest.assert_nothing_left()
 
 
-async def test_a_running_guest_without_disks_can_be_backed_up_again_and_again(reading: Reading) -> None:
-    await reading.world.shared.write("nodes/n1/qemu-server/100.conf", "memory: 32\nvga: none\n")
-    await reading.node.manager.start(100)
+async def test_a_running_guest_without_disks_can_be_backed_up_again_and_again(
+    point_guest: PointGuest,
+) -> None:
+    await point_guest.world.shared.write("nodes/n1/qemu-server/100.conf", "memory: 32\nvga: none\n")
+    await point_guest.node.manager.start(100)
     for _ in range(2):
-        async with reading.points.take(100, "backup", reading.log) as point:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
             assert point.disks == {}
 
 
-async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_copy(reading: Reading) -> None:
+async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_copy(
+    point_guest: PointGuest,
+) -> None:
     def forget(disk: PointDisk, offset: int, length: int) -> None:
         with disk.open() as source:
             source.forget(offset, length)
 
     def copied() -> list[int]:
         """Returns how many MiB of old content are kept for each disk."""
-        files = reading.points._active[100].scratch
+        files = point_guest.points._active[100].scratch
         return [os.fstat(file.fileno()).st_blocks * 512 // MIB for file in files]
 
-    await reading.node.manager.start(100)
-    async with reading.points.take(100, "backup", reading.log) as point:
-        await reading.write(2)
+    await point_guest.node.manager.start(100)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        await point_guest.write(2)
         assert copied() == [1, 1]
-        nodes = await block_nodes.query_nodes(reading.node.manager.need_running(100).monitor)
+        nodes = await block_nodes.query_nodes(point_guest.node.manager.need_running(100).monitor)
         assert all(nodes[f"point-scratch-{key}"]["cache"]["no-flush"] for key in KEYS)
         for disk in point.disks.values():
             await asyncio.to_thread(forget, disk, 0, 2 * MIB)
             await asyncio.to_thread(forget, disk, 5 * MIB + 512, MIB)  # not aligned to blocks
         assert copied() == [0, 0]
-        await reading.write(3, length_mib=2)
+        await point_guest.write(3, length_mib=2)
         assert copied() == [0, 0]
-        await reading.write(3, at_mib=2)
+        await point_guest.write(3, at_mib=2)
         assert copied() == [1, 1]
-        assert [await reading.read(disk, 2) for disk in point.disks.values()] == [1, 1]
-    await reading.assert_nothing_left()
+        assert [await point_guest.read(disk, 2) for disk in point.disks.values()] == [1, 1]
+    await point_guest.assert_nothing_left()
 
 
-async def test_a_stopped_guests_disks_are_read_in_the_same_way(reading: Reading) -> None:
-    async with reading.points.take(100, "backup", reading.log) as point:
+async def test_a_stopped_guests_disks_are_read_in_the_same_way(point_guest: PointGuest) -> None:
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
         for disk in point.disks.values():
-            assert await reading.read(disk, 3) == 1
+            assert await point_guest.read(disk, 3) == 1
             assert await asyncio.to_thread(extents, disk) == [(0, 4)]
             assert not disk.incremental
-    assert not reading.node.manager.starter.files.path(100, "nbd").exists()
+    assert not point_guest.node.manager.starter.files.path(100, "nbd").exists()
 
 
-async def test_the_changes_since_a_point_are_reported(reading: Reading) -> None:
-    await reading.node.manager.start(100)
+async def test_the_changes_since_a_point_are_reported(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
     ids = [""]
 
     async def take() -> tuple[PointInTime, set[tuple[int, ...]]]:
-        async with reading.points.take(100, "copy", reading.log, tracker="t", base=ids[-1]) as point:
-            await reading.write(9, at_mib=7)
-            found = {sum(await asyncio.to_thread(extents, disk), ()) for disk in point.disks.values()}
-            return point, found
+        async with point_guest.points.take(100, "copy", point_guest.log, tracker="t", base=ids[-1]) as point:
+            await point_guest.write(9, at_mib=7)
+            changed = {sum(await asyncio.to_thread(extents, disk), ()) for disk in point.disks.values()}
+            return point, changed
 
-    first, found = await take()
-    assert found == {(0, 4)} and not any(disk.incremental for disk in first.disks.values())
+    first, changed = await take()
+    assert changed == {(0, 4)} and not any(disk.incremental for disk in first.disks.values())
     ids.append(first.id)
-    await reading.write(2, at_mib=2)
-    second, found = await take()
-    assert found == {(2, 1, 7, 1)} and all(disk.incremental for disk in second.disks.values())
+    await point_guest.write(2, at_mib=2)
+    second, changed = await take()
+    assert changed == {(2, 1, 7, 1)} and all(disk.incremental for disk in second.disks.values())
     # The second copy's reader failed, so the dirty bitmap still has all changes since the first copy.
-    _, found = await take()
-    assert found == {(2, 1, 7, 1)}
-    records = await running.dirty_bitmaps(reading.node.manager.need_running(100).monitor, KEYS)
+    _, changed = await take()
+    assert changed == {(2, 1, 7, 1)}
+    records = await running.dirty_bitmaps(point_guest.node.manager.need_running(100).monitor, KEYS)
     assert all(len(names) == 2 for names in records.values())
     ids.append("unknown")
-    _, found = await take()
-    assert found == {(0, 4, 7, 1)}
-    await reading.points.forget(100, "t")
-    assert await running.dirty_bitmaps(reading.node.manager.need_running(100).monitor, KEYS) == {
+    _, changed = await take()
+    assert changed == {(0, 4, 7, 1)}
+    await point_guest.points.forget(100, "t")
+    assert await running.dirty_bitmaps(point_guest.node.manager.need_running(100).monitor, KEYS) == {
         key: {} for key in KEYS
     }
 
 
 async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
-    reading: Reading, monkeypatch: pytest.MonkeyPatch
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await reading.node.manager.start(100)
+    await point_guest.node.manager.start(100)
 
     def scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
         """Returns a file that refuses every write."""
@@ -205,76 +209,76 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
 
     monkeypatch.setattr(running, "_scratch_file", scratch_file)
     with pytest.raises(GuestError, match=r"free some space"):
-        async with reading.points.take(100, "backup", reading.log) as point:
-            await reading.write(2)
-            await reading.read(point.disks["scsi0"])
-    await reading.assert_nothing_left()
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            await point_guest.write(2)
+            await point_guest.read(point.disks["scsi0"])
+    await point_guest.assert_nothing_left()
     async with contextlib.AsyncExitStack() as stack:
         monkeypatch.undo()
-        point = await stack.enter_async_context(reading.points.take(100, "backup", reading.log))
-        assert await reading.read(point.disks["scsi0"]) == 2
+        point = await stack.enter_async_context(point_guest.points.take(100, "backup", point_guest.log))
+        assert await point_guest.read(point.disks["scsi0"]) == 2
 
 
 async def test_a_scratch_that_would_fill_its_file_system_is_given_up(
-    reading: Reading, monkeypatch: pytest.MonkeyPatch
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await reading.node.manager.start(100)
+    await point_guest.node.manager.start(100)
     monkeypatch.setattr(points, "WATCH_S", 0.01)
     monkeypatch.setattr(points, "MIN_FREE_FRACTION", 2.0)
     monkeypatch.setattr(points, "MIN_FREE_BYTES", 1 << 62)
     with pytest.raises(GuestError, match=r"free some space"):
-        async with reading.points.take(100, "backup", reading.log) as point:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
             await point.ended.wait()
-    await reading.assert_nothing_left()
+    await point_guest.assert_nothing_left()
 
 
-async def test_a_reader_that_stops_reading_holds_up_nobody(reading: Reading) -> None:
-    await reading.node.manager.start(100)
-    async with reading.points.take(100, "backup", reading.log) as point:
+async def test_a_reader_that_stops_reading_holds_up_nobody(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
         with point.disks["scsi0"].open() as source:
             source._connections[0]._socket.sendall(  # the largest request; its answer is never read
                 bytes.fromhex("25609513 0000 0000 0000000000000001 0000000000000000 00020000")
             )
-            await reading.node.manager.suspend(100)
-            await reading.node.manager.resume(100)
-            await reading.write(5)
-    await reading.assert_nothing_left()
+            await point_guest.node.manager.suspend(100)
+            await point_guest.node.manager.resume(100)
+            await point_guest.write(5)
+    await point_guest.assert_nothing_left()
 
 
-async def test_a_killed_daemon_leaves_nothing_in_qemu(reading: Reading) -> None:
-    await reading.node.manager.start(100)
-    context = reading.points.take(100, "backup", reading.log)
+async def test_a_killed_daemon_leaves_nothing_in_qemu(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
+    context = point_guest.points.take(100, "backup", point_guest.log)
     await context.__aenter__()
-    later = reading.new_points()
-    await later.remove_stale_nodes(reading.node.manager.need_running(100))
-    reading.node.manager.starter.files.path(100, "nbd").unlink(missing_ok=True)
-    await reading.assert_nothing_left()
+    restarted = point_guest.new_points()
+    await restarted.remove_stale_nodes(point_guest.node.manager.need_running(100))
+    point_guest.node.manager.starter.files.path(100, "nbd").unlink(missing_ok=True)
+    await point_guest.assert_nothing_left()
     with contextlib.suppress(GuestError):
         await context.__aexit__(None, None, None)
 
 
 @pytest.mark.parametrize("daemon_was_killed", [False, True])
 async def test_a_point_ends_while_a_reader_is_still_connecting(
-    reading: Reading, daemon_was_killed: bool
+    point_guest: PointGuest, daemon_was_killed: bool
 ) -> None:
-    await reading.node.manager.start(100)
-    with socket.socket(socket.AF_UNIX) as connecting:
-        async with reading.points.take(100, "backup", reading.log) as point:
+    await point_guest.node.manager.start(100)
+    with socket.socket(socket.AF_UNIX) as client_socket:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
             connected = await asyncio.to_thread(point.disks["scsi0"].open)
-            connecting.connect(str(point.disks["scsi0"].socket))
-            assert await asyncio.to_thread(connecting.recv, 8) == b"NBDMAGIC"
-            asyncio.get_running_loop().call_later(0.2, connecting.close)
+            client_socket.connect(str(point.disks["scsi0"].socket))
+            assert await asyncio.to_thread(client_socket.recv, 8) == b"NBDMAGIC"
+            asyncio.get_running_loop().call_later(0.2, client_socket.close)
             if daemon_was_killed:
-                await reading.new_points().remove_stale_nodes(reading.node.manager.need_running(100))
+                await point_guest.new_points().remove_stale_nodes(point_guest.node.manager.need_running(100))
     connected.close()
-    await reading.assert_nothing_left()
+    await point_guest.assert_nothing_left()
 
 
-async def test_readers_learn_at_once_that_qemu_was_killed(reading: Reading) -> None:
-    await reading.node.manager.start(100)
-    guest = reading.node.manager.need_running(100)
+async def test_readers_learn_at_once_that_qemu_was_killed(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
+    guest = point_guest.node.manager.need_running(100)
     with pytest.raises(GuestError):
-        async with reading.points.take(100, "backup", reading.log) as point:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
             os.kill(guest.record.pid, signal.SIGKILL)
             assert await guest.process.wait(60)
             with pytest.raises(NbdError, match=r"refused|No such file"):  # not a timeout
@@ -283,43 +287,43 @@ async def test_readers_learn_at_once_that_qemu_was_killed(reading: Reading) -> N
 
 
 async def test_an_operation_that_needs_the_disks_ends_the_point(
-    reading: Reading, monkeypatch: pytest.MonkeyPatch
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(points, "READER_GRACE_S", 0.05)
-    await reading.node.manager.start(100)
+    await point_guest.node.manager.start(100)
     with pytest.raises(GuestError, match=r"needs them \(snapshot"):
-        async with reading.points.take(100, "backup", reading.log) as point:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
             with pytest.raises(GuestLocked, match=r"already reading its disks \(backup\)"):
-                async with reading.points.take(100, "replication", reading.log):
+                async with point_guest.points.take(100, "replication", point_guest.log):
                     pass
-            async with reading.node.manager.exclusive(100, "snapshot 'a'"):
-                await reading.assert_nothing_left()
+            async with point_guest.node.manager.exclusive(100, "snapshot 'a'"):
+                await point_guest.assert_nothing_left()
                 assert point.ended.is_set()
 
 
-async def test_no_other_reader_comes_between_a_backups_lock_and_its_point(reading: Reading) -> None:
-    await reading.node.manager.registry.edit(100, {"lock": "backup"}, who="root@pam")
+async def test_no_other_reader_comes_between_a_backups_lock_and_its_point(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.registry.edit(100, {"lock": "backup"}, who="root@pam")
     with pytest.raises(GuestLocked, match=r"locked \(backup\)"):
-        async with reading.points.take(100, "replication to n2", reading.log):
+        async with point_guest.points.take(100, "replication to n2", point_guest.log):
             pass
-    async with reading.points.take(100, "backup", reading.log) as point:
-        assert await reading.read(point.disks["scsi0"]) == 1
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        assert await point_guest.read(point.disks["scsi0"]) == 1
 
 
-async def test_a_guest_that_ends_or_starts_ends_the_point(reading: Reading) -> None:
-    await reading.node.manager.start(100)
+async def test_a_guest_that_ends_or_starts_ends_the_point(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
     with pytest.raises(GuestError, match=r"the VM stopped while its disks were being read"):
-        async with reading.points.take(100, "backup", reading.log) as point:
-            await reading.node.manager.stop(100)
-            await reading.read(point.disks["scsi0"])
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            await point_guest.node.manager.stop(100)
+            await point_guest.read(point.disks["scsi0"])
     with pytest.raises(GuestError, match=r"needs them \(start"):
-        async with reading.points.take(100, "backup", reading.log) as point:
-            await reading.node.manager.start(100)
-            await reading.read(point.disks["scsi0"])
-    await reading.assert_nothing_left()
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            await point_guest.node.manager.start(100)
+            await point_guest.read(point.disks["scsi0"])
+    await point_guest.assert_nothing_left()
 
 
-async def test_firmware_tpm_and_disks_on_every_bus_are_read(reading: Reading) -> None:
+async def test_firmware_tpm_and_disks_on_every_bus_are_read(point_guest: PointGuest) -> None:
     keys = {"sata0": MIB, "ide2": MIB}
     lines = ["memory: 64", "machine: q35", "vga: none"]
     if shutil.which("swtpm"):
@@ -327,15 +331,15 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(reading: Reading) ->
     if firmware.OVMF.exists():
         keys["efidisk0"] = 540672
         lines.append("bios: ovmf")
-    kind = reading.node.storages.get("local")
+    kind = point_guest.node.storages.get("local")
     for key, size in keys.items():
         volume = await kind.allocate(100, size, "raw" if key == "tpmstate0" else "qcow2")
         lines.append(f"{key}: {volume}" + (",version=v2.0" if key == "tpmstate0" else ""))
-    await reading.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
-    await reading.node.manager.start(100)
-    guest = reading.node.manager.need_running(100)
+    await point_guest.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
+    await point_guest.node.manager.start(100)
+    guest = point_guest.node.manager.need_running(100)
     for _ in range(2):
-        async with reading.points.take(100, "backup", reading.log, tracker="t") as point:
+        async with point_guest.points.take(100, "backup", point_guest.log, tracker="t") as point:
             assert set(point.disks) == set(keys)
             for disk in point.disks.values():
                 with await asyncio.to_thread(disk.open) as source:
@@ -347,18 +351,20 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(reading: Reading) ->
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_scattered_writes_and_new_holes_do_not_show_in_the_point(reading: Reading, seed: int) -> None:
-    dice = random.Random(seed)
-    await reading.node.manager.start(100)
-    monitor = reading.node.manager.need_running(100).monitor
-    async with reading.points.take(100, "backup", reading.log) as point:
-        for how in ("-z", "-P 9") * 8:
+async def test_scattered_writes_and_new_holes_do_not_show_in_the_point(
+    point_guest: PointGuest, seed: int
+) -> None:
+    rng = random.Random(seed)
+    await point_guest.node.manager.start(100)
+    monitor = point_guest.node.manager.need_running(100).monitor
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        for flags in ("-z", "-P 9") * 8:
             command = (
-                f'qemu-io -d scsi0 "write {how} {dice.randrange(120) * 64}k {dice.choice([4, 64, 192])}k"'
+                f'qemu-io -d scsi0 "write {flags} {rng.randrange(120) * 64}k {rng.choice([4, 64, 192])}k"'
             )
             assert not (await monitor.execute("human-monitor-command", {"command-line": command})).strip()
-        then, copy = b"\1" * 4 * MIB + bytes(4 * MIB), bytearray(8 * MIB)
+        expected, copy = b"\1" * 4 * MIB + bytes(4 * MIB), bytearray(8 * MIB)
         with point.disks["scsi0"].open() as source:
-            for at, data in source.read_ahead([each for each in source.extents() if each.data]):
+            for at, data in source.read_ahead([extent for extent in source.extents() if extent.data]):
                 copy[at : at + len(data)] = data
-            assert (copy == then, source.read(512, 8 * MIB - 512) == then[512:]) == (True, True)
+            assert (copy == expected, source.read(512, 8 * MIB - 512) == expected[512:]) == (True, True)

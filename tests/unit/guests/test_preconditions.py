@@ -43,7 +43,7 @@ STATES = {
     "without its disk": TEXT.replace("disk-0", "disk-7"),
 }
 _QEMU, _VM = "/nodes/{node}/qemu", "/nodes/{node}/qemu/{vmid}"
-ASKED: dict[str, list[dict[str, object]]] = {
+CALLS: dict[str, list[dict[str, object]]] = {
     f"POST {_QEMU}": [
         {"vmid": 200},
         {"vmid": 200, "scsi0": "nowhere:1"},
@@ -120,7 +120,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await world.nodes["n1"].manager.detach()
 
 
-async def bring_about(world: World, state: str) -> None:
+async def enter_state(world: World, state: str) -> None:
     node = world.nodes["n1"]
     if STATES[state]:
         await world.shared.write("nodes/n1/qemu-server/100.conf", STATES[state])
@@ -143,14 +143,14 @@ def context(world: World, node: Node) -> Context:
     return Context(node.store, services, Identity("root@pam"), Everything())
 
 
-def test_every_method_that_begins_a_task_is_asked() -> None:
-    assert BEGIN_TASKS.keys() == ASKED.keys()
+def test_every_method_that_starts_a_task_is_covered() -> None:
+    assert BEGIN_TASKS.keys() == CALLS.keys()
 
 
 @pytest.mark.parametrize("state", STATES)
 @pytest.mark.parametrize(
     ("name", "values"),
-    [(name, values) for name, each in ASKED.items() for values in each],
+    [(name, values) for name, variants in CALLS.items() for values in variants],
     ids=(f"{number}" for number in itertools.count()),
 )
 async def test_predictable_errors_are_raised_before_a_task_starts(
@@ -158,11 +158,11 @@ async def test_predictable_errors_are_raised_before_a_task_starts(
 ) -> None:
     if (name, state) == COPIES_A_RUNNING_DISK:
         pytest.skip("the stand-in for QEMU copies no disks")
-    await bring_about(world, state)
+    await enter_state(world, state)
     method: Method = BEGIN_TASKS[name]
-    given = {"node": "n1", "vmid": 100, **values}
-    known = {field.alias or key for key, field in method.parameters.model_fields.items()}
-    parameters = method.parameters.model_validate({k: v for k, v in given.items() if k in known})
+    params = {"node": "n1", "vmid": 100, **values}
+    accepted = {field.alias or key for key, field in method.parameters.model_fields.items()}
+    parameters = method.parameters.model_validate({k: v for k, v in params.items() if k in accepted})
     try:
         work = await method.handler(context(world, world.nodes["n1"]), parameters)
     except KvorumError as error:

@@ -42,7 +42,7 @@ from kvorum.store import Delete, MakeDirectory, Membership, Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 TEXT = "name: t\nmemory: 32\nvga: none\nserial0: socket\n"
-HERE, THERE = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
+N1_PATH, N2_PATH = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
 METHODS: dict[str, tuple[Any, dict[str, object]]] = {
     "start": (status.start, {}),
     "stop": (status.stop, {}),
@@ -53,7 +53,7 @@ METHODS: dict[str, tuple[Any, dict[str, object]]] = {
 }
 SILENT = r"QEMU \(pid \d+\) is running but does not answer; run 'qm stop 100' to stop it"
 NO_FILE = "'nodes/n1/qemu-server/100.conf' does not exist"
-TROUBLE = {
+TROUBLE_PATTERNS = {
     "here": "",
     "unreadable": "onbot",
     "missing": "its configuration 'nodes/n1/qemu-server/100.conf' is missing.*'qm stop 100'",
@@ -76,10 +76,10 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await world.close()
 
 
-async def make(world: World, process: str, config: str) -> int:
+async def set_states(world: World, process: str, config: str) -> int:
     """Put the guest's process and configuration on n1 into these states. Returns QEMU's pid, or 0 if none."""
     node = world.nodes["n1"]
-    await world.shared.write(HERE, TEXT)
+    await world.shared.write(N1_PATH, TEXT)
     if process == "half":
         guest = await node.manager.starter.start(node.manager.registry.config(100), incoming=True)
         node.manager.adopt(guest)
@@ -92,17 +92,17 @@ async def make(world: World, process: str, config: str) -> int:
         async with asyncio.timeout(10):
             while running.responsive.is_set():
                 await asyncio.sleep(0.01)
-    await spoil(world, config)
+    await set_config_state(world, config)
     return running.process.pid if running else 0
 
 
-async def spoil(world: World, config: str) -> None:
+async def set_config_state(world: World, config: str) -> None:
     if config == "unreadable":
-        await world.shared.write(HERE, "onbot: 1\n" + TEXT)
+        await world.shared.write(N1_PATH, "onbot: 1\n" + TEXT)
     elif config == "missing":
-        await world.shared.transact([Delete(HERE)])
+        await world.shared.transact([Delete(N1_PATH)])
     elif config == "elsewhere":
-        await world.shared.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(HERE, THERE)])
+        await world.shared.transact([MakeDirectory("nodes/n2/qemu-server"), Rename(N1_PATH, N2_PATH)])
 
 
 def context(world: World, node: Node, identity: Identity | None = None) -> Context:
@@ -115,7 +115,7 @@ def context(world: World, node: Node, identity: Identity | None = None) -> Conte
     return Context(node.store, services, identity or Identity("root@pam"), Everything())
 
 
-async def do(world: World, name: str, node: str = "n1", **more: object) -> str:
+async def run_command(world: World, name: str, node: str = "n1", **more: object) -> str:
     """Runs a command. Returns its error as text, or an empty text on success."""
     method, values = METHODS[name]
     kind = method.__globals__[method.__annotations__["p"]]
@@ -139,39 +139,39 @@ async def restart(node: Node) -> None:
             await recover_source(node.manager, guest)
 
 
-async def shown(world: World) -> dict[str, Any] | None:
+async def listed_row(world: World) -> dict[str, Any] | None:
     """Returns the guest's row in n1's list, and checks that it agrees with the guest's status."""
     ctx = context(world, world.nodes["n1"])
     rows = json.loads((await status.index(ctx, status.ListParameters(node="n1"))).json)
-    one = next((row for row in rows if row["vmid"] == 100), None)
-    if one is not None:
+    listed = next((row for row in rows if row["vmid"] == 100), None)
+    if listed is not None:
         current = await status.current(ctx, status.GuestPath(node="n1", vmid=100))
-        assert (current["status"], current["qmpstatus"]) == (one["status"], one["qmpstatus"])
-    return one
+        assert (current["status"], current["qmpstatus"]) == (listed["status"], listed["qmpstatus"])
+    return listed
 
 
 @pytest.mark.parametrize("config", ["here", "unreadable", "missing", "elsewhere"])
 async def test_without_a_process_a_guest_is_stopped_where_its_configuration_is(
     world: World, config: str
 ) -> None:
-    await make(world, "none", config)
-    row = await shown(world)
+    await set_states(world, "none", config)
+    row = await listed_row(world)
     await restart(world.nodes["n1"])
-    assert await shown(world) == row
+    assert await listed_row(world) == row
     if config in ("missing", "elsewhere"):
         assert row is None
         for command in METHODS:
-            assert NO_FILE in await do(world, command), command
+            assert NO_FILE in await run_command(world, command), command
         return
     assert row is not None and row["status"] == "stopped"
-    assert re.search(TROUBLE[config], row.get("kvorum-trouble", ""))
-    assert await do(world, "stop") == ""
-    assert "VM 100 not running" in await do(world, "shutdown")
-    assert await do(world, "start") == ""
+    assert re.search(TROUBLE_PATTERNS[config], row.get("kvorum-trouble", ""))
+    assert await run_command(world, "stop") == ""
+    assert "VM 100 not running" in await run_command(world, "shutdown")
+    assert await run_command(world, "start") == ""
 
 
-STARTS = {"running": "^VM 100 already running$", "hanging": SILENT, "half": "^VM 100 already running$"}
-SHUTS = {"running": "got timeout", "hanging": SILENT, "half": "VM 100 not running"}
+START_ERRORS = {"running": "^VM 100 already running$", "hanging": SILENT, "half": "^VM 100 already running$"}
+SHUTDOWN_ERRORS = {"running": "got timeout", "hanging": SILENT, "half": "VM 100 not running"}
 
 
 @pytest.mark.parametrize("ending", ["stop", "forced shutdown"])
@@ -180,147 +180,149 @@ SHUTS = {"running": "got timeout", "hanging": SILENT, "half": "VM 100 not runnin
 async def test_a_guest_runs_while_its_process_lives_and_can_be_ended(
     world: World, process: str, config: str, ending: str
 ) -> None:
-    pid = await make(world, process, config)
+    pid = await set_states(world, process, config)
     for _ in range(2):  # before and after a restart of the daemon
-        row = await shown(world)
+        row = await listed_row(world)
         assert row is not None and (row["status"], row["pid"]) == ("running", pid)
         assert row["qmpstatus"] == ("running" if process == "running" else "does not answer")
         trouble = row.get("kvorum-trouble", "")
-        assert re.search(TROUBLE[config], trouble), trouble
+        assert re.search(TROUBLE_PATTERNS[config], trouble), trouble
         assert re.search(SILENT, trouble) or process == "running"
-        assert re.search(STARTS[process], await do(world, "start"))
+        assert re.search(START_ERRORS[process], await run_command(world, "start"))
         if process == "hanging" or config in ("missing", "elsewhere"):  # test_local_migration.py has others
-            assert re.search(f"{SILENT}|{NO_FILE}", await do(world, "migrate"))
-        refused = await do(world, "destroy")
+            assert re.search(f"{SILENT}|{NO_FILE}", await run_command(world, "migrate"))
+        refused = await run_command(world, "destroy")
         assert ("is running - destroy failed" in refused) or (NO_FILE in refused)
-        assert re.search(SHUTS[process], await do(world, "shutdown"))
+        assert re.search(SHUTDOWN_ERRORS[process], await run_command(world, "shutdown"))
         assert Path(f"/proc/{pid}").exists()
         await restart(world.nodes["n1"])
-    assert await do(world, ending) == ""
+    assert await run_command(world, ending) == ""
     assert not Path(f"/proc/{pid}").exists()
     assert world.nodes["n1"].manager.running(100) is None
 
 
 @pytest.mark.parametrize("config", ["here", "unreadable", "missing", "elsewhere"])
-async def test_a_guest_that_arrived_half_never_runs_and_can_be_ended(world: World, config: str) -> None:
-    pid = await make(world, "half", config)
-    row = await shown(world)
+async def test_a_half_migrated_guest_never_runs_and_can_be_ended(world: World, config: str) -> None:
+    pid = await set_states(world, "half", config)
+    row = await listed_row(world)
     if config in ("here", "unreadable"):
         assert row is not None and (row["status"], row["qmpstatus"]) == ("running", "inmigrate")
     else:
         assert row is None, "it is a guest of the node that it comes from"
-    assert re.search(STARTS["half"], await do(world, "start"))
-    assert re.search(SHUTS["half"], await do(world, "shutdown"))
+    assert re.search(START_ERRORS["half"], await run_command(world, "start"))
+    assert re.search(SHUTDOWN_ERRORS["half"], await run_command(world, "shutdown"))
     assert Path(f"/proc/{pid}").exists()
-    assert await do(world, "stop") == ""
+    assert await run_command(world, "stop") == ""
     assert not Path(f"/proc/{pid}").exists()
 
 
-async def test_a_qemu_that_goes_on_is_a_running_guest_again(world: World) -> None:
-    pid = await make(world, "hanging", "here")
+async def test_a_qemu_that_answers_again_is_a_running_guest_again(world: World) -> None:
+    pid = await set_states(world, "hanging", "here")
     node = world.nodes["n1"]
     await restart(node)
-    assert (await shown(world) or {})["qmpstatus"] == "does not answer"
+    assert (await listed_row(world) or {})["qmpstatus"] == "does not answer"
     os.kill(pid, signal.SIGCONT)
     guest = node.manager.need_running(100)
     assert await asyncio.wait_for(guest.wait_until_responsive(), 10)
-    assert (await shown(world) or {})["qmpstatus"] == "running"
+    assert (await listed_row(world) or {})["qmpstatus"] == "running"
     await guest.pause()
     assert await guest.refresh() == "paused"
 
 
-async def test_no_second_qemu_begins_while_one_lives_that_the_daemon_does_not_know(world: World) -> None:
+async def test_no_second_qemu_starts_while_one_that_the_daemon_does_not_know_lives(world: World) -> None:
     """The check is in the code that starts QEMU, so it applies to every caller."""
-    pid = await make(world, "hanging", "here")
+    pid = await set_states(world, "hanging", "here")
     node = world.nodes["n1"]
     await node.manager.detach()
-    forgetful = GuestManager(node.store, node.manager.starter)
+    unaware = GuestManager(node.store, node.manager.starter)
     refused = rf"VM 100 already running: its QEMU \(pid {pid}\) runs on this node"
-    for begun in (forgetful.start(100), node.manager.starter.start(forgetful.registry.config(100))):
+    for attempt in (unaware.start(100), node.manager.starter.start(unaware.registry.config(100))):
         with pytest.raises(KvorumError, match=refused):
-            await begun
-    node.manager = forgetful
-    await attach_all(forgetful)
+            await attempt
+    node.manager = unaware
+    await attach_all(unaware)
 
 
 async def test_a_guest_that_another_node_runs_neither_starts_nor_is_destroyed_here(world: World) -> None:
-    await make(world, "running", "elsewhere")
+    await set_states(world, "running", "elsewhere")
     manager = world.nodes["n1"].manager
-    publishing = asyncio.create_task(manager.publish_forever())
-    there = r"VM 100 runs on node 'n1'.*'qm stop 100'"
+    publisher = asyncio.create_task(manager.publish_forever())
+    message = r"VM 100 runs on node 'n1'.*'qm stop 100'"
     async with asyncio.timeout(5):
         while not stray_qemus.read_strays(world.nodes["n2"].store).get("n1"):
             await asyncio.sleep(0.01)
     for command in ("start", "stop", "destroy"):
-        assert re.search(there, await do(world, command, "n2")), command
-    assert await do(world, "stop") == ""
+        assert re.search(message, await run_command(world, command, "n2")), command
+    assert await run_command(world, "stop") == ""
     async with asyncio.timeout(5):
         while stray_qemus.read_strays(world.nodes["n2"].store).get("n1"):
             await asyncio.sleep(0.01)
-    assert await do(world, "start", "n2") == ""
-    publishing.cancel()
+    assert await run_command(world, "start", "n2") == ""
+    publisher.cancel()
     with contextlib.suppress(asyncio.CancelledError):
-        await publishing
+        await publisher
 
 
 async def test_a_start_waits_for_the_report_that_the_guest_ended_on_another_node(world: World) -> None:
-    await world.shared.write(THERE, TEXT)
+    await world.shared.write(N2_PATH, TEXT)
     record = statistics.GuestRecord(vmid=100, name="t", status="running")
     store = world.nodes["n1"].store
     await store.publish(statistics.KEY, msgspec.msgpack.encode([record]))
-    starting = asyncio.create_task(do(world, "start", "n2"))
+    start_task = asyncio.create_task(run_command(world, "start", "n2"))
     await asyncio.sleep(0.05)
     await store.publish(statistics.KEY, msgspec.msgpack.encode([]))
-    assert await starting == ""
+    assert await start_task == ""
 
 
 async def test_a_configuration_that_is_moved_while_the_guest_starts_keeps_it_from_running(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = world.nodes["n1"]
-    await world.shared.write(HERE, TEXT)
+    await world.shared.write(N1_PATH, TEXT)
     begin = node.manager.starter.start
 
     async def moved_meanwhile(*arguments: Any, **options: Any) -> Any:
         guest = await begin(*arguments, **options)
-        await spoil(world, "elsewhere")
+        await set_config_state(world, "elsewhere")
         return guest
 
     monkeypatch.setattr(node.manager.starter, "start", moved_meanwhile)
-    assert "was moved or removed while it was being started" in await do(world, "start")
+    assert "was moved or removed while it was being started" in await run_command(world, "start")
     assert node.manager.running(100) is None
 
 
 async def test_a_process_that_no_signal_ends_is_reported(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await make(world, "hanging", "here")
+    await set_states(world, "hanging", "here")
     with monkeypatch.context() as patch:
         patch.setattr(Process, "signal", lambda self, number: None)  # as in an uninterruptible sleep
         patch.setattr(machine, "KILL_DEADLINE_S", 0.1)
-        assert re.search(r"VM 100: QEMU \(pid \d+\) did not end after SIGKILL", await do(world, "stop"))
-    assert (await shown(world) or {})["status"] == "running"
-    assert await do(world, "stop") == ""
+        assert re.search(
+            r"VM 100: QEMU \(pid \d+\) did not end after SIGKILL", await run_command(world, "stop")
+        )
+    assert (await listed_row(world) or {})["status"] == "running"
+    assert await run_command(world, "stop") == ""
 
 
 @pytest.mark.parametrize("command", ["stop", "forced shutdown"])
 async def test_without_quorum_local_root_can_stop_a_guest_with_an_explicit_option(
     world: World, command: str
 ) -> None:
-    pid = await make(world, "running", "here")
+    pid = await set_states(world, "running", "here")
     membership = Membership(cluster="c", members=(), quorate=False, version=2, reason="1 of 3")
     world.shared.set_membership(membership)
     version = world.shared.version
     verb = command.rpartition(" ")[2]
-    assert f"'qm {verb} 100 --without-quorum 1'" in await do(world, command)
+    assert f"'qm {verb} 100 --without-quorum 1'" in await run_command(world, command)
     for identity in (
         Identity("root@pam", address="192.0.2.1"), Identity("root@pam", token="t", address="local"),
         Identity("joe@pve", address="local"), Identity("n2@node", node="n2", address="local"),
     ):  # fmt: skip
-        refused = await do(world, command, without_quorum=True, identity=identity)
+        refused = await run_command(world, command, without_quorum=True, identity=identity)
         assert "only root on node 'n1' can" in refused, identity
     assert Path(f"/proc/{pid}").exists()
     local = Identity("root@pam", address="local")
-    assert await do(world, command, without_quorum=True, identity=local) == ""
+    assert await run_command(world, command, without_quorum=True, identity=local) == ""
     assert not Path(f"/proc/{pid}").exists()
     assert world.shared.version == version, "nothing is written"

@@ -37,7 +37,7 @@ class Rights:
 
 
 @dataclass
-class Asked:
+class RateProbe:
     """Calls methods to learn which bandwidth limit they choose.
 
     Clones, moves and migrations only record their options, and copy nothing.
@@ -45,45 +45,45 @@ class Asked:
 
     world: guests_world.World
     caller: Caller
-    works: list[Work] = field(default_factory=list)
+    queued_work: list[Work] = field(default_factory=list)
     options: list[Any] = field(default_factory=list)
 
-    async def rate(self, what: str, who: Identity = ROOT, **given: str) -> int:
-        match = ROUTER.match("POST", f"/nodes/n1/qemu/100/{what}")
+    async def rate(self, action: str, identity: Identity = ROOT, **params: str) -> int:
+        match = ROUTER.match("POST", f"/nodes/n1/qemu/100/{action}")
         pairs = [
             (key.replace("_", "-") if key == "with_local_disks" else key, value)
-            for key, value in given.items()
+            for key, value in params.items()
         ]
-        self.caller.authorise(match, who, pairs)
-        await self.caller.call(match, who, pairs)
-        await self.works[-1].run(guests_world.Lines())
+        self.caller.authorise(match, identity, pairs)
+        await self.caller.call(match, identity, pairs)
+        await self.queued_work[-1].run(guests_world.Lines())
         rate: int = self.options[-1].rate_kib_s
         return rate
 
-    async def import_rate(self, path: str, who: Identity = ROOT, **given: str) -> int:
+    async def import_rate(self, path: str, identity: Identity = ROOT, **params: str) -> int:
         """Returns the rate in KiB/s that qemu-img gets when a call imports an image."""
-        told: list[int] = []
+        rates: list[int] = []
         real = images.convert
 
         async def convert(*arguments: Any, rate_bytes_s: int, **options: Any) -> None:
-            told.append(rate_bytes_s // 1024)
+            rates.append(rate_bytes_s // 1024)
             await real(*arguments, **options)
 
         verb, _, path = path.partition(" ")
-        match, pairs = ROUTER.match(verb, path), list(given.items())
-        self.caller.authorise(match, who, pairs)
-        before = len(self.works)
+        match, pairs = ROUTER.match(verb, path), list(params.items())
+        self.caller.authorise(match, identity, pairs)
+        before = len(self.queued_work)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(images, "convert", convert)
-            await self.caller.call(match, who, pairs)
-            for work in self.works[before:]:
+            await self.caller.call(match, identity, pairs)
+            for work in self.queued_work[before:]:
                 await work.run(guests_world.Lines())
-        (rate,) = told
+        (rate,) = rates
         return rate
 
 
 @pytest.fixture
-async def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Asked]:
+async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[RateProbe]:
     world = guests_world.World(tmp_path, FACTS)
     await world.setup()
     node = world.nodes["n1"]
@@ -100,21 +100,21 @@ async def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     services.add(Storages, node.storages)
     services.add(Unfinished, node.unfinished)
     services.add(Clones, node.clones)
-    asked = Asked.__new__(Asked)
+    probe = RateProbe.__new__(RateProbe)
 
     class Runner:
         def start(self, work: Work, user: str) -> str:
-            asked.works.append(work)
+            probe.queued_work.append(work)
             return "UPID:kept"
 
-    Asked.__init__(asked, world, Caller(node.store, services, Rights(), Runner()))  # type: ignore[arg-type]
+    RateProbe.__init__(probe, world, Caller(node.store, services, Rights(), Runner()))  # type: ignore[arg-type]
 
     async def note(self: object, options: object, *rest: object, **more: object) -> None:
-        asked.options.append(options)
+        probe.options.append(options)
 
     class Noted:
         def __init__(self, ctx: object, options: object, log: object) -> None:
-            asked.options.append(options)
+            probe.options.append(options)
 
         async def run(self) -> None:
             return
@@ -122,14 +122,14 @@ async def asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(Clones, "make", note)
     monkeypatch.setattr(Mover, "move", note)
     monkeypatch.setattr(migrate_methods, "migration_of", Noted)
-    yield asked
+    yield probe
     await world.close()
 
 
-async def test_without_a_requested_rate_the_smallest_limit_applies(asked: Asked) -> None:
-    assert await asked.rate("clone", newid="200", full="1", storage="shared") == 300
-    assert await asked.rate("move_disk", disk="scsi0", storage="shared") == 500
-    assert await asked.rate("migrate", target="n2", with_local_disks="1") == 200
+async def test_without_a_requested_rate_the_smallest_limit_applies(probe: RateProbe) -> None:
+    assert await probe.rate("clone", newid="200", full="1", storage="shared") == 300
+    assert await probe.rate("move_disk", disk="scsi0", storage="shared") == 500
+    assert await probe.rate("migrate", target="n2", with_local_disks="1") == 200
 
 
 @pytest.mark.parametrize(
@@ -144,33 +144,33 @@ async def test_without_a_requested_rate_the_smallest_limit_applies(asked: Asked)
     ],
 )
 async def test_a_migration_keeps_the_limit_of_each_storage_that_it_writes_to(
-    asked: Asked, tmp_path: Path, disk: str, targetstorage: str, rate: int
+    probe: RateProbe, tmp_path: Path, disk: str, targetstorage: str, rate: int
 ) -> None:
-    store = asked.world.shared
+    store = probe.world.shared
     slow = f"\ndir: slow\n\tpath {tmp_path}/slow\n\tcontent images\n\tbwlimit migration=70\n"
     await store.write("storage.cfg", store.read("storage.cfg").text + slow)
     await store.write("nodes/n1/qemu-server/100.conf", f"scsi0: {disk}:100/vm-100-disk-0.raw,size=1M\n")
-    assert await asked.rate("migrate", target="n2", targetstorage=targetstorage) == rate
+    assert await probe.rate("migrate", target="n2", targetstorage=targetstorage) == rate
 
 
-async def test_a_clones_mac_addresses_have_the_clusters_prefix(asked: Asked) -> None:
-    await asked.world.shared.write("datacenter.cfg", "mac_prefix: 02:AB\n")
-    await asked.rate("clone", newid="200")
-    assert asked.options[-1].mac_prefix == "02:AB"
-    made = with_generated_values(200, {"net0": "virtio,bridge=vmbr0"}, asked.options[-1].mac_prefix)
-    assert made["net0"].startswith("virtio=02:AB:")
+async def test_a_clones_mac_addresses_have_the_clusters_prefix(probe: RateProbe) -> None:
+    await probe.world.shared.write("datacenter.cfg", "mac_prefix: 02:AB\n")
+    await probe.rate("clone", newid="200")
+    assert probe.options[-1].mac_prefix == "02:AB"
+    generated = with_generated_values(200, {"net0": "virtio,bridge=vmbr0"}, probe.options[-1].mac_prefix)
+    assert generated["net0"].startswith("virtio=02:AB:")
 
 
-async def test_a_user_who_may_allocate_there_chooses_any_rate(asked: Asked) -> None:
-    assert await asked.rate("clone", newid="200", full="1", storage="shared", bwlimit="0") == 0
-    assert await asked.rate("move_disk", disk="scsi0", storage="shared", bwlimit="9000") == 9000
-    assert await asked.rate("migrate", target="n2", with_local_disks="1", bwlimit="9000") == 9000
+async def test_a_user_who_may_allocate_there_chooses_any_rate(probe: RateProbe) -> None:
+    assert await probe.rate("clone", newid="200", full="1", storage="shared", bwlimit="0") == 0
+    assert await probe.rate("move_disk", disk="scsi0", storage="shared", bwlimit="9000") == 9000
+    assert await probe.rate("migrate", target="n2", with_local_disks="1", bwlimit="9000") == 9000
 
 
-async def test_other_users_may_only_lower_the_rate(asked: Asked) -> None:
-    assert await asked.rate("clone", USER, newid="200", full="1", storage="shared", bwlimit="0") == 300
-    assert await asked.rate("move_disk", USER, disk="scsi0", storage="shared", bwlimit="9000") == 500
-    assert await asked.rate("migrate", USER, target="n2", with_local_disks="1", bwlimit="50") == 50
+async def test_other_users_may_only_lower_the_rate(probe: RateProbe) -> None:
+    assert await probe.rate("clone", USER, newid="200", full="1", storage="shared", bwlimit="0") == 300
+    assert await probe.rate("move_disk", USER, disk="scsi0", storage="shared", bwlimit="9000") == 500
+    assert await probe.rate("migrate", USER, target="n2", with_local_disks="1", bwlimit="50") == 50
 
 
 CREATE, CONFIG = "POST /nodes/n1/qemu", "/nodes/n1/qemu/101/config"
@@ -178,50 +178,50 @@ IMPORT = "POST /kvorum/nodes/n1/qemu/101/import-disk"
 
 
 @pytest.fixture
-async def image(tmp_path: Path, asked: Asked) -> str:
+async def image(tmp_path: Path, probe: RateProbe) -> str:
     """Returns the path of an image to import.
 
     Also creates a volume on the storage ``shared``, and sets bandwidth limits for restores.
     """
-    config = asked.world.shared.read("storage.cfg")
+    config = probe.world.shared.read("storage.cfg")
     assert config is not None
     limited = config.text.replace("bwlimit clone=300", "bwlimit restore=700,clone=300")
     limited = limited.replace("\tshared 1\n", "\tshared 1\n\tbwlimit restore=600\n")
-    await asked.world.shared.write("storage.cfg", limited)
-    await asked.world.nodes["n1"].storages.get("shared").allocate(100, 1 << 20, "raw")
+    await probe.world.shared.write("storage.cfg", limited)
+    await probe.world.nodes["n1"].storages.get("shared").allocate(100, 1 << 20, "raw")
     path = tmp_path / "image.raw"
     path.write_bytes(bytes(1 << 20))
     return str(path)
 
 
-async def test_an_import_keeps_to_the_storage_s_limit_for_restores(asked: Asked, image: str) -> None:
+async def test_an_import_keeps_to_the_storage_s_limit_for_restores(probe: RateProbe, image: str) -> None:
     disk = f"local:0,import-from={image}"
-    assert await asked.import_rate(CREATE, vmid="200", scsi0=disk) == 700
-    assert await asked.import_rate(f"PUT {CONFIG}", scsi0=disk) == 700
-    assert await asked.import_rate(f"POST {CONFIG}", scsi1=disk) == 700
-    assert await asked.import_rate(IMPORT, source=image, storage="local") == 700
+    assert await probe.import_rate(CREATE, vmid="200", scsi0=disk) == 700
+    assert await probe.import_rate(f"PUT {CONFIG}", scsi0=disk) == 700
+    assert await probe.import_rate(f"POST {CONFIG}", scsi1=disk) == 700
+    assert await probe.import_rate(IMPORT, source=image, storage="local") == 700
 
 
-async def test_a_user_who_may_allocate_there_imports_at_any_rate(asked: Asked, image: str) -> None:
+async def test_a_user_who_may_allocate_there_imports_at_any_rate(probe: RateProbe, image: str) -> None:
     disk = f"local:0,import-from={image}"
-    assert await asked.import_rate(CREATE, vmid="200", scsi0=disk, bwlimit="0") == 0
-    assert await asked.import_rate(CREATE, vmid="201", scsi0=disk, bwlimit="9000") == 9000
+    assert await probe.import_rate(CREATE, vmid="200", scsi0=disk, bwlimit="0") == 0
+    assert await probe.import_rate(CREATE, vmid="201", scsi0=disk, bwlimit="9000") == 9000
     source = {"source": image, "storage": "local"}
-    assert await asked.import_rate(IMPORT, bwlimit="0", **source) == 0
-    assert await asked.import_rate(IMPORT, bwlimit="50", **source) == 50
+    assert await probe.import_rate(IMPORT, bwlimit="0", **source) == 0
+    assert await probe.import_rate(IMPORT, bwlimit="50", **source) == 50
 
 
-async def test_an_import_from_a_storage_keeps_to_its_limit_too(asked: Asked, image: str) -> None:
+async def test_an_import_from_a_storage_keeps_to_its_limit_too(probe: RateProbe, image: str) -> None:
     disk = "local:0,import-from=shared:100/vm-100-disk-0.raw"
-    assert await asked.import_rate(CREATE, USER, vmid="200", scsi0=disk) == 600
-    assert await asked.import_rate(CREATE, USER, vmid="201", scsi0=disk, bwlimit="9000") == 600
-    assert await asked.import_rate(CREATE, USER, vmid="202", scsi0=disk, bwlimit="50") == 50
+    assert await probe.import_rate(CREATE, USER, vmid="200", scsi0=disk) == 600
+    assert await probe.import_rate(CREATE, USER, vmid="201", scsi0=disk, bwlimit="9000") == 600
+    assert await probe.import_rate(CREATE, USER, vmid="202", scsi0=disk, bwlimit="50") == 50
 
 
-async def test_without_storage_limits_the_clusters_limit_applies(asked: Asked, image: str) -> None:
-    await asked.world.shared.write("datacenter.cfg", "bwlimit: default=1000,restore=800\n")
-    config = asked.world.shared.read("storage.cfg")
+async def test_without_storage_limits_the_clusters_limit_applies(probe: RateProbe, image: str) -> None:
+    await probe.world.shared.write("datacenter.cfg", "bwlimit: default=1000,restore=800\n")
+    config = probe.world.shared.read("storage.cfg")
     assert config is not None
-    await asked.world.shared.write("storage.cfg", config.text.replace("restore=700,", ""))
+    await probe.world.shared.write("storage.cfg", config.text.replace("restore=700,", ""))
     disk = f"local:0,import-from={image}"
-    assert await asked.import_rate(CREATE, vmid="200", scsi0=disk) == 800
+    assert await probe.import_rate(CREATE, vmid="200", scsi0=disk) == 800

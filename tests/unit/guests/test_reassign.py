@@ -27,7 +27,7 @@ FACTS: Any = None
 """A placeholder for the host's facts, which are not needed because these tests start no guest."""
 
 
-class Two:
+class TwoGuests:
     """Guests 100 and 101 of one node, each with a disk 0."""
 
     def __init__(self, root: Path) -> None:
@@ -60,25 +60,25 @@ class Two:
 
 
 @pytest.fixture
-async def two(tmp_path: Path) -> Two:
-    world = Two(tmp_path)
+async def guests(tmp_path: Path) -> TwoGuests:
+    world = TwoGuests(tmp_path)
     await world.setup()
     return world
 
 
-async def test_a_disk_gets_the_next_name_that_is_free_there(two: Two) -> None:
-    await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "virtio3"), two.log)
-    assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
-    assert two.config(100).disks == {}
-    assert two.config(101).settings["virtio3"] == "local:101/vm-101-disk-1.raw,size=100M"
-    assert (two.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
-    assert two.notes == []
-    await two.reassigner.reassign(Reassignment(101, "scsi0", 100, "unused0"), two.log)
-    assert two.config(100).settings == {"unused0": "local:100/vm-100-disk-0.raw"}
+async def test_a_disk_gets_the_targets_next_free_name(guests: TwoGuests) -> None:
+    await guests.reassigner.reassign(Reassignment(100, "scsi0", 101, "virtio3"), guests.log)
+    assert guests.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
+    assert guests.config(100).disks == {}
+    assert guests.config(101).settings["virtio3"] == "local:101/vm-101-disk-1.raw,size=100M"
+    assert (guests.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
+    assert guests.notes == []
+    await guests.reassigner.reassign(Reassignment(101, "scsi0", 100, "unused0"), guests.log)
+    assert guests.config(100).settings == {"unused0": "local:100/vm-100-disk-0.raw"}
 
 
 @pytest.mark.parametrize(
-    ("move", "said"),
+    ("move", "message"),
     [
         (Reassignment(100, "scsi0", 101, "scsi0"), "VM 101 already has 'scsi0'"),
         (Reassignment(100, "scsi1", 101, "scsi1"), "disk 'scsi1' does not exist; VM 100 has scsi0"),
@@ -88,17 +88,17 @@ async def test_a_disk_gets_the_next_name_that_is_free_there(two: Two) -> None:
         (Reassignment(100, "scsi0", 101, "scsi1", target_digest="0" * 40), "detected modified configuration"),
     ],
 )
-async def test_what_stands_against_it_is_said_and_nothing_changes(
-    two: Two, move: Reassignment, said: str
+async def test_obstacles_are_reported_and_nothing_changes(
+    guests: TwoGuests, move: Reassignment, message: str
 ) -> None:
-    before = two.images
-    with pytest.raises(KvorumError, match=said):
-        await two.reassigner.reassign(move, two.log)
-    assert two.images == before and two.notes == []
+    before = guests.images
+    with pytest.raises(KvorumError, match=message):
+        await guests.reassigner.reassign(move, guests.log)
+    assert guests.images == before and guests.notes == []
 
 
-async def test_whenever_it_is_broken_off_names_and_files_agree_in_the_end(
-    two: Two, monkeypatch: pytest.MonkeyPatch
+async def test_names_and_files_agree_after_an_interruption_at_any_step(
+    guests: TwoGuests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Died(BaseException):
         pass
@@ -109,91 +109,93 @@ async def test_whenever_it_is_broken_off_names_and_files_agree_in_the_end(
     async def no_settling(*_: object, **__: object) -> None:
         return
 
-    for place, name, reassigned in ((Reassigner, "_write", False), (DirectoryStorage, "hand_over", True)):
+    for owner, name, reassigned in ((Reassigner, "_write", False), (DirectoryStorage, "hand_over", True)):
         with monkeypatch.context() as patch:
-            patch.setattr(place, name, dies)
+            patch.setattr(owner, name, dies)
             if not reassigned:
                 patch.setattr(Unfinished, "_clean_up", no_settling)
             with pytest.raises(Died):
-                await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
-        assert len(two.notes) == 1
-        assert ("scsi1" in two.config(101).disks) == reassigned
-        await two.node.unfinished.recover_interrupted()
-        assert two.notes == []
+                await guests.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), guests.log)
+        assert len(guests.notes) == 1
+        assert ("scsi1" in guests.config(101).disks) == reassigned
+        await guests.node.unfinished.recover_interrupted()
+        assert guests.notes == []
         assert (
-            two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
+            guests.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"}
             if reassigned
-            else len(two.images) == 2
+            else len(guests.images) == 2
         )
 
 
-async def test_a_name_that_can_not_be_given_now_is_given_later(
-    two: Two, monkeypatch: pytest.MonkeyPatch
+async def test_a_rename_that_fails_is_retried_later(
+    guests: TwoGuests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fails(*_: object, **__: object) -> None:
         raise StorageError("the storage is away")
 
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStorage, "hand_over", fails)
-        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
-    assert "the storage is away; the node tries again every minute" in two.log.text
-    await two.node.unfinished.recover_interrupted()
-    assert two.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"} and two.notes == []
+        await guests.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), guests.log)
+    assert "the storage is away; the node tries again every minute" in guests.log.text
+    await guests.node.unfinished.recover_interrupted()
+    assert guests.images == {"101/vm-101-disk-0.raw", "101/vm-101-disk-1.raw"} and guests.notes == []
 
 
 async def test_a_name_that_awaits_its_rename_is_not_used_by_another_reassignment(
-    two: Two, monkeypatch: pytest.MonkeyPatch
+    guests: TwoGuests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fails(*_: object, **__: object) -> None:
         raise StorageError("the storage is away")
 
-    second = await two.node.storages.get("local").allocate(100, 7 * MIB, "raw")
-    await two.node.manager.registry.edit(100, {"scsi1": str(second)}, who="root@pam")
+    second = await guests.node.storages.get("local").allocate(100, 7 * MIB, "raw")
+    await guests.node.manager.registry.edit(100, {"scsi1": str(second)}, who="root@pam")
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStorage, "hand_over", fails)
-        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
-    await two.reassigner.reassign(Reassignment(100, "scsi1", 101, "scsi2"), two.log)
-    assert len({disk.file for disk in two.config(101).disks.values()}) == 3
+        await guests.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), guests.log)
+    await guests.reassigner.reassign(Reassignment(100, "scsi1", 101, "scsi2"), guests.log)
+    assert len({disk.file for disk in guests.config(101).disks.values()}) == 3
     with pytest.raises(GuestError, match="has not been renamed yet"):
-        await two.reassigner.reassign(Reassignment(101, "scsi1", 100, "scsi0"), two.log)
-    await two.node.unfinished.recover_interrupted()
-    sizes = [(two.root / f"vz/images/101/vm-101-disk-{n}.raw").stat().st_size for n in range(3)]
-    assert sizes == [101 * MIB, 100 * MIB, 7 * MIB] and two.notes == []
+        await guests.reassigner.reassign(Reassignment(101, "scsi1", 100, "scsi0"), guests.log)
+    await guests.node.unfinished.recover_interrupted()
+    sizes = [(guests.root / f"vz/images/101/vm-101-disk-{n}.raw").stat().st_size for n in range(3)]
+    assert sizes == [101 * MIB, 100 * MIB, 7 * MIB] and guests.notes == []
 
 
-@pytest.mark.parametrize("way", ["new disk", "import", "pvesm alloc"])
+@pytest.mark.parametrize("operation", ["new disk", "import", "pvesm alloc"])
 async def test_a_new_volume_does_not_take_a_name_that_awaits_its_rename(
-    two: Two, monkeypatch: pytest.MonkeyPatch, way: str
+    guests: TwoGuests, monkeypatch: pytest.MonkeyPatch, operation: str
 ) -> None:
     async def fails(*_: object, **__: object) -> None:
         raise StorageError("the storage is away")
 
-    node, image = two.node, two.root / "image.raw"
+    node, image = guests.node, guests.root / "image.raw"
     image.write_bytes(bytes(MIB))
 
     async def create() -> None:
-        if way == "pvesm alloc":
-            incomplete = IncompleteVolumes(node.storages, two.root / "incomplete")
+        if operation == "pvesm alloc":
+            incomplete = IncompleteVolumes(node.storages, guests.root / "incomplete")
             incomplete.check_name = node.unfinished.check_name
-            async with incomplete.tracking() as reserving:
-                await node.storages.get("local").allocate(101, MIB, "raw", "vm-101-disk-2.raw", reserving)
-                await node.storages.get("local").allocate(101, MIB, "raw", None, reserving)
+            async with incomplete.tracking() as on_reserve:
+                await node.storages.get("local").allocate(101, MIB, "raw", "vm-101-disk-2.raw", on_reserve)
+                await node.storages.get("local").allocate(101, MIB, "raw", None, on_reserve)
             return
-        drive = "local:0.001,format=raw" if way == "new disk" else f"local:0,format=raw,import-from={image}"
+        drive = (
+            "local:0.001,format=raw" if operation == "new disk" else f"local:0,format=raw,import-from={image}"
+        )
         changes = Changes(node.manager, node.storages, node.unfinished)
         await changes.make(101, ConfigChange({"scsi2": drive}), who="root@pam")
 
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStorage, "hand_over", fails)
-        await two.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), two.log)
-    before = two.images
+        await guests.reassigner.reassign(Reassignment(100, "scsi0", 101, "scsi1"), guests.log)
+    before = guests.images
     with pytest.raises(StorageError, match=r"is reserved for 'local:100/vm-100-disk-0\.raw'"):
         await create()
-    assert two.images == before
+    assert guests.images == before
     await node.unfinished.recover_interrupted()
     await create()
-    assert (two.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
-    assert "101/vm-101-disk-2.raw" in two.images and two.notes == []
+    assert (guests.root / "vz/images/101/vm-101-disk-1.raw").stat().st_size == 100 * MIB
+    assert "101/vm-101-disk-2.raw" in guests.images and guests.notes == []
 
 
 def config(vmid: int, text: str) -> GuestConfig:
@@ -205,7 +207,7 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
 
 
 @pytest.mark.parametrize(
-    ("source", "target", "key", "to", "runs", "said"),
+    ("source", "target", "key", "to", "runs", "message"),
     [
         (DISK, "", "scsi0", "scsi1", {100}, "VM 100 is running and uses scsi0; detach the disk first"),
         (DISK, "", "unused0", "scsi1", {101}, "VM 101 is running; stop it"),
@@ -219,9 +221,9 @@ SNAPSHOT = "\n[one]\nscsi3: aa:100/vm-100-disk-1.raw\n"
     ],
 )  # fmt: skip
 def test_a_disk_in_use_is_not_reassigned(
-    source: str, target: str, key: str, to: str, runs: set[int], said: str
+    source: str, target: str, key: str, to: str, runs: set[int], message: str
 ) -> None:
-    with pytest.raises(GuestError, match=said):
+    with pytest.raises(GuestError, match=message):
         check(config(100, source), config(101, target), Reassignment(100, key, 101, to), frozenset(runs))
 
 
@@ -244,31 +246,31 @@ def test_unreferenced_volumes_become_unused_and_sizes_are_corrected() -> None:
         "unused0: aa:100/vm-100-disk-1.raw\n\n[PENDING]\nscsi1: aa:100/vm-100-disk-2.raw\n\n"
         "[one]\nscsi0: aa:100/vm-100-disk-3.raw\nvmstate: aa:100/vm-100-state-one.raw\n",
     )
-    there = [volume(f"aa:100/vm-100-disk-{n}.raw") for n in range(5)]
-    there += [volume("aa:100/vm-100-state-one.raw"), volume("aa:101/vm-101-disk-0.raw", vmid=101)]
-    there[0] = volume("aa:100/vm-100-disk-0.raw", 2 * MIB)
-    after, lines = rescanned(reassigned, there)
+    volumes = [volume(f"aa:100/vm-100-disk-{n}.raw") for n in range(5)]
+    volumes += [volume("aa:100/vm-100-state-one.raw"), volume("aa:101/vm-101-disk-0.raw", vmid=101)]
+    volumes[0] = volume("aa:100/vm-100-disk-0.raw", 2 * MIB)
+    after, lines = rescanned(reassigned, volumes)
     assert after.settings["scsi0"] == "aa:100/vm-100-disk-0.raw,ssd=1,size=2M"
     assert after.settings["unused1"] == "aa:100/vm-100-disk-4.raw"
     assert len(after.unused) == 2 and len(lines) == 2
     assert lines[0] == "scsi0: the size of 'aa:100/vm-100-disk-0.raw' is 2M, but the configuration has 1M"
-    assert rescanned(after, there) == (after, [])
+    assert rescanned(after, volumes) == (after, [])
 
 
-async def test_a_rescan_looks_at_all_storages_and_a_dry_one_changes_nothing(two: Two) -> None:
-    kind = two.node.storages.get("local")
+async def test_a_rescan_looks_at_all_storages_and_a_dry_run_changes_nothing(guests: TwoGuests) -> None:
+    kind = guests.node.storages.get("local")
     lost = await kind.allocate(101, 5 * MIB, "qcow2")
     await kind.grow(VolumeId.parse("local:100/vm-100-disk-0.raw"), 200 * MIB)
-    rescan = Rescan(two.node.manager, two.node.storages)
-    texts = [two.config(vmid).document.render() for vmid in (100, 101)]
-    await rescan.run([100, 101], two.log, "root@pam", dry_run=True)
-    assert [two.config(vmid).document.render() for vmid in (100, 101)] == texts
-    said = list(two.log.lines)
-    assert len(said) == 2
-    await two.store.write("nodes/n1/qemu-server/102.conf", "lock: backup\n")
-    await rescan.run([100, 101, 102], two.log, "root@pam")
-    assert two.log.lines == said * 2
-    (warning,) = two.log.warnings
+    rescan = Rescan(guests.node.manager, guests.node.storages)
+    texts = [guests.config(vmid).document.render() for vmid in (100, 101)]
+    await rescan.run([100, 101], guests.log, "root@pam", dry_run=True)
+    assert [guests.config(vmid).document.render() for vmid in (100, 101)] == texts
+    lines = list(guests.log.lines)
+    assert len(lines) == 2
+    await guests.store.write("nodes/n1/qemu-server/102.conf", "lock: backup\n")
+    await rescan.run([100, 101, 102], guests.log, "root@pam")
+    assert guests.log.lines == lines * 2
+    (warning,) = guests.log.warnings
     assert warning.startswith("VM 102 is unchanged: VM is locked (backup)")
-    assert two.config(100).disks["scsi0"].size_bytes == 200 * MIB
-    assert two.config(101).settings["unused0"] == str(lost)
+    assert guests.config(100).disks["scsi0"].size_bytes == 200 * MIB
+    assert guests.config(101).settings["unused0"] == str(lost)

@@ -33,7 +33,7 @@ async def test_an_earlier_daemons_leftovers_are_removed_once_their_storage_is_av
     monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
     paths, store, services = Paths.under(tmp_path), MemoryStore("n1"), Services()
     for kind in (ClusterLog, TaskRunner):
-        services.add(kind, object())  # type: ignore[arg-type]  # nobody asks it for anything here
+        services.add(kind, object())  # type: ignore[arg-type]  # unused in this test
     volumes = [tmp_path / f"late/images/{vmid}/vm-{vmid}-disk-0.raw" for vmid in (100, 102)]
     records = [paths.state / "half-made/a.json", paths.state / "unfinished/100-a.json"]
     for file, text in zip([*volumes, *records], ["", "", HALF_MADE, UNFINISHED], strict=True):

@@ -74,36 +74,36 @@ def samples() -> dict[str, tuple[str, str]]:
     return {key: by_family[family(key)] for key in keys if key != "cdrom"} | {"unused0": (DISK, IMAGE)}
 
 
-def may(privilege: str, settings: dict[str, str], gone: list[str], text: str) -> bool:
+def is_allowed(privilege: str, settings: dict[str, str], deleted: list[str], text: str) -> bool:
     rights = Rights({(f"/vms/{MINE}", privilege), *ELSEWHERE})
     ctx = Context(None, Services(), Identity("helpdesk@pve"), rights)  # type: ignore[arg-type]
     try:
-        check_change(ctx, settings, gone, GuestConfig.parse(MINE, text))
+        check_change(ctx, settings, deleted, GuestConfig.parse(MINE, text))
     except PermissionDenied:
         return False
     return True
 
 
 @pytest.mark.parametrize("privilege", PRIVILEGES)
-def test_a_privilege_opens_its_own_settings_alone(privilege: str) -> None:
-    wrong = []
+def test_a_privilege_allows_only_its_own_settings(privilege: str) -> None:
+    mismatches = []
     for key, (needs, value) in samples().items():
         line = f"{key}: {value}\n" if key != "description" else "#a\n"
-        for what, allowed in {
-            "set": may(privilege, {key: value}, [], ""),
-            "delete": may(privilege, {}, [key], line),
-            "delete what can't be read": may(privilege, {}, [key], f"{key}: ,,=\n"),
-            "revert": may(privilege, {}, [key], f"\n[PENDING]\n{line}"),
-            "revert a deletion": may(privilege, {}, [key], f"{line}\n[PENDING]\ndelete: {key}\n"),
+        for action, allowed in {
+            "set": is_allowed(privilege, {key: value}, [], ""),
+            "delete": is_allowed(privilege, {}, [key], line),
+            "delete what can't be read": is_allowed(privilege, {}, [key], f"{key}: ,,=\n"),
+            "revert": is_allowed(privilege, {}, [key], f"\n[PENDING]\n{line}"),
+            "revert a deletion": is_allowed(privilege, {}, [key], f"{line}\n[PENDING]\ndelete: {key}\n"),
         }.items():
-            unread = what.startswith("delete what") and family(key) in ("usb", "serial")  # may be a device
+            unread = action.startswith("delete what") and family(key) in ("usb", "serial")  # may be a device
             if allowed != (privilege == needs and not unread):
-                wrong.append(f"{what} {key}: {allowed}")
-    assert wrong == []
+                mismatches.append(f"{action} {key}: {allowed}")
+    assert mismatches == []
 
 
 @pytest.mark.parametrize(
-    ("present", "new", "needs"),
+    ("current", "new", "needs"),
     [
         ("", "none,media=cdrom", {DISC}),
         ("none,media=cdrom", "local:iso/a.iso,media=cdrom", {DISC}),
@@ -116,19 +116,19 @@ def test_a_privilege_opens_its_own_settings_alone(privilege: str) -> None:
     ],
 )
 def test_the_right_to_change_cds_does_not_allow_removing_disks(
-    present: str, new: str | None, needs: set[str]
+    current: str, new: str | None, needs: set[str]
 ) -> None:
-    text = f"ide2: {present}\n" if present else ""
+    text = f"ide2: {current}\n" if current else ""
     config = GuestConfig.parse(MINE, text)
-    settings, gone = ({"ide2": new}, []) if new else ({}, ["ide2"])
-    for given in ({DISC}, {DISK}, {DISC, DISK}):
-        rights = Rights({(f"/vms/{MINE}", each) for each in given})
+    settings, deleted = ({"ide2": new}, []) if new else ({}, ["ide2"])
+    for granted in ({DISC}, {DISK}, {DISC, DISK}):
+        rights = Rights({(f"/vms/{MINE}", privilege) for privilege in granted})
         ctx = Context(None, Services(), Identity("a@pve"), rights)  # type: ignore[arg-type]
-        if needs <= given:
-            check_change(ctx, settings, gone, config)
+        if needs <= granted:
+            check_change(ctx, settings, deleted, config)
         else:
             with pytest.raises(PermissionDenied, match=re.escape("'ide2'")):
-                check_change(ctx, settings, gone, config)
+                check_change(ctx, settings, deleted, config)
 
 
 @pytest.mark.parametrize(
@@ -137,12 +137,12 @@ def test_the_right_to_change_cds_does_not_allow_removing_disks(
 def test_only_root_removes_root_only_settings(line: str) -> None:
     key = line.partition(":")[0]
     config = GuestConfig.parse(MINE, line + "\n")
-    everything = Rights({(f"/vms/{MINE}", privilege) for privilege in PRIVILEGES})
+    all_rights = Rights({(f"/vms/{MINE}", privilege) for privilege in PRIVILEGES})
     for identity in (Identity("a@pve"), Identity("root@pam", "t")):
-        ctx = Context(None, Services(), identity, everything)  # type: ignore[arg-type]
+        ctx = Context(None, Services(), identity, all_rights)  # type: ignore[arg-type]
         with pytest.raises(PermissionDenied, match="only root"):
             check_change(ctx, {}, [key], config)
-    check_change(Context(None, Services(), Identity("root@pam"), everything), {}, [key], config)  # type: ignore[arg-type]
+    check_change(Context(None, Services(), Identity("root@pam"), all_rights), {}, [key], config)  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -186,7 +186,7 @@ async def test_snippets_and_bridges_need_a_right_of_their_own(
         await tenants.call(name, {*OWNER, needs}, **more, **setting)
 
 
-async def test_a_card_that_is_there_is_changed_without_a_right_on_its_bridge(tenants: Tenants) -> None:
+async def test_an_existing_nic_is_changed_without_a_right_on_its_bridge(tenants: Tenants) -> None:
     card = "virtio=BC:24:11:00:00:01,bridge=vmbr0,tag=7"
     await tenants.store.write("nodes/n1/qemu-server/100.conf", f"net0: {card}\n")
     await tenants.call(f"PUT {_VM}/config", OWNER, net0=f"{card},link_down=1")

@@ -21,7 +21,7 @@ class SilentMonitor:
     async def listen(self, *names):
         yield self
 
-    async def until(self, wanted, deadline_s):
+    async def until(self, matches, deadline_s):
         raise QmpLate("late")
 
     async def execute(self, command, *arguments, **options):

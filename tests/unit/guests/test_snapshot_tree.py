@@ -49,19 +49,19 @@ def config(text: str = TEXT) -> GuestConfig:
     return GuestConfig.parse(100, text)
 
 
-def section(of: GuestConfig, name: str) -> dict[str, str]:
-    return dict(tree.snapshot(of, name).settings)
+def section(config: GuestConfig, name: str) -> dict[str, str]:
+    return dict(tree.snapshot(config, name).settings)
 
 
 def test_all_sections_but_the_special_ones_are_snapshots() -> None:
-    found = tree.snapshots(config(TEXT + "\n[special:cloudinit]\nciuser: x\n"))
-    assert set(found) == {"one", "two"}
-    assert found["one"].description == "the first %\n"
-    assert found["two"].memory is not None
-    assert set(found["two"].disks) == {"scsi0"}, "a CD is not a part of it"
+    snapshots = tree.snapshots(config(TEXT + "\n[special:cloudinit]\nciuser: x\n"))
+    assert set(snapshots) == {"one", "two"}
+    assert snapshots["one"].description == "the first %\n"
+    assert snapshots["two"].memory is not None
+    assert set(snapshots["two"].disks) == {"scsi0"}, "a CD is not a part of it"
 
 
-def test_the_list_has_the_tree_and_where_the_guest_is() -> None:
+def test_the_list_has_the_tree_and_the_guests_position_in_it() -> None:
     assert tree.rows(config(), "d1", True) == [
         {"name": "one", "description": "the first %\n", "vmstate": False, "snaptime": 1000},
         {"name": "two", "description": "", "vmstate": True, "snaptime": 2000, "parent": "one"},
@@ -75,10 +75,10 @@ def test_an_invalid_name_is_refused(name: str) -> None:
         tree.check_name(config(), name)
 
 
-def test_a_snapshot_is_noted_before_it_is_whole_and_has_the_settings_of_its_time() -> None:
-    noted = tree.begun(config(), "three", 3000, "notes\nof it")
-    assert noted.lock == "snapshot" and noted.text("parent") == "two"
-    assert section(noted, "three") == {
+def test_a_snapshot_is_recorded_before_it_is_complete_and_has_the_settings_of_its_time() -> None:
+    recorded = tree.begun(config(), "three", 3000, "notes\nof it")
+    assert recorded.lock == "snapshot" and recorded.text("parent") == "two"
+    assert section(recorded, "three") == {
         "boot": "order=scsi0",
         "memory": "512",
         "name": "web",
@@ -89,22 +89,22 @@ def test_a_snapshot_is_noted_before_it_is_whole_and_has_the_settings_of_its_time
         "snaptime": "3000",
         "vmgenid": "11111111-1111-1111-1111-111111111111",
     }
-    whole = tree.taken(noted, "three", {"vmstate": "local:100/vm-100-state-three.raw"})
-    assert whole.lock is None and whole.text("parent") == "three"
-    assert "snapstate" not in section(whole, "three")
-    assert tree.snapshot(whole, "three").description == "notes\nof it\n"
-    assert whole.pending == config().pending
+    complete = tree.taken(recorded, "three", {"vmstate": "local:100/vm-100-state-three.raw"})
+    assert complete.lock is None and complete.text("parent") == "three"
+    assert "snapstate" not in section(complete, "three")
+    assert tree.snapshot(complete, "three").description == "notes\nof it\n"
+    assert complete.pending == config().pending
 
 
 def test_an_aborted_snapshot_restores_the_exact_previous_text() -> None:
-    noted = tree.begun(config(), "three", 3000, "notes")
-    assert tree.without_incomplete(noted, "three").document.render() == config().document.render()
+    recorded = tree.begun(config(), "three", 3000, "notes")
+    assert tree.without_incomplete(recorded, "three").document.render() == config().document.render()
 
 
 def test_sections_are_in_the_known_order() -> None:
-    noted = tree.begun(config(), "alpha", 3000, "")
-    assert noted.document.sections == ("PENDING", "alpha", "one", "two")
-    assert tree.begun(noted, "oz", 1, "").document.sections == ("PENDING", "alpha", "one", "oz", "two")
+    recorded = tree.begun(config(), "alpha", 3000, "")
+    assert recorded.document.sections == ("PENDING", "alpha", "one", "two")
+    assert tree.begun(recorded, "oz", 1, "").document.sections == ("PENDING", "alpha", "one", "oz", "two")
 
 
 def test_a_rollback_restores_the_settings_and_loses_no_volume() -> None:
@@ -126,11 +126,13 @@ def test_a_rollback_restores_the_settings_and_loses_no_volume() -> None:
     assert section(after, "one") == section(config(), "one")
 
 
-@pytest.mark.parametrize(("then", "now"), [("", "1"), ("0", "1"), ("1", "0"), ("1", "")])
-def test_a_rollback_keeps_the_present_protection(then: str, now: str) -> None:
-    present, former = (f"protection: {value}\n" if value else "" for value in (now, then))
-    after = tree.rolled_back(config(f"{present}\n[one]\n{former}snaptime: 1000\n"), "one", "")
-    assert after.text("protection") == now
+@pytest.mark.parametrize(("in_snapshot", "current"), [("", "1"), ("0", "1"), ("1", "0"), ("1", "")])
+def test_a_rollback_keeps_the_present_protection(in_snapshot: str, current: str) -> None:
+    current_line, snapshot_line = (
+        f"protection: {value}\n" if value else "" for value in (current, in_snapshot)
+    )
+    after = tree.rolled_back(config(f"{current_line}\n[one]\n{snapshot_line}snaptime: 1000\n"), "one", "")
+    assert after.text("protection") == current
 
 
 def test_a_rollback_gives_the_guest_a_new_generation_id() -> None:
@@ -138,7 +140,7 @@ def test_a_rollback_gives_the_guest_a_new_generation_id() -> None:
     assert tree.rolled_back(config(), "two", new).text("vmgenid") == new
 
 
-def test_an_unused_volume_that_was_a_drive_then_is_one_again() -> None:
+def test_a_rollback_reattaches_an_unused_volume_that_was_a_drive() -> None:
     text = TEXT.replace("vm-100-disk-3.qcow2", "vm-100-disk-1.qcow2")
     after = tree.rolled_back(config(text), "one", "")
     assert "vm-100-disk-1" in after.text("scsi1")
@@ -168,9 +170,9 @@ def test_deleting_the_first_leaves_its_children_without_a_parent_and_its_own_vol
 
 
 def test_deleting_the_only_one_leaves_no_trace() -> None:
-    noted = tree.begun(config("memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2\n"), "only", 1, "x")
-    whole = tree.taken(noted, "only", {})
-    after = tree.deleted(tree.marked(whole, "only", Step.DELETE), "only")
+    recorded = tree.begun(config("memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2\n"), "only", 1, "x")
+    complete = tree.taken(recorded, "only", {})
+    after = tree.deleted(tree.marked(complete, "only", Step.DELETE), "only")
     assert after.document.render() == "memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2\n"
 
 
@@ -180,7 +182,7 @@ def test_notes_change_and_nothing_else() -> None:
     assert section(after, "one") == section(config(), "one")
 
 
-def test_a_destroyed_guests_snapshots_go_with_all_that_is_theirs() -> None:
+def test_destroying_a_guest_removes_its_snapshots_and_their_volumes() -> None:
     assert [str(volume) for volume in own_volumes(config())] == [
         "local:100/vm-100-disk-0.qcow2",
         "local:100/vm-100-disk-2.qcow2",
@@ -213,7 +215,7 @@ def test_the_work_for_the_list_of_snapshots_grows_linearly() -> None:
     assert work(400) < 9 * work(50)
 
 
-def test_a_step_that_was_left_is_seen_without_reading_the_snapshots() -> None:
+def test_an_unfinished_step_is_seen_without_reading_the_snapshots() -> None:
     assert not tree.unsettled(config())
     for step in Step:
         assert tree.unsettled(tree.marked(config(), "one", step))
@@ -221,7 +223,7 @@ def test_a_step_that_was_left_is_seen_without_reading_the_snapshots() -> None:
 
 def test_two_sections_of_one_name_are_read_as_one() -> None:
     document = Document.parse("a: 1\n[x]\n#first\nb: 2\n[y]\nc: 3\n[x]\n#second\nd: 4\n")
-    assert {key: (each.value, each.line) for key, each in document.settings("x").items()} == {
+    assert {key: (setting.value, setting.line) for key, setting in document.settings("x").items()} == {
         "b": ("2", 4),
         "d": ("4", 9),
     }

@@ -66,8 +66,8 @@ class World(ImagesWorld):
 
     def content(self) -> set[int]:
         """Returns the disks' first bytes as a set, which has several elements if the disks differ."""
-        shown = (image_io(self.images / name, "qcow2", "read -v 0 16") for name in DISKS)
-        return {int(text.split()[1], 16) for text in shown}
+        outputs = (image_io(self.images / name, "qcow2", "read -v 0 16") for name in DISKS)
+        return {int(text.split()[1], 16) for text in outputs}
 
     @property
     def images(self) -> Path:
@@ -77,7 +77,7 @@ class World(ImagesWorld):
     def text(self) -> str:
         return self.texts[100]
 
-    async def inside(self) -> set[frozenset[str]]:
+    async def image_snapshots(self) -> set[frozenset[str]]:
         """Returns each image's set of snapshot names. The result has one element if all images agree."""
         local = self.node.storages.get("local")
         return {await local.snapshots(VolumeId("local", f"100/{name}")) for name in DISKS}
@@ -89,8 +89,8 @@ class World(ImagesWorld):
         """
         config = self.config()
         assert config.lock is None
-        assert all(each.step is None for each in tree.snapshots(config).values())
-        assert await self.inside() == {frozenset(tree.snapshots(config))}
+        assert all(snapshot.step is None for snapshot in tree.snapshots(config).values())
+        assert await self.image_snapshots() == {frozenset(tree.snapshots(config))}
         state = {v.name.rpartition("/")[2] for v in own_volumes(config) if "-state-" in v.name}
         assert {path.name for path in self.images.iterdir()} == {*DISKS, *state}
         self.assert_nothing_noted()
@@ -133,65 +133,65 @@ WRITES: tuple[tuple[Any, str], ...] = (
 )
 
 
-def shown(config: GuestConfig) -> str:
+def stable_text(config: GuestConfig) -> str:
     """Returns a configuration without the lines that differ between runs."""
     lines = config.document.render().splitlines()
     return "\n".join(line for line in lines if not line.startswith(("snaptime", "vmgenid")))
 
 
 @pytest.mark.parametrize("step", STEPS)
-async def test_whenever_the_daemon_dies_the_next_one_leaves_the_guest_whole(
+async def test_the_guest_is_consistent_after_a_crash_at_any_step(
     prepared: World, tmp_path: Path, step: str
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
     await world.assert_sound()
-    before = shown(world.config())
+    before = stable_text(world.config())
     moments = await moments_of(world, WRITES, STEPS[step], tmp_path)
     await world.assert_sound()
-    after, at_the_end = shown(world.config()), world.content()
+    after, final_content = stable_text(world.config()), world.content()
     assert after != before and len(moments) >= 8
     ends = set()
     for moment in moments:
-        later = await opened(World, moment.at, moment.texts)
-        await later.next_daemon()
+        restarted = await opened(World, moment.at, moment.texts)
+        await restarted.next_daemon()
         try:
-            await later.assert_sound()
-            whole = {(before, frozenset({3})), (after, frozenset(at_the_end))}
-            assert (shown(later.config()), frozenset(later.content())) in whole
+            await restarted.assert_sound()
+            valid_states = {(before, frozenset({3})), (after, frozenset(final_content))}
+            assert (stable_text(restarted.config()), frozenset(restarted.content())) in valid_states
         except AssertionError as error:
             raise AssertionError(f"{moment.when} ({moment.at.name}): {error}") from error
-        ends.add(shown(later.config()))
-        if shown(later.config()) == before:
-            await STEPS[step](later)
-            await later.assert_sound()
+        ends.add(stable_text(restarted.config()))
+        if stable_text(restarted.config()) == before:
+            await STEPS[step](restarted)
+            await restarted.assert_sound()
     assert ends == {before, after}
 
 
 @pytest.mark.parametrize("error", [StorageError("no room"), Conflict("changed"), asyncio.CancelledError()])
 @pytest.mark.parametrize("step", STEPS)
-async def test_whatever_fails_the_guest_is_whole_once_it_can_be(
+async def test_the_guest_is_consistent_after_any_failure_and_a_recovery(
     prepared: World, tmp_path: Path, step: str, error: BaseException
 ) -> None:
     """Each write fails once, either before or after it takes effect.
 
     A restarted daemon then finishes or undoes the interrupted operation.
     """
-    failing, ended = 0, False
+    failing_write, ended = 0, False
     while not ended:
-        world = await copy_of(prepared, tmp_path / f"{failing}")
-        before = shown(world.config())
+        world = await copy_of(prepared, tmp_path / f"{failing_write}")
+        before = stable_text(world.config())
         with contextlib.suppress(StorageError, Conflict, GuestError, asyncio.CancelledError):
-            ended = await fails_at(world, WRITES, STEPS[step], failing, error)
+            ended = await fails_at(world, WRITES, STEPS[step], failing_write, error)
         await world.next_daemon()
         await world.assert_sound()
         if step == "take" and not ended:
-            assert shown(world.config()) == before or "three" in tree.snapshots(world.config())
+            assert stable_text(world.config()) == before or "three" in tree.snapshots(world.config())
         assert world.content() in ({3}, {1})
-        failing += 1
-    assert failing >= 8
+        failing_write += 1
+    assert failing_write >= 8
 
 
-async def test_a_disk_that_cant_go_back_keeps_the_guest_locked_until_it_can(
+async def test_a_disk_whose_rollback_fails_keeps_the_guest_locked_until_it_succeeds(
     prepared: World, tmp_path: Path
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
@@ -217,7 +217,7 @@ async def test_a_disk_that_cant_go_back_keeps_the_guest_locked_until_it_can(
     assert world.content() == {1}
 
 
-async def test_a_snapshot_that_cant_be_deleted_leaves_the_guest_usable_and_goes_later(
+async def test_a_snapshot_that_cant_be_deleted_leaves_the_guest_usable_and_is_deleted_later(
     prepared: World, tmp_path: Path
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
@@ -282,12 +282,12 @@ async def test_a_disk_without_snapshot_support_is_refused_by_name_and_nothing_ch
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
     before = world.text
-    for line, told in (
+    for line, message in (
         ("scsi2: local:100/vm-100-disk-7.raw", "scsi2 is 'local:100/vm-100-disk-7.raw'.*'local'.*qcow2"),
         ("scsi2: /dev/sdx", "scsi2 is the path '/dev/sdx'"),
     ):
         await world.store.write(CONF, before.replace("scsi1:", f"{line}\nscsi1:", 1))
-        with pytest.raises(GuestError, match=told):
+        with pytest.raises(GuestError, match=message):
             await take(world)
     await world.store.write(CONF, before.replace("scsi1:", "scsi2: none,media=cdrom\nscsi1:", 1))
     await take(world)
@@ -313,8 +313,8 @@ async def test_the_lock_of_a_failed_rollback_outlasts_the_clean_up_of_another_sn
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
     await take(world)
-    left = tree.unlocked(tree.marked(world.config(), "one", earlier))
-    await world.store.write(CONF, left.document.render())
+    unfinished = tree.unlocked(tree.marked(world.config(), "one", earlier))
+    await world.store.write(CONF, unfinished.document.render())
 
     async def stuck(path: Path, name: str) -> None:
         raise StorageError("the storage is away")

@@ -36,12 +36,12 @@ class Agent:
 
     def __init__(self, absent: bool = False) -> None:
         self.absent = absent
-        self.asked: list[str] = []
+        self.agent_commands: list[str] = []
 
     async def ask(self, command: str, arguments: object = None, *, deadline_s: float = 10.0) -> object:
         if self.absent:
             raise AgentAbsent("QEMU guest agent is not running")
-        self.asked.append(command)
+        self.agent_commands.append(command)
         return 1
 
 
@@ -85,34 +85,34 @@ class World:
         assert not self.qemu.record.needs_resume and not self.qemu.record.needs_thaw
         assert not self.qemu.capabilities.get("mapped-ram") or self.qemu.closed.is_set()
         assert self.config.lock is None
-        found = tree.snapshots(self.config)
-        assert {frozenset(inside) for inside in self.qemu.snapshots.values()} == {frozenset(found)}
-        named = {v.name.rpartition("/")[2] for v in own_volumes(self.config) if "state" in v.name}
-        assert self.volumes() == named
+        snapshots = tree.snapshots(self.config)
+        assert {frozenset(names) for names in self.qemu.snapshots.values()} == {frozenset(snapshots)}
+        referenced = {v.name.rpartition("/")[2] for v in own_volumes(self.config) if "state" in v.name}
+        assert self.volumes() == referenced
         assert not list(self.node.paths.state.glob("unfinished/*"))
 
 
 @pytest.fixture
 async def world(tmp_path: Path) -> World:
-    it = World(tmp_path)
-    await it.setup()
-    return it
+    new_world = World(tmp_path)
+    await new_world.setup()
+    return new_world
 
 
-async def test_memory_and_disks_are_of_one_instant_and_the_guest_goes_on(world: World) -> None:
+async def test_memory_and_disks_are_of_one_instant_and_the_guest_keeps_running(world: World) -> None:
     await world.take()
     world.assert_sound()
     assert [c for c in world.qemu.commands_while_paused if not c.startswith("query")] == [
         "transaction", "migrate-continue", "migrate-set-capabilities", "cont",
     ]  # fmt: skip
-    kept = tree.snapshot(world.config, "one")
-    assert kept.memory == VolumeId("local", "100/vm-100-state-one.raw")
-    assert kept.settings["runningmachine"] == "pc-i440fx-10.0"
-    assert kept.settings["runningcpu"].startswith("qemu64,")
+    snapshot = tree.snapshot(world.config, "one")
+    assert snapshot.memory == VolumeId("local", "100/vm-100-state-one.raw")
+    assert snapshot.settings["runningmachine"] == "pc-i440fx-10.0"
+    assert snapshot.settings["runningcpu"].startswith("qemu64,")
     assert "memory saved in" in world.log.text
 
 
-async def test_a_guest_that_came_by_an_encrypted_migration_gives_its_memory(world: World) -> None:
+async def test_the_memory_of_a_guest_from_an_encrypted_migration_can_be_saved(world: World) -> None:
     world.qemu.tls_creds = "tls-incoming"
     await world.take()
     world.assert_sound()
@@ -135,10 +135,10 @@ async def test_a_storage_with_its_own_snapshots_pauses_the_guest(
         states.append(world.qemu.status)
         world.qemu.snapshots["drive-scsi" + volume.name[-7]].add(name)
 
-    own = Capabilities(
+    capabilities = Capabilities(
         shared=False, formats=("qcow2",), snapshots=frozenset({"qcow2"}), snapshots_by=SnapshotBy.STORAGE
     )
-    monkeypatch.setattr(directory.DirectoryStorage, "capabilities", own)
+    monkeypatch.setattr(directory.DirectoryStorage, "capabilities", capabilities)
     monkeypatch.setattr(directory.DirectoryStorage, "snapshot", snapshot)
     await world.take(with_memory=False)
     world.assert_sound()
@@ -152,16 +152,16 @@ async def test_the_state_of_a_tpm_is_copied_while_the_guest_is_paused(
     await world.setup()
     state = tmp_path / "vz/images/100/vm-100-disk-2.raw"
     state.write_bytes(b"then")
-    seen: list[str] = []
+    statuses: list[str] = []
     take = copied_snapshots.take
 
     def copied(path: Path, name: str) -> None:
-        seen.append(world.qemu.status)
+        statuses.append(world.qemu.status)
         take(path, name)
 
     monkeypatch.setattr(copied_snapshots, "take", copied)
     await world.take(with_memory=False)
-    assert seen == ["paused"] and world.qemu.status == "running"
+    assert statuses == ["paused"] and world.qemu.status == "running"
     state.write_bytes(b"now, and longer")
     local, volume = world.node.storages.get("local"), VolumeId("local", "100/vm-100-disk-2.raw")
     await local.rollback(volume, "one")
@@ -178,7 +178,7 @@ async def steps(tmp_path: Path, with_memory: bool) -> int:
 
 @pytest.mark.parametrize("error", [QmpError("refused"), None, QmpLost("gone")], ids=str)
 @pytest.mark.parametrize("with_memory", [True, False], ids=["memory", "disks"])
-async def test_whatever_qemu_refuses_the_guest_goes_on_and_nothing_stays(
+async def test_whatever_qemu_refuses_the_guest_keeps_running_and_nothing_is_left(
     tmp_path: Path, with_memory: bool, error: Exception | None
 ) -> None:
     """Each command to QEMU fails in turn. If ``error`` is ``None``, the task is cancelled there instead."""
@@ -230,7 +230,7 @@ async def test_a_full_storage_under_the_memory_leaves_the_guest_running(tmp_path
     assert not tree.snapshots(world.config)
 
 
-async def test_a_write_that_the_store_refuses_takes_everything_back(tmp_path: Path) -> None:
+async def test_a_write_that_the_store_refuses_undoes_everything(tmp_path: Path) -> None:
     for refused in range(2):
         world = World(tmp_path / str(refused))
         await world.setup()
@@ -262,16 +262,16 @@ async def test_the_next_daemon_resumes_a_guest_that_a_killed_one_paused(world: W
     await reached.wait()
     assert world.qemu.status == "paused" and world.config.lock == "snapshot"
     files = world.manager.starter.files
-    noted = files.path(100, "json").read_bytes()
-    assert b'"standing":true' in noted
+    record = files.path(100, "json").read_bytes()
+    assert b'"standing":true' in record
     world.qemu.execute = real  # type: ignore[method-assign]
 
-    later = Node("n1", world.root / "node", world.store, FACTS)
-    later.manager._running[100] = world.qemu  # type: ignore[assignment]
-    await resume_if_left_paused(later.manager, world.qemu)  # type: ignore[arg-type]
+    restarted = Node("n1", world.root / "node", world.store, FACTS)
+    restarted.manager._running[100] = world.qemu  # type: ignore[assignment]
+    await resume_if_left_paused(restarted.manager, world.qemu)  # type: ignore[arg-type]
     assert world.qemu.status == "running" and world.qemu.migration == "cancelled"
-    await later.snapshots.recover_interrupted()
-    await later.unfinished.recover_interrupted()
+    await restarted.snapshots.recover_interrupted()
+    await restarted.unfinished.recover_interrupted()
     world.assert_sound()
     assert not tree.snapshots(world.config)
     task.cancel()
@@ -279,7 +279,7 @@ async def test_the_next_daemon_resumes_a_guest_that_a_killed_one_paused(world: W
 
 
 @pytest.mark.parametrize("absent", [False, True])
-async def test_file_systems_are_at_rest_if_there_is_an_agent_and_no_memory_is_taken(
+async def test_file_systems_are_frozen_if_there_is_an_agent_and_no_memory_is_saved(
     tmp_path: Path, absent: bool
 ) -> None:
     for with_memory in (False, True):
@@ -290,7 +290,7 @@ async def test_file_systems_are_at_rest_if_there_is_an_agent_and_no_memory_is_ta
         await world.take(with_memory)
         world.assert_sound()
         frozen = [] if absent or with_memory else ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
-        assert agent.asked == frozen
+        assert agent.agent_commands == frozen
         if absent and not with_memory:
             assert "file systems are not frozen: QEMU guest agent is not running" in world.log.text
 
@@ -300,7 +300,7 @@ async def test_an_agent_that_may_not_freeze_is_not_asked(tmp_path: Path) -> None
     await world.setup()
     world.manager._agents[100] = agent = Agent()  # type: ignore[assignment]
     await world.take(with_memory=False)
-    assert agent.asked == []
+    assert agent.agent_commands == []
 
 
 async def test_a_frozen_guest_thaws_when_its_snapshot_fails(tmp_path: Path) -> None:
@@ -315,11 +315,13 @@ async def test_a_frozen_guest_thaws_when_its_snapshot_fails(tmp_path: Path) -> N
     world.qemu.fails = full
     with pytest.raises(QmpError, match="No space left"):
         await world.take(with_memory=False)
-    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    assert agent.agent_commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
     world.assert_sound()
 
 
-async def test_a_running_guests_snapshot_is_deleted_by_its_qemu_and_its_memory_goes(world: World) -> None:
+async def test_a_running_guests_snapshot_is_deleted_by_its_qemu_together_with_its_memory(
+    world: World,
+) -> None:
     await world.take()
     await world.node.snapshots.delete(100, "one", who="root@pam", log=world.log)
     world.assert_sound()
@@ -378,7 +380,7 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
     world.qemu.fails = agent_dies
     before = set(quiesce._retry_tasks)
     await world.take(with_memory=False)
-    (retrying,) = quiesce._retry_tasks - before
+    (retry_task,) = quiesce._retry_tasks - before
     await world.manager.suspend(100)
     retries: asyncio.Queue[str] = asyncio.Queue()
 
@@ -392,8 +394,8 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
         assert world.qemu.status == "paused"
         agent.absent = False
         await world.manager.resume(100)
-        await retrying
-    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+        await retry_task
+    assert agent.agent_commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
     world.assert_sound()
 
 
@@ -409,9 +411,9 @@ async def fail_to_thaw(root: Path) -> tuple[World, Agent]:
     world.qemu.fails = agent_dies
     before = set(quiesce._retry_tasks)
     await world.take(with_memory=False)
-    (retrying,) = quiesce._retry_tasks - before
-    retrying.cancel()
-    await asyncio.gather(retrying, return_exceptions=True)
+    (retry_task,) = quiesce._retry_tasks - before
+    retry_task.cancel()
+    await asyncio.gather(retry_task, return_exceptions=True)
     world.qemu.fails = lambda command: None
     return world, agent
 
@@ -443,7 +445,7 @@ async def test_after_a_failed_thaw_the_next_daemon_leaves_a_paused_guest_paused_
     async with asyncio.timeout(10):
         await node.manager.resume(100)
         await asyncio.gather(*quiesce._retry_tasks - before)
-    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    assert agent.agent_commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
     world.assert_sound()
 
 
@@ -454,7 +456,7 @@ async def test_a_later_snapshot_does_not_forget_a_failed_thaw(tmp_path: Path, wi
     agent.absent = False
     node = restart(world, agent)
     await node.hibernator.resume_left_paused(node.manager.all_running())
-    assert agent.asked == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
+    assert agent.agent_commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
     world.assert_sound()
 
 
@@ -473,5 +475,5 @@ async def test_an_older_daemons_record_makes_the_guest_resume_and_thaw(
     stored = msgspec.json.encode(world.qemu.record)
     assert b'"begun":1.5' in stored and b'"standing":true' in stored  # older daemons read these keys
     await node.hibernator.resume_left_paused(node.manager.all_running())
-    assert agent.asked == (["guest-fsfreeze-thaw"] if has_agent else [])
+    assert agent.agent_commands == (["guest-fsfreeze-thaw"] if has_agent else [])
     world.assert_sound()

@@ -25,7 +25,7 @@ from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.interface import Identity
 
 ANNA = Identity(user="anna@pve", address="")
-SEEN = "memory: 32\nvga: qxl\naudio0: device=AC97,driver=spice\nusb0: spice\n"
+SPICE_CONFIG = "memory: 32\nvga: qxl\naudio0: device=AC97,driver=spice\nusb0: spice\n"
 
 
 @pytest.fixture
@@ -35,58 +35,58 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     await node.close()
 
 
-async def start(node: Node, text: str = SEEN) -> None:
+async def start(node: Node, text: str = SPICE_CONFIG) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", text)
     await node.manager.start(100)
 
 
-def shown(node: Node, client: Client, session: SpiceSession) -> asyncio.Task[str]:
+def start_relay(node: Node, client: Client, session: SpiceSession) -> asyncio.Task[str]:
     return asyncio.create_task(relay_channel(client, node.manager, node.manager.need_running(100), session))
 
 
-async def test_a_client_has_its_channels_by_one_password_and_qemu_listens_nowhere(node: Node) -> None:
+async def test_one_password_opens_all_channels_and_qemu_listens_nowhere(node: Node) -> None:
     await start(node)
     pid = node.manager.need_running(100).process.pid
     assert not psutil.Process(pid).net_connections("inet")
     session = SpiceSession(100, ANNA)
     main, display = Client(), Client()
-    talks = [shown(node, main, session)]
+    relays = [start_relay(node, main, session)]
     assert await main.link(session.password) == spice_link.OK
     number = await main.session_number()
-    talks.append(shown(node, display, session))
+    relays.append(start_relay(node, display, session))
     assert await display.link(session.password, DISPLAY, number) == spice_link.OK
     assert len(session.channels) == 2
-    shown_first = await display.picture()  # QEMU may block until the display's client has sent data
+    picture = await display.picture()  # QEMU may block until the display's client has sent data
     channels = (await node.manager.need_running(100).monitor.execute("query-spice"))["channels"]
-    assert {one["channel-type"] for one in channels} == {MAIN, DISPLAY}
-    assert shown_first.width >= 640 and shown_first.height >= 400 and shown_first.colours > 1
+    assert {channel_info["channel-type"] for channel_info in channels} == {MAIN, DISPLAY}
+    assert picture.width >= 640 and picture.height >= 400 and picture.colours > 1
     for client in (display, main):
         await client.close()
     async with asyncio.timeout(30):
-        assert [await talk for talk in talks] == ["", ""]
+        assert [await relay for relay in relays] == ["", ""]
     assert session.disconnected.is_set()
 
 
-async def test_a_wrong_password_opens_nothing_and_counts_as_nobody(node: Node) -> None:
+async def test_a_wrong_password_opens_nothing_and_counts_as_no_client(node: Node) -> None:
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
-    talk = shown(node, client, session)
+    relay = start_relay(node, client, session)
     assert await client.link("wrong") == spice_link.PERMISSION_DENIED
     with pytest.raises(BadClient, match="SPICE password is wrong"):
-        await talk
+        await relay
     assert not session.client_connected.is_set() and not session.channels
 
 
 @pytest.mark.parametrize(
-    "said", [b"GET / HTTP/1.1\r\n\r\n", b"REDQ" + struct.pack("<III", 1, 0, 18) + bytes(18)]
+    "data", [b"GET / HTTP/1.1\r\n\r\n", b"REDQ" + struct.pack("<III", 1, 0, 18) + bytes(18)]
 )
-async def test_other_protocols_than_spice_are_detected(node: Node, said: bytes) -> None:
+async def test_other_protocols_than_spice_are_detected(node: Node, data: bytes) -> None:
     await start(node)
     client = Client()
-    talk = shown(node, client, SpiceSession(100, ANNA))
-    await client.typed.put(said)
+    relay = start_relay(node, client, SpiceSession(100, ANNA))
+    await client.typed.put(data)
     with pytest.raises(BadClient, match="does not speak SPICE 2"):
-        await talk
+        await relay
 
 
 @pytest.mark.parametrize(("caps", "header"), [(USUAL, "<HI"), (AUTH_SELECTION, "<8xHI4x")])
@@ -97,7 +97,7 @@ async def test_each_qemu_message_is_one_websocket_message(node: Node, caps: int,
     """
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
-    talk = shown(node, client, session)
+    relay = start_relay(node, client, session)
     assert await client.link(session.password, caps=caps) == spice_link.OK
     assert client.stream.rest() == b"", "the word that it is linked goes alone"
     async with asyncio.timeout(30):
@@ -105,31 +105,31 @@ async def test_each_qemu_message_is_one_websocket_message(node: Node, caps: int,
     kind, size = struct.unpack_from(header, first)
     assert (kind, len(first)) == (103, struct.calcsize(header) + size)
     await client.close()
-    await talk
+    await relay
 
 
 async def test_a_message_too_long_is_not_waited_for(node: Node) -> None:
     await start(node)
     client = Client()
-    talk = shown(node, client, SpiceSession(100, ANNA))
+    relay = start_relay(node, client, SpiceSession(100, ANNA))
     await client.typed.put(b"REDQ" + struct.pack("<III", 2, 2, 1 << 30))
     with pytest.raises(BadClient, match="at most 4096 are allowed"):
-        await talk
+        await relay
 
 
 async def test_the_guests_end_ends_its_channels_with_its_reason(node: Node) -> None:
     await start(node)
     session, client = SpiceSession(100, ANNA), Client()
-    talk = shown(node, client, session)
+    relay = start_relay(node, client, session)
     await client.link(session.password)
     await node.manager.stop(100)
-    assert await talk == "VM 100 is off (stopped by request)"
+    assert await relay == "VM 100 is off (stopped by request)"
 
 
 async def test_a_guest_without_spice_is_reported(node: Node) -> None:
     await start(node, "memory: 32\n")
     with pytest.raises(GuestError, match="VM 100 runs without SPICE"):
-        await shown(node, Client(), SpiceSession(100, ANNA))
+        await start_relay(node, Client(), SpiceSession(100, ANNA))
 
 
 async def test_a_guest_of_several_screens_folders_and_an_agent_starts(node: Node) -> None:
@@ -149,10 +149,10 @@ async def test_a_session_is_a_task_from_its_first_channel_to_its_last(node: Node
     session = sessions.begin(100, ANNA)
     task = asyncio.create_task(sessions.serve(session, node.manager, node.manager.need_running(100), log))
     client = Client()
-    talk = shown(node, client, sessions.find(session.id, 100))
+    relay = start_relay(node, client, sessions.find(session.id, 100))
     await client.link(session.password)
     await client.close()
-    assert await talk == ""
+    assert await relay == ""
     async with asyncio.timeout(30):
         await task
     assert log.lines == ["waiting for a client", "channel main 0", "the client has disconnected"]
@@ -164,14 +164,14 @@ async def test_a_stopped_task_ends_the_channels(node: Node) -> None:
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
-    serving = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
-    task = asyncio.create_task(serving)
+    serve_task = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
+    task = asyncio.create_task(serve_task)
     client = Client()
-    talk = shown(node, client, session)
+    relay = start_relay(node, client, session)
     await client.link(session.password)
     task.cancel()
     with pytest.raises(KvorumError, match="session was ended"):
-        await talk
+        await relay
 
 
 async def test_a_ticket_opens_only_a_few_channels_at_once(
@@ -180,11 +180,11 @@ async def test_a_ticket_opens_only_a_few_channels_at_once(
     monkeypatch.setattr("kvorum.guests.console.spice.MAX_UNAUTHENTICATED", 1)
     await start(node)
     session, silent, second = SpiceSession(100, ANNA), Client(), Client()
-    first = shown(node, silent, session)
+    first = start_relay(node, silent, session)
     while not session.unauthenticated:
         await asyncio.sleep(0)
     with pytest.raises(KvorumError, match="being opened; try again"):
-        await shown(node, second, session)
+        await start_relay(node, second, session)
     assert await silent.link(session.password) == spice_link.OK
     await silent.close()
     assert await first == ""
@@ -196,17 +196,17 @@ async def test_a_second_client_takes_the_display_from_the_first(
     """QEMU has one SPICE client at a time."""
     monkeypatch.setattr("kvorum.guests.console.ending.END_DEADLINE_S", 0.1)
     await start(node)
-    one, other = SpiceSession(100, ANNA), SpiceSession(100, ANNA)
+    first_session, second_session = SpiceSession(100, ANNA), SpiceSession(100, ANNA)
     first, second = Client(), Client()
-    talks = [shown(node, first, one)]
-    assert await first.link(one.password) == spice_link.OK
+    relays = [start_relay(node, first, first_session)]
+    assert await first.link(first_session.password) == spice_link.OK
     await first.session_number()
-    talks.append(shown(node, second, other))
-    assert await second.link(other.password) == spice_link.OK
+    relays.append(start_relay(node, second, second_session))
+    assert await second.link(second_session.password) == spice_link.OK
     async with asyncio.timeout(30):
-        assert await talks[0] == "VM 100 closed this console; open the console again"
+        assert await relays[0] == "VM 100 closed this console; open the console again"
     await second.close()
-    assert await talks[1] == ""
+    assert await relays[1] == ""
 
 
 async def test_a_session_without_a_client_ends(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -224,8 +224,8 @@ async def test_a_guest_that_ends_before_its_client_comes_ends_the_session_with_i
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
-    serving = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
-    task = asyncio.create_task(serving)
+    serve_task = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
+    task = asyncio.create_task(serve_task)
     await node.manager.stop(100)
     async with asyncio.timeout(30):
         with pytest.raises(KvorumError, match=r"VM 100 is off \(stopped by request\)"):
@@ -245,7 +245,7 @@ def test_sessions_belong_to_one_guest_and_their_number_is_limited() -> None:
         sessions.begin(100, ANNA)
 
 
-def test_a_display_by_qxl_brings_the_server_and_the_agents_port() -> None:
+def test_a_qxl_display_adds_the_spice_server_and_the_agents_port() -> None:
     line = " ".join(build("vga: qxl\nagent: 1\n"))
     assert "-spice port=0,disable-ticketing=on " in line
     assert "-device qxl-vga,id=vga,bus=pci.0,addr=0x2 " in line
@@ -275,7 +275,7 @@ def test_screens_are_one_device_for_linux_and_several_for_windows() -> None:
     assert "id=vga3" not in windows
 
 
-def test_sound_folders_video_and_usb_are_the_clients() -> None:
+def test_sound_folders_video_and_usb_are_passed_to_the_client() -> None:
     line = " ".join(
         build(
             "vga: qxl\naudio0: device=AC97\nusb2: spice,usb3=1\n"
@@ -293,14 +293,14 @@ def test_sound_folders_video_and_usb_are_the_clients() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("audio0: device=AC97\n", "audio0: driver=spice needs a SPICE display; set 'vga: qxl'"),
         ("usb1: spice\n", "usb1: spice needs a SPICE display; set 'vga: qxl'"),
     ],
 )
-def test_client_features_are_refused_without_a_spice_display(text: str, why: str) -> None:
-    with pytest.raises(GuestConfigError, match=why):
+def test_client_features_are_refused_without_a_spice_display(text: str, reason: str) -> None:
+    with pytest.raises(GuestConfigError, match=reason):
         build(text)
 
 

@@ -18,22 +18,22 @@ def message(size: int, *, mini: bool) -> bytes:
 
 
 @given(sizes=st.lists(st.integers(0, 40), max_size=12), cuts=st.sets(st.integers(1, 600)), mini=st.booleans())
-def test_no_piece_has_bytes_of_two_messages(sizes: list[int], cuts: set[int], mini: bool) -> None:
-    whole, ends = b"", {0}
+def test_no_chunk_has_bytes_of_two_messages(sizes: list[int], cuts: set[int], mini: bool) -> None:
+    stream, ends = b"", {0}
     for size in sizes:
-        whole += message(size, mini=mini)
-        ends.add(len(whole))
-    places = [0, *sorted(cut for cut in cuts if cut < len(whole)), len(whole)]
+        stream += message(size, mini=mini)
+        ends.add(len(stream))
+    offsets = [0, *sorted(cut for cut in cuts if cut < len(stream)), len(stream)]
     messages = Messages(mini=mini)
-    pieces = [piece for at, to in itertools.pairwise(places) for piece in messages.split(whole[at:to])]
-    assert b"".join(pieces) == whole and b"" not in pieces
+    chunks = [chunk for at, to in itertools.pairwise(offsets) for chunk in messages.split(stream[at:to])]
+    assert b"".join(chunks) == stream and b"" not in chunks
     at = 0
-    for piece in pieces:
-        assert not any(at < end < at + len(piece) for end in ends), "a message ends inside of a piece"
-        at += len(piece)
+    for chunk in chunks:
+        assert not any(at < end < at + len(chunk) for end in ends), "a message ends inside of a piece"
+        at += len(chunk)
 
 
 @pytest.mark.parametrize("mini", [True, False])
 def test_parts_of_a_long_message_are_forwarded_at_once(mini: bool) -> None:
-    whole = message(1 << 20, mini=mini)
-    assert list(Messages(mini=mini).split(whole[:70000])) == [whole[:70000]]
+    long_message = message(1 << 20, mini=mini)
+    assert list(Messages(mini=mini).split(long_message[:70000])) == [long_message[:70000]]

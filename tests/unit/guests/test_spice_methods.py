@@ -34,11 +34,11 @@ class Tasks:
     """Starts tasks and records them."""
 
     def __init__(self) -> None:
-        self.begun: list[tuple[str, str, str]] = []
+        self.started: list[tuple[str, str, str]] = []
         self.running: set[asyncio.Task[None]] = set()
 
     def start(self, work: object, user: str) -> str:
-        self.begun.append((work.type, work.id, user))  # type: ignore[attr-defined]  # a Work
+        self.started.append((work.type, work.id, user))  # type: ignore[attr-defined]  # a Work
         self.running.add(asyncio.create_task(work.run(Lines())))  # type: ignore[attr-defined]
         return "UPID:"
 
@@ -53,19 +53,19 @@ class World:
         self.services.add(GuestManager, node.manager)
         self.services.add(SpiceSessions, SpiceSessions())
         self.services.add(Authentication, self.authentication)
-        self.services.add(TaskRunner, self.tasks)  # type: ignore[arg-type]  # what is asked of it
+        self.services.add(TaskRunner, self.tasks)  # type: ignore[arg-type]  # a fake with only the methods in use
 
     def context(self, identity: Identity) -> Context:
         return Context(self.node.store, self.services, identity, self.authority)
 
     async def file(self, **more: object) -> dict[str, object]:
-        asked = spice.SpiceParameters(node="n1", vmid=100, **more)  # type: ignore[arg-type]
-        return dict((await spice.spice(self.context(ANNA), asked)).data)
+        params = spice.SpiceParameters(node="n1", vmid=100, **more)  # type: ignore[arg-type]
+        return dict((await spice.spice(self.context(ANNA), params)).data)
 
     async def opened(self, ticket: object, socket: WebSocket, vmid: int = 100) -> asyncio.Future[None]:
         """Opens a channel as the proxy does, without credentials."""
-        asked = spice.SpiceSocketParameters(node="n1", vmid=vmid, ticket=str(ticket))
-        return asyncio.ensure_future((await spice.channel(self.context(NOBODY), asked))(socket))
+        params = spice.SpiceSocketParameters(node="n1", vmid=vmid, ticket=str(ticket))
+        return asyncio.ensure_future((await spice.channel(self.context(NOBODY), params))(socket))
 
 
 @pytest.fixture
@@ -87,12 +87,12 @@ async def test_a_file_leads_to_its_guest(world: World) -> None:
     file = await world.file(proxy="n2.example")
     assert file["title"] == "VM 100 - web" and file["proxy"] == "http://n2.example:3128"
     assert "BEGIN CERTIFICATE" in str(file["ca"]) and "CN=n1" in str(file["host-subject"])
-    assert world.tasks.begun == [("spiceproxy", "100", "anna@pve")]
+    assert world.tasks.started == [("spiceproxy", "100", "anna@pve")]
     client = Client()
-    talk = await world.opened(file["host"], client)
+    relay = await world.opened(file["host"], client)
     assert await client.link(str(file["password"])) == spice_link.OK
     await client.close()
-    await talk
+    await relay
     async with asyncio.timeout(30):
         await asyncio.gather(*world.tasks.running)
 
@@ -100,13 +100,13 @@ async def test_a_file_leads_to_its_guest(world: World) -> None:
 async def test_two_files_have_passwords_of_their_own(world: World) -> None:
     first, second = await world.file(), await world.file()
     client = Client()
-    talk = await world.opened(first["host"], client)
+    relay = await world.opened(first["host"], client)
     assert await client.link(str(second["password"])) == spice_link.PERMISSION_DENIED
     with pytest.raises(KvorumError, match="password is wrong"):
-        await talk
+        await relay
 
 
-async def test_a_right_that_was_taken_away_opens_no_further_channel(world: World) -> None:
+async def test_a_revoked_right_opens_no_further_channel(world: World) -> None:
     file = await world.file()
     await world.node.store.write("user.cfg", "user:anna@pve:1:0:::::\n")
     with pytest.raises(PermissionDenied, match=r"/vms/100, VM\.Console"):
@@ -130,4 +130,4 @@ async def test_a_display_of_another_kind_is_refused_with_the_remedy(world: World
     await world.node.manager.start(100)
     with pytest.raises(GuestError, match="SPICE needs 'vga: qxl'"):
         await world.file()
-    assert not world.tasks.begun
+    assert not world.tasks.started

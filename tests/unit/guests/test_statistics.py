@@ -26,7 +26,7 @@ def test_a_card_whose_tap_is_gone_counts_nothing(tmp_path: Path) -> None:
     assert traffic(["tap100i0", "tap100i1"], tmp_path) == Traffic(received=2, sent=1)
 
 
-def test_a_share_is_of_the_guests_own_cpus_and_never_above_all_of_them() -> None:
+def test_cpu_usage_is_relative_to_the_guests_cpus_and_never_above_all_of_them() -> None:
     before, now = ProcessUsage(10.0, 0, 0, 0, 100.0), ProcessUsage(12.0, 0, 0, 0, 102.0)
     assert cpu_share(before, now, 2) == 0.5
     assert cpu_share(before, ProcessUsage(99.0, 0, 0, 0, 102.0), 2) == 1.0

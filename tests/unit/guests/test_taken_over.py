@@ -77,21 +77,21 @@ async def test_a_guest_that_may_have_kvm_runs_where_there_is_none(world: World) 
 
 
 @pytest.mark.parametrize(
-    ("head", "known"),
+    ("head", "is_recognized"),
     [(b"LUKS\xba\xbe\0\1", True), (b"\0" * 4086 + b"SWAPSPACE2", True), (b"what a database writes", False)],
 )
 async def test_raw_data_are_copied_as_they_are_when_their_format_is_given(
-    world: World, head: bytes, known: bool
+    world: World, head: bytes, is_recognized: bool
 ) -> None:
     await world.shared.write(CONF, BASE)
     image = world.root / "image.raw"
     image.write_bytes(head.ljust(1 << 20, b"\0"))
-    wanted = {"scsi0": f"local:0,import-from={image}"}
-    if not known:
+    settings = {"scsi0": f"local:0,import-from={image}"}
+    if not is_recognized:
         with pytest.raises(KvorumError, match="set the format to raw"):
-            await change(world, wanted)
+            await change(world, settings)
         with pytest.raises(NotADiskImage):
             await world.nodes["n1"].storages.get("local").import_disk(100, image)
-    await change(world, {"scsi0": f"{wanted['scsi0']},format=raw"})
+    await change(world, {"scsi0": f"{settings['scsi0']},format=raw"})
     copy = world.root / "local/images/100/vm-100-disk-0.raw"
     assert copy.read_bytes() == image.read_bytes()

@@ -18,12 +18,12 @@ from kvorum.store import VALUE_BYTES
 
 
 def guests(count: int, tags: str = "") -> list[GuestRecord]:
-    chance = random.Random(1)
+    rng = random.Random(1)
     return [
         GuestRecord(
-            vmid=100 + number, name=f"vm{number}", status="running", qmpstatus="running", cpu=chance.random(),
-            mem=chance.randrange(1 << 33), maxmem=1 << 33, uptime=chance.randrange(1 << 20), tags=tags,
-            netin=chance.randrange(1 << 40), netout=chance.randrange(1 << 40), pid=chance.randrange(1 << 20),
+            vmid=100 + number, name=f"vm{number}", status="running", qmpstatus="running", cpu=rng.random(),
+            mem=rng.randrange(1 << 33), maxmem=1 << 33, uptime=rng.randrange(1 << 20), tags=tags,
+            netin=rng.randrange(1 << 40), netout=rng.randrange(1 << 40), pid=rng.randrange(1 << 20),
             machine="pc-i440fx-10.0", accelerator="kvm", version="10.0.2",
         )
         for number in range(count)
@@ -32,20 +32,20 @@ def guests(count: int, tags: str = "") -> list[GuestRecord]:
 
 @pytest.mark.parametrize(("count", "compressed"), [(1, False), (100, False), (400, True)])
 def test_all_guests_of_a_node_are_published_completely(count: int, compressed: bool) -> None:
-    told = encode_records(guests(count), compressed=compressed)
-    assert len(told) <= VALUE_BYTES
-    assert decode_records(told) == guests(count)
+    encoded = encode_records(guests(count), compressed=compressed)
+    assert len(encoded) <= VALUE_BYTES
+    assert decode_records(encoded) == guests(count)
     if count < 400:  # a node of an older version can read it
-        assert msgspec.msgpack.decode(told, type=list[GuestRecord]) == guests(count)
+        assert msgspec.msgpack.decode(encoded, type=list[GuestRecord]) == guests(count)
 
 
 @pytest.mark.parametrize("compressed", [False, True])
-def test_one_guest_never_keeps_the_others_back(compressed: bool) -> None:
+def test_one_guest_never_blocks_the_others_records(compressed: bool) -> None:
     long = "".join(random.Random(2).choices("abcdefghijklmnopqrstuvwxyz;0123456789", k=400_000))
     records = guests(50)
     records[7] = msgspec.structs.replace(records[7], tags=long, trouble=long)
-    told = decode_records(encode_records(records, compressed=compressed))
-    assert [record.vmid for record in told] == [record.vmid for record in records]
+    decoded = decode_records(encode_records(records, compressed=compressed))
+    assert [record.vmid for record in decoded] == [record.vmid for record in records]
     many = decode_records(encode_records(guests(5_000), compressed=compressed))
     assert len(many) > 100 and many == guests(5_000)[: len(many)]
 
@@ -57,7 +57,7 @@ def test_nonsense_is_reported_as_invalid(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("key", ["tags", "description", "name", "args"])
-def test_a_setting_has_a_longest_value(key: str) -> None:
+def test_a_settings_value_has_a_maximum_length(key: str) -> None:
     request = ConfigParameters(node="n1", vmid=100, **{key: "a" * (LONGEST_SETTING + 1)})
     with pytest.raises(ParameterError, match=r"at most \d+ are allowed"):
         settings_of(request, CONFIG_OWN)

@@ -30,17 +30,17 @@ from kvorum.store import Membership
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
 
-async def broken_off(world: World, at: Path, text: str, config: str | None) -> World:
+async def after_crash(world: World, at: Path, text: str, config: str | None) -> World:
     """Returns the world that a restarted daemon finds after a crash.
 
     ``at`` is a copy of the node's files at the moment of the crash. ``text`` is the content of storage.cfg,
     and ``config`` is the guest's configuration.
     """
-    later = World(at)
-    await later.store.write("storage.cfg", text.replace(str(world.root), str(at)))
+    restarted = World(at)
+    await restarted.store.write("storage.cfg", text.replace(str(world.root), str(at)))
     if config is not None:
-        await later.store.write(CONF, config)
-    return later
+        await restarted.store.write(CONF, config)
+    return restarted
 
 
 CHANGES: dict[str, tuple[Any, dict[str, object]]] = {
@@ -56,7 +56,7 @@ CHANGES: dict[str, tuple[Any, dict[str, object]]] = {
 }
 
 
-async def begun(tmp_path: Path, change: str) -> tuple[World, Any, dict[str, object]]:
+async def prepare_change(tmp_path: Path, change: str) -> tuple[World, Any, dict[str, object]]:
     """Returns a world that is prepared for ``change``, with the method and the parameters to call."""
     world = World(tmp_path / "world")
     await world.setup()
@@ -76,7 +76,7 @@ async def begun(tmp_path: Path, change: str) -> tuple[World, Any, dict[str, obje
 async def test_whenever_the_daemon_dies_the_next_one_leaves_nothing_half_made(
     tmp_path: Path, change: str
 ) -> None:
-    world, method, values = await begun(tmp_path, change)
+    world, method, values = await prepare_change(tmp_path, change)
     moments: list[tuple[Path, str, str | None, str]] = []
 
     def copy(when: str) -> None:
@@ -99,26 +99,26 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_nothing_half_made(
     world.assert_sound()
     assert len(moments) >= 6
     for at, text, config, when in moments:
-        later = await broken_off(world, at, text, config)
-        await later.node.unfinished.recover_interrupted()
+        restarted = await after_crash(world, at, text, config)
+        await restarted.node.unfinished.recover_interrupted()
         try:
-            later.assert_sound()
+            restarted.assert_sound()
         except AssertionError as error:
             raise AssertionError(f"{when} ({at.name}): {error}") from error
         before, after = moments[0][2], world.config()
-        found = later.config()
-        assert str(found) in (str(before and GuestConfig.parse(100, before)), str(after)), when
-        if method is not configuration.destroy and (found is None) == (before is None):
-            await later.do(
+        recovered = restarted.config()
+        assert str(recovered) in (str(before and GuestConfig.parse(100, before)), str(after)), when
+        if method is not configuration.destroy and (recovered is None) == (before is None):
+            await restarted.do(
                 method, {**values, "scsi9": "local:0.001"} if method is configuration.update else values
             )
-            later.assert_sound()
+            restarted.assert_sound()
 
 
 @pytest.mark.parametrize("change", [name for name in CHANGES if name != "destroy"])
 async def test_a_change_that_is_cancelled_or_fails_leaves_nothing(tmp_path: Path, change: str) -> None:
     for error in (Conflict("changed meanwhile"), asyncio.CancelledError()):
-        world, method, values = await begun(tmp_path / type(error).__name__, change)
+        world, method, values = await prepare_change(tmp_path / type(error).__name__, change)
         before, images_before = world.config(), world.images
         creates = method is configuration.create
         world.node.store.failures = [None, error] if creates else [error]  # the first write is the lock
@@ -129,8 +129,8 @@ async def test_a_change_that_is_cancelled_or_fails_leaves_nothing(tmp_path: Path
         world.assert_sound()
 
 
-async def test_a_disk_that_a_snapshot_names_stays_when_its_entry_goes(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "drop an unused disk")
+async def test_a_disk_that_a_snapshot_names_stays_when_its_entry_is_deleted(tmp_path: Path) -> None:
+    world, _, _ = await prepare_change(tmp_path, "drop an unused disk")
     file = world.store.read(CONF)
     assert file is not None
     await world.store.write(CONF, f"{file.text}[before]\nscsi3: local:100/vm-100-disk-2.raw\n")
@@ -143,7 +143,7 @@ async def test_a_disk_that_a_snapshot_names_stays_when_its_entry_goes(tmp_path: 
 async def test_a_write_with_unknown_outcome_that_took_effect_keeps_its_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+    world, _, _ = await prepare_change(tmp_path, "import")
     real = world.node.store.transact
 
     async def lost(*arguments: Any, **options: Any) -> int:
@@ -159,10 +159,10 @@ async def test_a_write_with_unknown_outcome_that_took_effect_keeps_its_disk(
     world.assert_sound()
 
 
-async def test_without_quorum_it_waits_and_then_is_settled(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "import")
-    whole = world.store.membership
-    lost = Membership(whole.cluster, whole.members, False, 2, "one of three")
+async def test_without_quorum_the_recovery_waits_and_then_completes(tmp_path: Path) -> None:
+    world, _, _ = await prepare_change(tmp_path, "import")
+    membership = world.store.membership
+    lost = Membership(membership.cluster, membership.members, False, 2, "one of three")
     real = images.create
 
     async def and_the_quorum_goes(*arguments: Any) -> None:
@@ -176,22 +176,22 @@ async def test_without_quorum_it_waits_and_then_is_settled(tmp_path: Path) -> No
     assert len(world.images) == 3 and len(world.notes) == 1
     recovery = Recovery(world.store.watch_membership)
     recovery.register("unfinished", world.node.unfinished.recover_interrupted, world.node.unfinished.left)
-    settling = asyncio.create_task(recovery.run())
+    recovery_task = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)
-        world.store.set_membership(whole)
+        world.store.set_membership(membership)
         async with asyncio.timeout(10):
             while world.notes:
                 await asyncio.sleep(0.01)
     finally:
-        settling.cancel()
+        recovery_task.cancel()
     world.assert_sound()
 
 
 async def test_a_destroyed_guests_volume_that_cant_be_removed_is_a_warning_and_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world, _, _ = await begun(tmp_path, "destroy")
+    world, _, _ = await prepare_change(tmp_path, "destroy")
 
     def stuck(path: Path, is_disk: bool) -> bool:
         raise StorageError(f"could not remove '{path}': Read-only file system")
@@ -206,33 +206,33 @@ async def test_a_destroyed_guests_volume_that_cant_be_removed_is_a_warning_and_t
 
 
 async def test_another_owners_volume_of_the_same_name_is_not_touched(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+    world, _, _ = await prepare_change(tmp_path, "import")
     path = world.root / "vz/images/100/vm-100-disk-7.raw"
     path.write_bytes(b"somebody's")
     kind = world.node.storages.get("local")
     with pytest.raises(StorageError, match="exists"):
-        async with world.node.unfinished.operation(100, "a test") as under_way:
-            await kind.allocate(100, 1024, "raw", "vm-100-disk-7.raw", under_way.reserving)
+        async with world.node.unfinished.operation(100, "a test") as operation:
+            await kind.allocate(100, 1024, "raw", "vm-100-disk-7.raw", operation.reserving)
     assert path.read_bytes() == b"somebody's"
 
 
-async def test_a_name_that_is_taken_meanwhile_is_taken_back(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+async def test_a_name_that_is_taken_meanwhile_is_removed_from_the_record(tmp_path: Path) -> None:
+    world, _, _ = await prepare_change(tmp_path, "import")
     kind = world.node.storages.get("local")
-    async with world.node.unfinished.operation(100, "a test") as under_way:
+    async with world.node.unfinished.operation(100, "a test") as operation:
 
-        def reserving(volume: VolumeId | None) -> None:
-            under_way.reserving(volume)
+        def on_reserve(volume: VolumeId | None) -> None:
+            operation.reserving(volume)
             if volume is not None and "disk-2" in volume.name:
                 (world.root / "vz/images" / volume.name).write_bytes(b"somebody's")
 
-        made = await kind.allocate(100, 1024, "raw", None, reserving)
-        assert under_way.note.volumes == (str(made),) == ("local:100/vm-100-disk-3.raw",)
+        allocated = await kind.allocate(100, 1024, "raw", None, on_reserve)
+        assert operation.note.volumes == (str(allocated),) == ("local:100/vm-100-disk-3.raw",)
     assert "vm-100-disk-2.raw" in world.images and "vm-100-disk-3.raw" not in world.images
 
 
 async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+    world, _, _ = await prepare_change(tmp_path, "import")
     await world.store.write(CONF, "scsi0: local:100/vm-100-disk-10.raw,size=1M\n")
     owned = world.node.unfinished._is_referenced
     assert owned(VolumeId.parse("local:100/vm-100-disk-10.raw"))
@@ -242,7 +242,7 @@ async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
 
 
 async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+    world, _, _ = await prepare_change(tmp_path, "import")
     folder = world.node.paths.state / "unfinished"
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "100-0123456789abcdef.json").write_text(
@@ -262,7 +262,7 @@ async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:
 async def test_a_record_that_cannot_be_recovered_is_reported_once_and_blocks_no_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    world, _, _ = await begun(tmp_path, "import")
+    world, _, _ = await prepare_change(tmp_path, "import")
     folder = world.node.paths.state / "unfinished"
     await world.node.storages.get("local").allocate(100, 1024, "raw", "vm-100-disk-7.raw")
     for name, volume in (("100-a", "nonsense"), ("100-b", "local:100/vm-100-disk-7.raw")):

@@ -52,14 +52,14 @@ def opened(world: Path, text: str) -> dict[str, int]:
 def test_a_device_is_found_by_its_ids_or_its_port_and_opened_for_qemu(
     world: Path, text: str, file: str
 ) -> None:
-    found = opened(world, text)
-    assert Path(f"/proc/self/fd/{found['usb0']}").readlink() == world / file
-    assert not os.get_inheritable(found["usb0"])
-    usb.close_all(found)
+    devices = opened(world, text)
+    assert Path(f"/proc/self/fd/{devices['usb0']}").readlink() == world / file
+    assert not os.get_inheritable(devices["usb0"])
+    usb.close_all(devices)
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("usb3: host=dead:beef", "usb3: USB device dead:beef is not connected to this node; connect it"),
         ("usb0: host=3-1", "usb0: USB device 3-1 is not connected to this node"),
@@ -70,8 +70,8 @@ def test_a_device_is_found_by_its_ids_or_its_port_and_opened_for_qemu(
         ("usb0: mapping=stick", "usb0: mapping=stick: mappings are not supported"),
     ],
 )
-def test_a_device_that_cannot_be_passed_through_is_reported(world: Path, text: str, sentence: str) -> None:
-    with pytest.raises(KvorumError, match=sentence):
+def test_a_device_that_cannot_be_passed_through_is_reported(world: Path, text: str, message: str) -> None:
+    with pytest.raises(KvorumError, match=message):
         opened(world, text)
 
 
@@ -83,7 +83,7 @@ def test_a_device_that_can_not_be_opened_closes_those_before_it(world: Path) -> 
     assert len(list(Path("/proc/self/fd").iterdir())) == before
 
 
-def test_devices_hang_on_a_controller_of_their_own_each_on_its_port() -> None:
+def test_devices_have_a_controller_of_their_own_and_one_port_each() -> None:
     config = GuestConfig.parse(100, "memory: 64\nvga: none\nusb2: host=1-4\nusb10: host=2-1.3\n")
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
     line = command_line(config, FACTS, Wiring(sockets, usb_fds={"usb2": 40, "usb10": 41}))

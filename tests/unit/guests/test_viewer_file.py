@@ -36,7 +36,7 @@ def test_a_comma_in_a_name_is_no_separator() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "proxy"),
+    ("host", "proxy"),
     [
         ("n1.example", "http://n1.example:3128"),
         ("198.18.0.1", "http://198.18.0.1:3128"),
@@ -44,16 +44,16 @@ def test_a_comma_in_a_name_is_no_separator() -> None:
         ("[fd00::1]", "http://[fd00::1]:3128"),
     ],
 )
-def test_the_proxy_is_a_node_by_name_or_address(given: str, proxy: str) -> None:
-    found = spice_config("VM 100", "ticket", given, certificate(*ORGANISATION), "", "secret")
-    assert found["proxy"] == proxy
+def test_the_proxy_is_a_node_by_name_or_address(host: str, proxy: str) -> None:
+    fields = spice_config("VM 100", "ticket", host, certificate(*ORGANISATION), "", "secret")
+    assert fields["proxy"] == proxy
 
 
 def test_each_value_is_one_line() -> None:
     pem = "-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----\n"
-    found = spice_config("VM 100 -\nhost=evil", "ticket", "n1", certificate(*ORGANISATION), pem, "secret")
-    assert found["ca"] == "-----BEGIN CERTIFICATE-----\\nAA\\n-----END CERTIFICATE-----\\n"
-    assert found["title"] == "VM 100 - host=evil"
-    assert not any("\n" in str(value) for value in found.values())
-    assert (found["type"], found["host"], found["tls-port"]) == ("spice", "ticket", 61000)
-    assert (found["password"], found["delete-this-file"]) == ("secret", 1)
+    fields = spice_config("VM 100 -\nhost=evil", "ticket", "n1", certificate(*ORGANISATION), pem, "secret")
+    assert fields["ca"] == "-----BEGIN CERTIFICATE-----\\nAA\\n-----END CERTIFICATE-----\\n"
+    assert fields["title"] == "VM 100 - host=evil"
+    assert not any("\n" in str(value) for value in fields.values())
+    assert (fields["type"], fields["host"], fields["tls-port"]) == ("spice", "ticket", 61000)
+    assert (fields["password"], fields["delete-this-file"]) == ("secret", 1)

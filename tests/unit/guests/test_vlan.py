@@ -19,7 +19,7 @@ from kvorum.guests.qemu.nic.arguments import Link, nic_device
 from kvorum.guests.qemu.nic.tap import read_bridge
 from kvorum.guests.qemu.nic.vlan import Bridge, Cable, Carrier, cable
 
-AWARE = Bridge("vmbr0", vlan_aware=True, ports=("eno1", "tap100i0"))
+VLAN_AWARE = Bridge("vmbr0", vlan_aware=True, ports=("eno1", "tap100i0"))
 PLAIN = Bridge("vmbr0", ports=("eno1", "tap100i0", "bond0"))
 
 
@@ -40,15 +40,15 @@ def wired(options: str, bridge: Bridge) -> Cable:
 def test_on_a_vlan_aware_bridge_the_port_has_its_vlans(
     options: str, untagged: int, tagged: tuple[tuple[int, int], ...]
 ) -> None:
-    made = wired(options, AWARE)
-    assert (made.bridge, made.untagged, made.tagged, made.carriers) == ("vmbr0", untagged, tagged, ())
+    wiring = wired(options, VLAN_AWARE)
+    assert (wiring.bridge, wiring.untagged, wiring.tagged, wiring.carriers) == ("vmbr0", untagged, tagged, ())
 
 
 def test_on_another_bridge_a_tag_has_a_bridge_of_its_own_over_the_same_ports() -> None:
     assert wired("", PLAIN) == Cable("vmbr0", 1500)
-    made = wired(",tag=5", PLAIN)
-    assert (made.bridge, made.untagged) == ("vmbr0v5", None)
-    assert made.carriers == (Carrier("eno1", 5), Carrier("bond0", 5)), "guests' taps carry nothing"
+    wiring = wired(",tag=5", PLAIN)
+    assert (wiring.bridge, wiring.untagged) == ("vmbr0v5", None)
+    assert wiring.carriers == (Carrier("eno1", 5), Carrier("bond0", 5)), "guests' taps carry nothing"
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_a_tap_never_has_its_bridges_lowest_address_nor_its_guests(mac: str, add
 
 
 @pytest.mark.parametrize(
-    ("options", "bridge", "sentence"),
+    ("options", "bridge", "message"),
     [
         (",trunks=5", PLAIN, "net0: trunks=5 needs a VLAN-aware bridge, but 'vmbr0' is not"),
         (",mtu=9000", PLAIN, r"net0: mtu=9000 is larger than the MTU of bridge 'vmbr0' \(1500\)"),
@@ -71,13 +71,13 @@ def test_a_tap_never_has_its_bridges_lowest_address_nor_its_guests(mac: str, add
         ),
     ],
 )
-def test_a_card_that_cannot_be_connected_is_reported(options: str, bridge: Bridge, sentence: str) -> None:
-    with pytest.raises(GuestError, match=sentence):
+def test_a_card_that_cannot_be_connected_is_reported(options: str, bridge: Bridge, message: str) -> None:
+    with pytest.raises(GuestError, match=message):
         wired(options, bridge)
 
 
 @pytest.mark.parametrize(
-    ("option", "sentence"),
+    ("option", "message"),
     [
         ("trunks=0", "'0' is not a VLAN"),
         ("trunks=9-3", "'9-3' is not a VLAN"),
@@ -91,12 +91,12 @@ def test_a_card_that_cannot_be_connected_is_reported(options: str, bridge: Bridg
         ("link_down=perhaps", "perhaps"),
     ],
 )
-def test_a_wrong_value_of_a_card_is_named(option: str, sentence: str) -> None:
-    with pytest.raises(ValueError, match=sentence):
+def test_a_wrong_value_of_a_card_is_named(option: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         Nic.parse(f"virtio,bridge=vmbr0,{option}")
 
 
-def test_rate_and_queues_are_as_users_know_them() -> None:
+def test_rate_and_queues_have_their_usual_meaning() -> None:
     assert wired(",rate=12.5", PLAIN).rate_bytes_s == 12_500_000
     assert wired(",queues=4", PLAIN).queues == 4
     assert cable("net0", Nic.parse("e1000,bridge=vmbr0,queues=4"), PLAIN).queues == 1
@@ -125,8 +125,8 @@ def test_a_card_of_several_queues_has_as_many_descriptors_also_when_it_is_plugge
     assert "host_mtu=9000,mq=on,vectors=6" in device
     plugged = _properties(nic_device("net0", config.nics["net0"], link))
     assert (plugged["host_mtu"], plugged["mq"], plugged["vectors"]) == (9000, True, 6)
-    alone = command_line(config, FACTS, Wiring(sockets, links={"net0": Link((30,))}))
-    assert "tap,id=net0,fd=30" in alone and not [word for word in alone if "mq=on" in word]
+    single_queue = command_line(config, FACTS, Wiring(sockets, links={"net0": Link((30,))}))
+    assert "tap,id=net0,fd=30" in single_queue and not [word for word in single_queue if "mq=on" in word]
 
 
 class Kernel:
@@ -137,38 +137,38 @@ class Kernel:
 
     def __init__(self, *links: str, refuses: str = "", code: int = 95) -> None:
         self.links = {name: index for index, name in enumerate(links, 1)}
-        self.asked: list[tuple[object, ...]] = []
+        self.requests: list[tuple[object, ...]] = []
         self._refuses, self._code = refuses, code
 
-    def _ask(self, *what: object) -> None:
-        if self._refuses and self._refuses in what:
+    def _record(self, *request: object) -> None:
+        if self._refuses and self._refuses in request:
             raise NetlinkError(self._code, "no")
-        self.asked.append(what)
+        self.requests.append(request)
 
     def link_lookup(self, **attributes: object) -> list[int]:
         name = str(attributes["ifname"])
         return [self.links[name]] if name in self.links else []
 
     def link(self, command: str, **attributes: object) -> object:
-        self._ask(command, *attributes.values())
+        self._record(command, *attributes.values())
         if command == "add":
             self.links[str(attributes["ifname"])] = len(self.links) + 1
         return ()
 
     def vlan_filter(self, command: str, **attributes: object) -> object:
         request = get_arguments_processor("vlan_filter", command, {"family": AF_BRIDGE, **attributes})
-        self._ask("vlan", command, *(value for _, value in request["IFLA_AF_SPEC"]["attrs"]))
+        self._record("vlan", command, *(value for _, value in request["IFLA_AF_SPEC"]["attrs"]))
         return ()
 
     def tc(self, command: str, kind: str, index: int, handle: int = 0, **attributes: object) -> object:
-        self._ask(command, kind, attributes.get("rate"))
+        self._record(command, kind, attributes.get("rate"))
         return ()
 
 
-def test_a_port_loses_the_vlan_it_began_with_and_gets_its_own() -> None:
+def test_a_port_loses_its_initial_vlan_and_gets_its_own() -> None:
     kernel = Kernel("vmbr0", "tap1i0")
-    wiring.set_vlans(kernel, "net0", 2, wired(",tag=5,trunks=9;20-30", AWARE))
-    assert kernel.asked == [
+    wiring.set_vlans(kernel, "net0", 2, wired(",tag=5,trunks=9;20-30", VLAN_AWARE))
+    assert kernel.requests == [
         ("vlan", "del", {"vid": 1, "flags": 0}),
         ("vlan", "add", {"vid": 5, "flags": 6}),
         ("vlan", "add", {"vid": 9, "flags": 0}),
@@ -180,22 +180,22 @@ def test_a_vlans_bridge_is_made_once() -> None:
     kernel = Kernel("vmbr0", "eno1")
     plan = cable("net0", Nic.parse("virtio,bridge=vmbr0,tag=5"), Bridge("vmbr0", ports=("eno1",)))
     wiring.make_vlan_bridge(kernel, "net0", plan)
-    assert ("add", "eno1.5", "vlan", 2, 5) in kernel.asked and "vmbr0v5" in kernel.links
-    kernel.asked.clear()
+    assert ("add", "eno1.5", "vlan", 2, 5) in kernel.requests and "vmbr0v5" in kernel.links
+    kernel.requests.clear()
     wiring.make_vlan_bridge(kernel, "net0", plan)
-    assert not [what for what in kernel.asked if what[0] == "add"]
+    assert not [request for request in kernel.requests if request[0] == "add"]
 
 
 @pytest.mark.parametrize("refuses", ["vlan", "bridge"])
 def test_a_kernel_without_vlans_is_named_and_the_guest_does_not_start(refuses: str) -> None:
     with pytest.raises(GuestError, match=r"net0: .* this node's kernel does not support VLANs"):
         if refuses == "vlan":
-            wiring.set_vlans(Kernel(refuses=refuses), "net0", 1, wired(",tag=5", AWARE))
+            wiring.set_vlans(Kernel(refuses=refuses), "net0", 1, wired(",tag=5", VLAN_AWARE))
         else:
             kernel = Kernel("eno1", "bond0", refuses="vlan")
             with pytest.raises(GuestError):
                 wiring.make_vlan_bridge(kernel, "net0", wired(",tag=5", PLAIN))
-            assert kernel.asked == [], "nothing is left behind"
+            assert kernel.requests == [], "nothing is left behind"
             wiring.make_vlan_bridge(Kernel("eno1", "bond0", refuses=refuses), "net0", wired(",tag=5", PLAIN))
 
 
@@ -203,13 +203,13 @@ def test_a_rate_limits_both_directions_or_reports_that_it_does_not() -> None:
     plan = wired(",rate=10", PLAIN)
     kernel = Kernel()
     assert wiring.set_rate(kernel, 1, plan)
-    assert [what[:2] for what in kernel.asked] == [
+    assert [request[:2] for request in kernel.requests] == [
         ("add", "tbf"),
         ("add", "ingress"),
         ("add-filter", "matchall"),
     ]
-    without = Kernel(refuses="matchall", code=2)
-    assert not wiring.set_rate(without, 1, plan)
-    assert ("add", "tbf", 10_000_000) in without.asked
+    old_kernel = Kernel(refuses="matchall", code=2)
+    assert not wiring.set_rate(old_kernel, 1, plan)
+    assert ("add", "tbf", 10_000_000) in old_kernel.requests
     with pytest.raises(NetlinkError):
         wiring.set_rate(Kernel(refuses="matchall", code=1), 1, plan)

@@ -69,7 +69,7 @@ async def test_another_guests_volume_needs_a_right_on_it_or_on_the_whole_storage
 
 
 @pytest.mark.parametrize(
-    ("value", "said"),
+    ("value", "message"),
     [
         ("local:snippets/hook.sh", "a snippet"),
         ("local:snippets/hook.sh,media=cdrom", "a snippet"),
@@ -80,8 +80,8 @@ async def test_another_guests_volume_needs_a_right_on_it_or_on_the_whole_storage
         ("local:0,import-from=local:backup/vzdump-qemu-200.vma.zst", "backup"),
     ],
 )
-async def test_only_images_can_be_attached_as_disks(tenants: Tenants, value: str, said: str) -> None:
-    with pytest.raises(ParameterError, match=said):
+async def test_only_images_can_be_attached_as_disks(tenants: Tenants, value: str, message: str) -> None:
+    with pytest.raises(ParameterError, match=message):
         await tenants.call(
             f"PUT {_VM}/config", {*OWNER, ("/storage/local", "Datastore.Allocate")}, scsi1=value
         )
@@ -92,10 +92,10 @@ async def test_a_migration_to_another_storage_needs_the_right_to_use_it(
     tenants: Tenants, targetstorage: str
 ) -> None:
     add_second_node(tenants)
-    given = {"target": "n2", "targetstorage": targetstorage}
+    params = {"target": "n2", "targetstorage": targetstorage}
     with pytest.raises(PermissionDenied, match=r"/storage/fast, Datastore\.AllocateSpace"):
-        await tenants.call(f"POST {_VM}/migrate", OWNER, **given)
-    await tenants.call(f"POST {_VM}/migrate", {("/storage/fast", "Datastore.AllocateSpace")}, **given)
+        await tenants.call(f"POST {_VM}/migrate", OWNER, **params)
+    await tenants.call(f"POST {_VM}/migrate", {("/storage/fast", "Datastore.AllocateSpace")}, **params)
 
 
 @pytest.mark.parametrize("targetstorage", [None, "1", "local:local"])
@@ -156,7 +156,7 @@ def test_only_a_guests_own_volume_is_given_to_its_qemu(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("value", "said"),
+    ("value", "message"),
     [
         ("local:snippets/hook.sh", "is a snippet"),
         ("local:backup/a.vma", "is a backup"),
@@ -164,9 +164,9 @@ def test_only_a_guests_own_volume_is_given_to_its_qemu(tmp_path: Path) -> None:
     ],
 )
 async def test_a_start_refuses_a_volume_of_the_wrong_content_type(
-    tenants: Tenants, value: str, said: str
+    tenants: Tenants, value: str, message: str
 ) -> None:
-    with pytest.raises(GuestError, match=said):
+    with pytest.raises(GuestError, match=message):
         await tenants.node.manager.starter.drive(100, "scsi1", Disk.parse(value))
 
 
@@ -191,8 +191,8 @@ async def test_a_foreign_file_is_passed_by_descriptor_and_keeps_its_mode(tenants
             assert path.stat().st_mode == mode
         finally:
             descriptors.close_all(opened)
-    own = await starter.drive(100, "scsi0", Disk.parse("local:100/vm-100-disk-0.raw"))
-    assert own is not None and not own.pass_fd
+    own_drive = await starter.drive(100, "scsi0", Disk.parse("local:100/vm-100-disk-0.raw"))
+    assert own_drive is not None and not own_drive.pass_fd
 
 
 async def test_a_disk_on_a_storage_without_owners_is_handed_over(
@@ -227,8 +227,8 @@ def test_a_file_that_can_not_be_opened_is_named(tmp_path: Path) -> None:
 
 def test_a_file_that_qemu_cannot_access_is_reported_with_its_mode_and_the_remedy() -> None:
     uid, owner = 0x70000064, os.getuid()
-    with tempfile.TemporaryDirectory() as place:  # other users can't enter pytest's directories
-        folder, file = Path(place), Path(place, "disk.raw")
+    with tempfile.TemporaryDirectory() as temporary:  # other users can't enter pytest's directories
+        folder, file = Path(temporary), Path(temporary, "disk.raw")
         file.touch(mode=0o600)
         folder.chmod(0o700)
         assert descriptors.permission_hint(file, uid) == (
@@ -251,17 +251,17 @@ def test_fd_sets_are_one_for_each_drive() -> None:
     assert len({fd_set(key) for key in keys}) == len(keys) and min(map(fd_set, keys)) >= 1000
 
 
-async def test_a_storage_shows_and_makes_volumes_of_ones_own_guests_alone(tenants: Tenants) -> None:
+async def test_a_user_lists_and_creates_only_volumes_of_own_guests(tenants: Tenants) -> None:
     content = "/nodes/{node}/storage/{storage}/content"
     (tenants.root / "vz/template/iso").mkdir(parents=True)
     (tenants.root / "vz/template/iso/a.iso").write_bytes(b"iso")
     audit = {("/vms/100", "VM.Audit"), ("/storage/local", "Datastore.Audit")}
-    seen = await tenants.call(f"GET {content}", audit, storage="local", vmid=None)
-    assert isinstance(seen, list)
-    assert {each.volid for each in seen} == {"local:100/vm-100-disk-0.raw", "local:iso/a.iso"}
-    whole = {("/storage/local", "Datastore.Allocate")}
-    everything = await tenants.call(f"GET {content}", whole, storage="local", vmid=None)
-    assert isinstance(everything, list) and len(everything) == 4
+    listed = await tenants.call(f"GET {content}", audit, storage="local", vmid=None)
+    assert isinstance(listed, list)
+    assert {volume.volid for volume in listed} == {"local:100/vm-100-disk-0.raw", "local:iso/a.iso"}
+    storage_rights = {("/storage/local", "Datastore.Allocate")}
+    all_volumes = await tenants.call(f"GET {content}", storage_rights, storage="local", vmid=None)
+    assert isinstance(all_volumes, list) and len(all_volumes) == 4
     with pytest.raises(PermissionDenied, match=r"/vms/200, VM.Config.Disk"):
         await tenants.call(
             f"POST {content}", OWNER, storage="local", vmid=200, filename="vm-200-x.raw", size="1M"
@@ -269,7 +269,7 @@ async def test_a_storage_shows_and_makes_volumes_of_ones_own_guests_alone(tenant
 
 
 @pytest.mark.parametrize(
-    ("name", "given"),
+    ("name", "params"),
     [
         (f"PUT {_VM}/resize", {"disk": "scsi0", "size": "+1M"}),
         (f"PUT {_VM}/config", {"vmstatestorage": "local"}),
@@ -277,14 +277,14 @@ async def test_a_storage_shows_and_makes_volumes_of_ones_own_guests_alone(tenant
     ],
 )
 async def test_space_on_a_storage_is_only_taken_with_the_right_to_it(
-    tenants: Tenants, name: str, given: dict[str, object]
+    tenants: Tenants, name: str, params: dict[str, object]
 ) -> None:
     text = "ide2: local:102/vm-102-cloudinit.qcow2,media=cdrom\n"
     await tenants.store.write("nodes/n1/qemu-server/102.conf", text)
     rights = {*OWNER, (f"/vms/{MINE}", "VM.Config.Options"), ("/vms/102", "VM.Clone")}
     with pytest.raises(PermissionDenied, match=r"/storage/local, Datastore\.AllocateSpace"):
-        await tenants.call(name, rights - {("/storage/local", "Datastore.AllocateSpace")}, **given)
-    await tenants.call(name, rights, **given)
+        await tenants.call(name, rights - {("/storage/local", "Datastore.AllocateSpace")}, **params)
+    await tenants.call(name, rights, **params)
 
 
 async def test_a_clone_into_a_missing_pool_is_refused_before_it_is_made(tenants: Tenants) -> None:

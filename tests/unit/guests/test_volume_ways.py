@@ -1,7 +1,7 @@
 """Tests the permissions that are needed to use a volume in a guest, for every kind and owner of volume.
 
-The operations ("ways") are: create, set, import, clone, move to another storage, reassign to another guest,
-and restore.
+The operations are: create, set, import, clone, move to another storage, reassign to another guest, and
+restore.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ OWNER = {
     *((f"/vms/{vmid}", f"VM.{name}") for name in _ON_VMS for vmid in (MINE, NEW)),
     *((f"/storage/{name}", "Datastore.AllocateSpace") for name in ("local", "other")),
 }  # fmt: skip
-WHOLE = ("/storage/local", "Datastore.Allocate")
+STORAGE_RIGHT = ("/storage/local", "Datastore.Allocate")
 
 
 class Kind(NamedTuple):
@@ -73,37 +73,37 @@ async def tenants(tmp_path: Path) -> Tenants:
     disk = b"\0" * 510 + b"\x55\xaa" + bytes(11776)  # with the mark of a partition table
     for kind in KINDS.values():
         if kind.volume.startswith("local:"):
-            place, _, name = kind.volume.removeprefix("local:").partition("/")
+            folder, _, name = kind.volume.removeprefix("local:").partition("/")
             folders = {"iso": "template/iso", "snippets": "snippets", "import": "import", "backup": "dump"}
-            file = tmp_path / "vz" / folders.get(place, f"images/{place}") / name
+            file = tmp_path / "vz" / folders.get(folder, f"images/{folder}") / name
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_bytes(disk)
     return world
 
 
-async def go(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str]]) -> None:
-    """Use the volume in the operation ``way``. Raises ``KvorumError`` if ``rights`` don't allow it."""
-    if way in ("set", "set later", "set as CD"):
-        name = f"{'POST' if way == 'set later' else 'PUT'} {_VM}/config"
-        key, more = ("ide2", ",media=cdrom") if way == "set as CD" else ("scsi1", "")
+async def use_volume(tenants: Tenants, operation: str, volume: str, rights: set[tuple[str, str]]) -> None:
+    """Use the volume in ``operation``. Raises ``KvorumError`` if ``rights`` don't allow it."""
+    if operation in ("set", "set later", "set as CD"):
+        name = f"{'POST' if operation == 'set later' else 'PUT'} {_VM}/config"
+        key, more = ("ide2", ",media=cdrom") if operation == "set as CD" else ("scsi1", "")
         await tenants.call(name, rights, **{key: f"{volume}{more}"})
-    elif way in ("create", "create by import"):
-        value = f"local:0,import-from={volume}" if way == "create by import" else volume
+    elif operation in ("create", "create by import"):
+        value = f"local:0,import-from={volume}" if operation == "create by import" else volume
         await tenants.call("POST /nodes/{node}/qemu", rights, vmid=NEW, scsi1=value)
-    elif way == "import":
+    elif operation == "import":
         await tenants.call(f"PUT {_VM}/config", rights, scsi1=f"local:0,import-from={volume}")
-    elif way == "restore":
+    elif operation == "restore":
         await restore(tenants, volume, rights)
     else:
         await tenants.store.write(f"nodes/n1/qemu-server/{MINE}.conf", f"scsi1: {volume},size=12K\n")
-        if way == "clone":
+        if operation == "clone":
             await tenants.call(f"POST {_VM}/clone", rights, newid=NEW, full=1)
-        elif way == "move":
+        elif operation == "move":
             await tenants.call(f"POST {_VM}/move_disk", rights, disk="scsi1", storage="other")
         else:
             await tenants.store.write(f"nodes/n1/qemu-server/{NEW}.conf", "memory: 16\n")
-            given = {"disk": "scsi1", "target-vmid": NEW}
-            await tenants.call(f"POST {_VM}/move_disk", rights, **given)
+            params = {"disk": "scsi1", "target-vmid": NEW}
+            await tenants.call(f"POST {_VM}/move_disk", rights, **params)
 
 
 async def restore(tenants: Tenants, volume: str, rights: set[tuple[str, str]]) -> None:
@@ -114,13 +114,13 @@ async def restore(tenants: Tenants, volume: str, rights: set[tuple[str, str]]) -
     services.add(GuestManager, node.manager)
     services.add(Storages, node.storages)
     operator = {right for right in rights if right[1] in ("VM.Backup", "Datastore.AllocateSpace")}
-    given = operator | (rights - OWNER)
-    ctx = Context(tenants.store, services, Identity("operator@pve"), Rights(given))
+    granted = operator | (rights - OWNER)
+    ctx = Context(tenants.store, services, Identity("operator@pve"), Rights(granted))
     work = RestoreWork(Restores(node.manager, node.storages, node.unfinished, node.paths.state))
     await work.work(ctx, RestoreOptions(MINE, f"local:backup/{name}", force=True))
 
 
-WAYS = {
+OPERATIONS = {
     "create": ("attach", ATTACH),
     "set": ("attach", ATTACH),
     "set later": ("attach", ATTACH),
@@ -133,32 +133,32 @@ WAYS = {
 """For each operation: the field of ``Kind`` that applies, and the privilege needed on the volume's VM."""
 
 
-@pytest.mark.parametrize("way", WAYS)
-async def test_each_way_takes_the_right_of_the_volumes_owner(tenants: Tenants, way: str) -> None:
-    does, privilege = WAYS[way]
-    wrong = []
+@pytest.mark.parametrize("operation", OPERATIONS)
+async def test_each_operation_needs_a_right_on_the_volumes_owner(tenants: Tenants, operation: str) -> None:
+    field, privilege = OPERATIONS[operation]
+    mismatches = []
     for name, kind in KINDS.items():
-        takes = getattr(kind, does)
-        everything = {*OWNER, WHOLE, (f"/vms/{THEIRS}", privilege)}
-        cases = {"owner": (OWNER, takes == FREE)}
-        if takes in (NEVER, ROOT):
-            cases = {"with all rights": (everything, False)}
-        elif takes != FREE:
-            cases["with Datastore.Allocate"] = {*OWNER, WHOLE}, True
-            cases["with its VM's right"] = {*OWNER, (f"/vms/{takes}", privilege)}, True
-        for who, (rights, allowed) in cases.items():
-            said = await outcome(tenants, way, kind.volume, rights)
-            if allowed is (said is not None):
-                wrong.append(f"{way} {name}, {who}: {said}")
-    assert wrong == []
+        required = getattr(kind, field)
+        all_rights = {*OWNER, STORAGE_RIGHT, (f"/vms/{THEIRS}", privilege)}
+        cases = {"owner": (OWNER, required == FREE)}
+        if required in (NEVER, ROOT):
+            cases = {"with all rights": (all_rights, False)}
+        elif required != FREE:
+            cases["with Datastore.Allocate"] = {*OWNER, STORAGE_RIGHT}, True
+            cases["with its VM's right"] = {*OWNER, (f"/vms/{required}", privilege)}, True
+        for case, (rights, allowed) in cases.items():
+            refusal = await outcome(tenants, operation, kind.volume, rights)
+            if allowed is (refusal is not None):
+                mismatches.append(f"{operation} {name}, {case}: {refusal}")
+    assert mismatches == []
 
 
-async def outcome(tenants: Tenants, way: str, volume: str, rights: set[tuple[str, str]]) -> str | None:
+async def outcome(tenants: Tenants, operation: str, volume: str, rights: set[tuple[str, str]]) -> str | None:
     """Returns the reason for the refusal, or ``None`` if the call is allowed."""
     before = tenants.store.read(f"nodes/n1/qemu-server/{MINE}.conf")
     assert before is not None
     try:
-        await go(tenants, way, volume, rights)
+        await use_volume(tenants, operation, volume, rights)
     except KvorumError as error:
         return f"{type(error).__name__}: {error}"
     finally:
@@ -168,10 +168,10 @@ async def outcome(tenants: Tenants, way: str, volume: str, rights: set[tuple[str
     return None
 
 
-@pytest.mark.parametrize("way", ["move", "give"])
-async def test_only_a_guests_own_disk_is_moved_or_given_away(tenants: Tenants, way: str) -> None:
-    everything = {*OWNER, WHOLE, ("/vms/200", ATTACH), ("/vms/200", COPY)}
-    assert await outcome(tenants, way, KINDS["my disk"].volume, OWNER) is None
+@pytest.mark.parametrize("operation", ["move", "give"])
+async def test_only_a_guests_own_disk_is_moved_or_reassigned(tenants: Tenants, operation: str) -> None:
+    all_rights = {*OWNER, STORAGE_RIGHT, ("/vms/200", ATTACH), ("/vms/200", COPY)}
+    assert await outcome(tenants, operation, KINDS["my disk"].volume, OWNER) is None
     for name, kind in KINDS.items():
         if name != "my disk":
-            assert await outcome(tenants, way, kind.volume, everything) is not None, name
+            assert await outcome(tenants, operation, kind.volume, all_rights) is not None, name

@@ -30,10 +30,10 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     await world.close()
 
 
-async def write(world: World, waits: str, *, runs: bool) -> VolumeId:
-    """Create VM 100 with one disk and the pending changes ``waits``. Returns the disk's volume.
+async def write(world: World, pending_text: str, *, runs: bool) -> VolumeId:
+    """Create VM 100 with one disk and the pending changes ``pending_text``. Returns the disk's volume.
 
-    The word ``DISK`` in ``waits`` is replaced with this volume.
+    The word ``DISK`` in ``pending_text`` is replaced with this volume.
     """
     node = world.nodes["n1"]
     volume = await node.storages.get("local").allocate(100, 8 * MIB, "qcow2")
@@ -41,14 +41,14 @@ async def write(world: World, waits: str, *, runs: bool) -> VolumeId:
     await world.shared.write("nodes/n1/qemu-server/100.conf", text)
     if runs:
         await node.manager.start(100)
-    text += f"\n[PENDING]\n{waits.replace('DISK', str(volume))}\n"
+    text += f"\n[PENDING]\n{pending_text.replace('DISK', str(volume))}\n"
     await world.shared.write("nodes/n1/qemu-server/100.conf", text)
     return volume
 
 
 def config(world: World, node: str = "n1") -> GuestConfig:
-    found: GuestConfig = world.nodes[node].manager.registry.config(100)
-    return found
+    current: GuestConfig = world.nodes[node].manager.registry.config(100)
+    return current
 
 
 def files(world: World, node: str) -> set[str]:
@@ -57,42 +57,42 @@ def files(world: World, node: str) -> set[str]:
 
 
 @pytest.mark.parametrize("runs", [False, True])
-@pytest.mark.parametrize("waits", ["a new disk", "a cloud-init drive", "an option", "a removal"])
-async def test_pending_changes_migrate_to_another_node(world: World, waits: str, runs: bool) -> None:
-    here = world.nodes["n1"].storages.get("local")
-    new = str(await here.allocate(100, 4 * MIB, "raw", "vm-100-disk-7.raw"))
+@pytest.mark.parametrize("pending_text", ["a new disk", "a cloud-init drive", "an option", "a removal"])
+async def test_pending_changes_migrate_to_another_node(world: World, pending_text: str, runs: bool) -> None:
+    source_storage = world.nodes["n1"].storages.get("local")
+    new = str(await source_storage.allocate(100, 4 * MIB, "raw", "vm-100-disk-7.raw"))
     line = {
         "a new disk": f"sata1: {new},size=4M",
         "a cloud-init drive": "ide2: local:100/vm-100-cloudinit.qcow2,media=cdrom",
         "an option": "scsi0: DISK,discard=on,size=8M",
         "a removal": "delete: scsi0",
-    }[waits]
-    if "new disk" not in waits:
-        await here.free(VolumeId.parse(new))
+    }[pending_text]
+    if "new disk" not in pending_text:
+        await source_storage.free(VolumeId.parse(new))
     await write(world, line, runs=runs)
-    if "cloud" in waits:
+    if "cloud" in pending_text:
         await (
             world.nodes["n1"].storages.get("local").allocate(100, 4 * MIB, "qcow2", "vm-100-cloudinit.qcow2")
         )
         assert len(files(world, "n1")) == 2
         # A file with the same name at the target does not change the drive's name.
-        way = world.nodes["n2"].storages.get("local").root / "images/100/vm-100-cloudinit.qcow2"
-        way.parent.mkdir(parents=True)
-        way.touch()
+        namesake = world.nodes["n2"].storages.get("local").root / "images/100/vm-100-cloudinit.qcow2"
+        namesake.parent.mkdir(parents=True)
+        namesake.touch()
     await world.migration(with_local_disks=True).run()
     assert files(world, "n1") == set(), "nothing stays behind"
-    there = config(world, "n2")
-    assert {str(volume) for volume in own_volumes(there)} == files(world, "n2")
-    assert there.pending.delete == ({"scsi0": False} if waits == "a removal" else {})
+    migrated = config(world, "n2")
+    assert {str(volume) for volume in own_volumes(migrated)} == files(world, "n2")
+    assert migrated.pending.delete == ({"scsi0": False} if pending_text == "a removal" else {})
     manager = world.nodes["n2"].manager
     if runs:
         await manager.stop(100)
     await manager.start(100)
     applied = config(world, "n2")
     assert not applied.pending
-    if waits == "an option":
+    if pending_text == "an option":
         assert applied.disks["scsi0"].options["discard"] == "on"
-    elif waits != "a removal":
+    elif pending_text != "a removal":
         assert applied.disks.keys() == {"scsi0", line.partition(":")[0]} and not applied.unused
 
 
@@ -112,12 +112,12 @@ async def test_a_new_size_is_recorded_in_pending_changes_too(world: World, runs:
 @pytest.mark.parametrize("delete", [False, True])
 @pytest.mark.parametrize("runs", [False, True])
 @pytest.mark.parametrize(
-    "waits", ["scsi0: DISK,discard=on,size=8M", "delete: scsi0", "delete: scsi0\nscsi3: DISK,size=8M"]
+    "pending_text", ["scsi0: DISK,discard=on,size=8M", "delete: scsi0", "delete: scsi0\nscsi3: DISK,size=8M"]
 )
-async def test_a_disk_with_a_change_that_waits_can_be_moved(
-    world: World, waits: str, runs: bool, delete: bool
+async def test_a_disk_with_a_pending_change_can_be_moved(
+    world: World, pending_text: str, runs: bool, delete: bool
 ) -> None:
-    old = await write(world, waits, runs=runs)
+    old = await write(world, pending_text, runs=runs)
     node = world.nodes["n1"]
     mover = Mover(node.manager, node.storages, node.unfinished)
     await mover.move(DiskMoveOptions(100, "scsi0", "local", format="raw", delete=delete), world.log)

@@ -24,7 +24,7 @@ from kvorum.storage.directory import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 MIB = 1 << 20
-ODD = 2 * MIB + 4096
+ODD_SIZE = 2 * MIB + 4096
 CONF = "nodes/n1/qemu-server/100.conf"
 
 
@@ -33,9 +33,9 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     """The storage ``shared`` rounds volumes up to whole MiB, as ZFS does."""
     allocate = DirectoryStorage.allocate
 
-    async def rounded(kind: DirectoryStorage, vmid: int, size: int, *more: Any, **given: Any) -> VolumeId:
+    async def rounded(kind: DirectoryStorage, vmid: int, size: int, *more: Any, **options: Any) -> VolumeId:
         return await allocate(
-            kind, vmid, -(-size // MIB) * MIB if kind.id == "shared" else size, *more, **given
+            kind, vmid, -(-size // MIB) * MIB if kind.id == "shared" else size, *more, **options
         )
 
     monkeypatch.setattr(DirectoryStorage, "allocate", rounded)
@@ -45,7 +45,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await world.close()
 
 
-async def begin(world: World, key: str = "scsi0", size: int = ODD) -> None:
+async def begin(world: World, key: str = "scsi0", size: int = ODD_SIZE) -> None:
     kind = world.nodes["n1"].storages.get("local")
     volume = await kind.allocate(100, size, "raw")
     subprocess.run(
@@ -55,67 +55,67 @@ async def begin(world: World, key: str = "scsi0", size: int = ODD) -> None:
     await world.shared.write(CONF, f"memory: 32\nvga: none\nserial0: socket\n{disk}")
 
 
-async def seen(world: World, node: str = "n1", key: str = "scsi0") -> int:
+async def visible_size(world: World, node: str = "n1", key: str = "scsi0") -> int:
     return await block_nodes.size(world.nodes[node].manager.need_running(100).monitor, key)
 
 
 def volume(world: World, node: str = "n1", vmid: int = 100, key: str = "scsi0") -> Path:
-    here = world.nodes[node]
-    disk = here.manager.registry.config(vmid).disks[key]
+    owner = world.nodes[node]
+    disk = owner.manager.registry.config(vmid).disks[key]
     assert disk.volume is not None
-    return here.storages.of(disk.volume).path(disk.volume)
+    return owner.storages.of(disk.volume).path(disk.volume)
 
 
-async def test_a_running_guests_disk_moves_there_and_back_and_grows(world: World) -> None:
+async def test_a_running_guests_disk_moves_to_the_storage_and_back_and_grows(world: World) -> None:
     await begin(world)
-    here = world.nodes["n1"]
-    await here.manager.start(100)
-    mover = Mover(here.manager, here.storages, here.unfinished)
+    source = world.nodes["n1"]
+    await source.manager.start(100)
+    mover = Mover(source.manager, source.storages, source.unfinished)
     await mover.move(DiskMoveOptions(100, "scsi0", "shared", "raw"), Lines())
-    assert await seen(world) == ODD and volume(world).stat().st_size == 3 * MIB
+    assert await visible_size(world) == ODD_SIZE and volume(world).stat().st_size == 3 * MIB
     await mover.move(DiskMoveOptions(100, "scsi0", "local", "raw"), Lines())
-    assert await seen(world) == ODD == volume(world).stat().st_size
+    assert await visible_size(world) == ODD_SIZE == volume(world).stat().st_size
     await mover.move(DiskMoveOptions(100, "scsi0", "shared", "raw"), Lines())
-    changes = Changes(here.manager, here.storages, here.unfinished)
+    changes = Changes(source.manager, source.storages, source.unfinished)
     await changes.grow(100, "scsi0", "4M", who="root@pam")
-    assert await seen(world) == 4 * MIB == volume(world).stat().st_size
-    assert volume(world).read_bytes()[ODD - 4096 : ODD] == b"\x07" * 4096
+    assert await visible_size(world) == 4 * MIB == volume(world).stat().st_size
+    assert volume(world).read_bytes()[ODD_SIZE - 4096 : ODD_SIZE] == b"\x07" * 4096
 
 
-async def test_a_running_guest_is_cloned_there(world: World) -> None:
+async def test_a_running_guest_is_cloned_to_the_storage(world: World) -> None:
     await begin(world)
-    here = world.nodes["n1"]
-    await here.manager.start(100)
-    await here.clones.make(
+    source = world.nodes["n1"]
+    await source.manager.start(100)
+    await source.clones.make(
         CloneOptions(vmid=100, newid=101, full=True, storage="shared"), who="a", log=Lines()
     )
     copy = volume(world, vmid=101).read_bytes()
-    assert len(copy) == 3 * MIB and copy[ODD - 4096 : ODD] == b"\x07" * 4096
+    assert len(copy) == 3 * MIB and copy[ODD_SIZE - 4096 : ODD_SIZE] == b"\x07" * 4096
 
 
-async def test_a_running_guest_migrates_there_and_back(world: World) -> None:
+async def test_a_running_guest_migrates_to_the_storage_and_back(world: World) -> None:
     await begin(world)
     await world.nodes["n1"].manager.start(100)
     await world.migration(with_local_disks=True, storages={"*": "shared"}).run()
-    assert await seen(world, "n2") == ODD and volume(world, "n2").stat().st_size == 3 * MIB
-    there = world.nodes["n2"]
-    mover = Mover(there.manager, there.storages, there.unfinished)
+    assert await visible_size(world, "n2") == ODD_SIZE and volume(world, "n2").stat().st_size == 3 * MIB
+    target = world.nodes["n2"]
+    mover = Mover(target.manager, target.storages, target.unfinished)
     await mover.move(DiskMoveOptions(100, "scsi0", "local", "raw"), Lines())
-    assert await seen(world, "n2") == ODD
+    assert await visible_size(world, "n2") == ODD_SIZE
 
 
-async def test_the_firmwares_variables_are_as_large_as_it_needs_on_any_storage(world: World) -> None:
+async def test_the_efi_disk_has_the_size_that_the_firmware_needs_on_any_storage(world: World) -> None:
     await begin(world, "efidisk0", VARIABLES_BYTES)
-    here = world.nodes["n1"]
-    mover = Mover(here.manager, here.storages, here.unfinished)
+    source = world.nodes["n1"]
+    mover = Mover(source.manager, source.storages, source.unfinished)
     for storage, size in (("shared", MIB), ("local", VARIABLES_BYTES)):
         await mover.move(DiskMoveOptions(100, "efidisk0", storage, "raw"), Lines())
         assert volume(world, key="efidisk0").stat().st_size == size
-        disk = here.manager.registry.config(100).disks["efidisk0"]
-        drive = await here.manager.starter.drive(100, "efidisk0", disk)
+        disk = source.manager.registry.config(100).disks["efidisk0"]
+        drive = await source.manager.starter.drive(100, "efidisk0", disk)
         assert drive is not None
         assert blockdev("efidisk0", disk, drive).get("size", size) == VARIABLES_BYTES
-    await here.clones.make(
+    await source.clones.make(
         CloneOptions(vmid=100, newid=101, full=True, storage="shared"), who="a", log=Lines()
     )
     assert (

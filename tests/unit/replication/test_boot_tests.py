@@ -24,8 +24,8 @@ HOUR = 3600.0
 
 
 def job(id: str, event: str) -> Job:
-    every = CalendarEvent.parse(event) if event else None
-    return Job(id=id, vmid=100, target="n2", source="n1", event=None, boot_test=every)
+    schedule = CalendarEvent.parse(event) if event else None
+    return Job(id=id, vmid=100, target="n2", source="n1", event=None, boot_test=schedule)
 
 
 def test_the_replica_that_has_waited_longest_is_tested_next() -> None:
@@ -48,22 +48,22 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
         pytest.skip("no QEMU here")
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    it = Replication(world)
-    await it.setup()
-    yield it
-    await it.close()
+    replication = Replication(world)
+    await replication.setup()
+    yield replication
+    await replication.close()
     await world.close()
 
 
 async def test_a_replica_is_started_and_its_test_vm_removed(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    seen = []
+    observed = []
 
     async def observe(manager: GuestManager, vmid: int) -> str:
         guest = manager.need_running(vmid)
-        seen.append((guest.config.name, dict(guest.config.nics)))
-        if len(seen) > 1:
+        observed.append((guest.config.name, dict(guest.config.nics)))
+        if len(observed) > 1:
             raise KvorumError("the VM stopped by itself")
         return "the guest agent answered"
 
@@ -74,12 +74,12 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
         node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests",
         lambda: free[0],
     )  # fmt: skip
-    told: list[Event] = []
+    events: list[Event] = []
 
-    async def tell(event: Event) -> None:
-        told.append(event)
+    async def notify(event: Event) -> None:
+        events.append(event)
 
-    tests.notify = tell
+    tests.notify = notify
     with pytest.raises(
         KvorumError, match="not enough resources for a boot test: the VM needs 32 MiB of memory"
     ):
@@ -91,7 +91,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     for _ in range(2):
         failed = await tests.test("100-0", replication.log)
         assert not failed.ok and failed.text == "the VM stopped by itself"
-    [event] = told  # the second failure is not reported again
+    [event] = events  # the second failure is not reported again
     assert (event.type, event.data["vmid"], event.data["error"]) == ("replica-boot-test", 100, failed.text)
     assert "VM 100" in notification(event, 0, lambda name: None, {})[0].title
     # The schedule starts a test, and the last result stays visible meanwhile.
@@ -100,22 +100,22 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     await tests._poll()
     assert tests._current_test is not None
     await tests._current_test
-    assert len(seen) == 4
-    assert seen[0][0].startswith("replica-test-") and seen[0][1] == {}
+    assert len(observed) == 4
+    assert observed[0][0].startswith("replica-test-") and observed[0][1] == {}
     assert node.manager.registry.vmids() == [] and not node.manager.all_running()
     assert len(list(replication.world.root.glob("local/images/9*/*"))) == 0
 
 
 @pytest.mark.parametrize("reason", ["no restore point", "no memory"])
-async def test_a_replica_that_cant_be_tested_holds_up_no_other(
+async def test_a_replica_that_cant_be_tested_delays_no_other(
     replication: Replication, monkeypatch: pytest.MonkeyPatch, reason: str
 ) -> None:
-    async def lacking(job: str) -> str:
+    async def obstacle(job: str) -> str:
         if job == "100-0" and reason == "no restore point":
             raise KvorumError(reason)
         return reason if job == "100-0" else ""
 
-    async def test(job: str, said: object) -> None:
+    async def test(job: str, log: object) -> None:
         tested.append(job)
 
     tested: list[str] = []
@@ -123,7 +123,7 @@ async def test_a_replica_that_cant_be_tested_holds_up_no_other(
     tests = BootTests(
         node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests"
     )
-    monkeypatch.setattr(tests, "memory_error", lacking)
+    monkeypatch.setattr(tests, "memory_error", obstacle)
     monkeypatch.setattr(tests, "test", test)
     text = "\n".join(f"local: {id}\n\ttarget n2\n\tboot-test hourly\n" for id in ids)
     await replication.world.shared.write("replication.cfg", text)

@@ -40,7 +40,7 @@ class BothWays(Replication):
             source.manager, source.storages, self.points, self.sender, self.at_source, self.run_job
         )
 
-    async def run_job(self, id: str, say: Callable[[str], None]) -> None:
+    async def run_job(self, id: str, log: Callable[[str], None]) -> None:
         await self.run()
 
     async def migrate(self, *, online: bool) -> None:
@@ -53,8 +53,10 @@ class BothWays(Replication):
         node, root = self.world.nodes["n2"], self.world.root
         points = PointsInTime(node.manager, node.storages, root / "scratch2")
         sender = Sender(node.manager, node.storages, points, DirectPeers(self.at_source), root / "r4")
-        there = ReplicaCopies(node.manager, node.storages, points, sender, self.receiver, self.run_job)
-        await there.arrived(jobs(node.store)["100-0"])
+        target_copies = ReplicaCopies(
+            node.manager, node.storages, points, sender, self.receiver, self.run_job
+        )
+        await target_copies.arrived(jobs(node.store)["100-0"])
         await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n")
         try:
             return (await sender.run(jobs(node.store)["100-0"], self.log)).bytes
@@ -68,29 +70,29 @@ async def replication(tmp_path: Path) -> AsyncIterator[BothWays]:
         pytest.skip("no QEMU here")
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    it = BothWays(world)
-    await it.setup()
-    yield it
-    await it.close()
-    await it.at_source.close()
+    replication = BothWays(world)
+    await replication.setup()
+    yield replication
+    await replication.close()
+    await replication.at_source.close()
     await world.close()
 
 
 def bytes_of(node: Node, root: Path) -> list[list[int]]:
     """Returns the first byte of each MiB of each of the guest's disks."""
-    found = []
+    first_bytes = []
     for key in KEYS:
         volume = node.manager.registry.config(100).disks[key].volume
         assert volume is not None and "replica" in volume.name
         command = ["qemu-img", "convert", "-U", "-O", "raw", str(node.storages.of(volume).path(volume))]
         subprocess.run([*command, str(root / "whole")], check=True)
         data = (root / "whole").read_bytes()
-        found.append([data[at] for at in range(0, len(data), MIB)])
-    return found
+        first_bytes.append([data[at] for at in range(0, len(data), MIB)])
+    return first_bytes
 
 
 @pytest.mark.parametrize("online", [True, False])
-async def test_only_the_difference_goes_there_and_back(replication: BothWays, online: bool) -> None:
+async def test_only_the_difference_is_sent_in_both_directions(replication: BothWays, online: bool) -> None:
     target, root = replication.world.nodes["n2"], replication.world.root
     if online:
         await replication.source.manager.start(100)
@@ -99,8 +101,8 @@ async def test_only_the_difference_goes_there_and_back(replication: BothWays, on
         await replication.write(7, at_mib=9)
         written = replication.run_job
 
-        async def and_write(id: str, say: Callable[[str], None]) -> None:
-            await written(id, say)
+        async def and_write(id: str, log: Callable[[str], None]) -> None:
+            await written(id, log)
             await replication.write(8, at_mib=10)  # after the last run
 
         replication.copies._run = and_write
@@ -111,10 +113,10 @@ async def test_only_the_difference_goes_there_and_back(replication: BothWays, on
     now = [1] * 4 + [0] * 5 + ([7, 8] if online else [0, 0]) + [0] * 5
     assert bytes_of(target, root) == [now, now]
     # The volumes left at the source become the reverse job's replica, except for raw volumes.
-    kept = replication.at_source.replicas.read("100-0")
-    assert kept is not None and set(kept.volumes) == {"scsi0"}
-    left = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]
-    assert left == []
+    replica = replication.at_source.replicas.read("100-0")
+    assert replica is not None and set(replica.volumes) == {"scsi0"}
+    remaining = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]
+    assert remaining == []
     assert await replication.run_back() == sum(map(bool, now)) * MIB  # scsi1 alone
     assert replication.replicas.read("100-0") is None
     assert bytes_of(target, root) == [now, now]
@@ -123,12 +125,12 @@ async def test_only_the_difference_goes_there_and_back(replication: BothWays, on
         assert not await target.storages.of(disk.volume).snapshots(disk.volume)
 
 
-async def test_disks_that_were_used_since_go_whole(replication: BothWays) -> None:
+async def test_disks_that_were_used_since_the_run_are_copied_in_full(replication: BothWays) -> None:
     await replication.run()
     before = replication.run_job
 
-    async def and_start(id: str, say: Callable[[str], None]) -> None:
-        await before(id, say)
+    async def and_start(id: str, log: Callable[[str], None]) -> None:
+        await before(id, log)
         await replication.source.manager.start(100)
         await replication.source.manager.stop(100)
 
@@ -160,8 +162,8 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
     await replication.run()
     before = replication.run_job
 
-    async def and_write(id: str, say: Callable[[str], None]) -> None:
-        await before(id, say)
+    async def and_write(id: str, log: Callable[[str], None]) -> None:
+        await before(id, log)
         await replication.write(8, at_mib=10)
 
     replication.copies._run = and_write

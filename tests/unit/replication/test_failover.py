@@ -65,12 +65,16 @@ def test_a_replica_of_something_else_does_not_count(other: Copy) -> None:
     assert failover.newest(NEEDS, 100, [other]) is None
 
 
-def test_a_guest_that_went_back_in_time_is_the_same() -> None:
+def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
     before = GuestConfig.parse(100, f"smbios1: uuid={UUID}\nvmgenid: {UUID}\nscsi0: local:100/a.raw\n")
-    then, now = (failover.needs(each, ()) for each in (before, before.edit({"vmgenid": "0"})))
-    assert then is not None and now is not None and then.guest != now.guest
-    there = Copy(job="100-0", vmid=100, guest=then.guest, at=1, disks=then.disks, uuid=then.uuid)
-    assert failover.newest(now, 100, [there]) == there
+    old_needs, new_needs = (
+        failover.needs(version, ()) for version in (before, before.edit({"vmgenid": "0"}))
+    )
+    assert old_needs is not None and new_needs is not None and old_needs.guest != new_needs.guest
+    copy = Copy(
+        job="100-0", vmid=100, guest=old_needs.guest, at=1, disks=old_needs.disks, uuid=old_needs.uuid
+    )
+    assert failover.newest(new_needs, 100, [copy]) == copy
 
 
 async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
@@ -88,9 +92,9 @@ def test_a_node_publishes_as_many_replicas_as_fit() -> None:
     many = [copy(number, vmid=number, guest=f"{number * 7919:016x}") for number in range(100, 5100)]
     data = failover.encode(many)
     assert len(data) <= VALUE_BYTES
-    found = failover.decode({"n1": data, "n2": b"?"})
-    assert found.keys() == {"n1"} and len(found["n1"]) > 1000
-    assert found["n1"][0] == many[-1]
+    decoded = failover.decode({"n1": data, "n2": b"?"})
+    assert decoded.keys() == {"n1"} and len(decoded["n1"]) > 1000
+    assert decoded["n1"][0] == many[-1]
 
 
 def test_only_disks_on_storages_of_one_node_need_a_replica() -> None:
@@ -125,8 +129,8 @@ class LostNode:
         """Writes the takeover, as the HA manager does after the guest's node is fenced."""
         file = self.node.store.read(config_path(source, 100))
         assert file is not None
-        what = Takeover("vm:100", source, target, Lock.NONE, 1.0)
-        operations, _ = self.facts.takeover(file, what, time.time())
+        takeover = Takeover("vm:100", source, target, Lock.NONE, 1.0)
+        operations, _ = self.facts.takeover(file, takeover, time.time())
         await self.node.store.transact(operations, [Expect.of(file)], who="root@pam")
 
     async def settle(self) -> None:
@@ -150,15 +154,15 @@ async def lost(tmp_path: Path) -> AsyncIterator[LostNode]:
 
 def reads(lost: LostNode, pattern: int, at_mib: int) -> bool:
     """Returns whether all of the guest's disks on n2 have this byte at this offset."""
-    config, found = lost.node.manager.registry.config(100), []
+    config, results = lost.node.manager.registry.config(100), []
     for key in KEYS:
         volume = config.disks[key].volume
         assert volume is not None and "replica" in volume.name
         kind = lost.node.storages.of(volume)
         command = ["qemu-io", "-r", "-f", kind.format(volume), "-c", f"read -P {pattern} {at_mib}M 1M"]
         done = subprocess.run([*command, str(kind.path(volume))], check=False, capture_output=True, text=True)
-        found.append(done.returncode == 0 and "verification failed" not in done.stdout)
-    return all(found)
+        results.append(done.returncode == 0 and "verification failed" not in done.stdout)
+    return all(results)
 
 
 async def test_a_replica_counts_once_it_has_a_restore_point_of_the_present_disks(lost: LostNode) -> None:
@@ -210,7 +214,7 @@ async def test_earlier_restore_points_become_snapshots_of_the_guest(lost: LostNo
     await lost.take_over()
     await lost.settle()
     config = lost.node.manager.registry.config(100)
-    assert list(tree.snapshots(config)) == [each.snapshot for each in points[:-1]]
+    assert list(tree.snapshots(config)) == [point.snapshot for point in points[:-1]]
     for snapshot in list(tree.snapshots(config)):
         node = lost.node
         await node.snapshots.roll_back(100, snapshot, who="root@pam", log=lost.replication.log)
@@ -232,7 +236,7 @@ async def test_a_guest_that_has_not_started_from_its_replica_returns_to_its_own_
     assert not failover.pending(lost.node.store, 100)
 
 
-class WayBack:
+class ReverseJob:
     """Node n1 is back, and the job copies VM 100 from n2 to it."""
 
     def __init__(self, lost: LostNode) -> None:
@@ -252,7 +256,7 @@ class WayBack:
         return (await self.sender.run(jobs(self.lost.node.store)["100-0"], self.lost.replication.log)).bytes
 
 
-async def test_the_way_back_sends_the_difference_and_keeps_the_last_state(lost: LostNode) -> None:
+async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(lost: LostNode) -> None:
     await lost.replication.source.manager.start(100)
     await lost.replication.run()
     await lost.replication.write(7, at_mib=9)  # lost
@@ -260,24 +264,24 @@ async def test_the_way_back_sends_the_difference_and_keeps_the_last_state(lost: 
     await lost.copies()
     await lost.take_over()
     await lost.settle()
-    back = WayBack(lost)
-    assert await back.run() <= 2 * MIB
-    newest = back.receiver.replicas.read("100-0")
+    reverse = ReverseJob(lost)
+    assert await reverse.run() <= 2 * MIB
+    newest = reverse.receiver.replicas.read("100-0")
     assert newest is not None and newest.newest is not None
-    kept = await back.states.found()
-    assert [each.vmid for each in kept] == [100]
-    volume, snapshot = kept[0].volume, kept[0].why.split("snapshot '")[1].split("'")[0]
+    last_states = await reverse.states.found()
+    assert [state.vmid for state in last_states] == [100]
+    volume, snapshot = last_states[0].volume, last_states[0].why.split("snapshot '")[1].split("'")[0]
     kind = lost.replication.source.storages.get("local")
-    whole = lost.replication.world.root / "last-state"
+    exported = lost.replication.world.root / "last-state"
     path = kind.path(VolumeId.parse(volume))
-    subprocess.run(["qemu-img", "convert", "-U", "-l", snapshot, "-O", "raw", path, whole], check=True)
-    assert whole.read_bytes()[9 * MIB] == 7
-    await back.receiver.remove("100-0")
+    subprocess.run(["qemu-img", "convert", "-U", "-l", snapshot, "-O", "raw", path, exported], check=True)
+    assert exported.read_bytes()[9 * MIB] == 7
+    await reverse.receiver.remove("100-0")
     assert path.exists(), "only an administrator removes a last state"
-    await back.states.remove(100, lost.replication.log)
-    assert not path.exists() and await back.states.found() == []
-    await back.sender.close()
-    await back.receiver.close()
+    await reverse.states.remove(100, lost.replication.log)
+    assert not path.exists() and await reverse.states.found() == []
+    await reverse.sender.close()
+    await reverse.receiver.close()
 
 
 async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lost: LostNode) -> None:
@@ -285,18 +289,18 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     await lost.copies()
     await lost.take_over()
     await lost.settle()
-    back = WayBack(lost)
-    await back.run()
-    await back.sender.close()
-    [kept] = await back.states.found()
+    reverse = ReverseJob(lost)
+    await reverse.run()
+    await reverse.sender.close()
+    [last_state] = await reverse.states.found()
     # The guest has migrated back to these volumes, and one of them is now unused.
     await lost.node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
-    await lost.node.store.write(config_path("n1", 100), f"unused0: {kept.volume}\n")
-    await back.receiver.remove("100-0")
-    await back.states.remove(100, lost.replication.log)
-    volume = VolumeId.parse(kept.volume)
+    await lost.node.store.write(config_path("n1", 100), f"unused0: {last_state.volume}\n")
+    await reverse.receiver.remove("100-0")
+    await reverse.states.remove(100, lost.replication.log)
+    volume = VolumeId.parse(last_state.volume)
     assert await lost.replication.source.storages.of(volume).snapshots(volume) == frozenset()
-    await back.receiver.close()
+    await reverse.receiver.close()
 
 
 async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
@@ -359,17 +363,17 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     await lost.copies()
     await lost.take_over()
     await lost.settle()
-    back = WayBack(lost)
-    await back.run()
-    await back.sender.close()
-    [before] = await back.states.found()
-    await back.receiver.remove("100-0")  # the guest has arrived
-    await back.receiver.adopt("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)})  # and left
-    replica = back.receiver.replicas.read("100-0")
-    [after] = await back.states.found()
+    reverse = ReverseJob(lost)
+    await reverse.run()
+    await reverse.sender.close()
+    [before] = await reverse.states.found()
+    await reverse.receiver.remove("100-0")  # the guest has arrived
+    await reverse.receiver.adopt("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)})  # and left
+    replica = reverse.receiver.replicas.read("100-0")
+    [after] = await reverse.states.found()
     assert replica is not None and after.volume == replica.volumes["scsi0"][0]
-    await back.states.remove(100, lost.replication.log)
+    await reverse.states.remove(100, lost.replication.log)
     volume = VolumeId.parse(after.volume)
-    left = await lost.replication.source.storages.of(volume).snapshots(volume)
-    assert not any(name.startswith("last-state-") for name in left)
-    await back.receiver.close()
+    snapshots = await lost.replication.source.storages.of(volume).snapshots(volume)
+    assert not any(name.startswith("last-state-") for name in snapshots)
+    await reverse.receiver.close()

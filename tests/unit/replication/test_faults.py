@@ -31,7 +31,7 @@ from kvorum.replication.target import Receiver
 ROUNDS = int(os.environ.get("KVORUM_ROUNDS", "5"))
 SEED = int(os.environ.get("KVORUM_SEED", "1"))
 SLOTS, BLOCK = 16, 64 << 10
-ROOM = 160 * MIB
+FILE_SYSTEM_BYTES = 160 * MIB
 """The size in bytes of the tmpfs that holds all disks."""
 
 
@@ -71,8 +71,8 @@ class Writer:
         write = f"write -P {byte(number)} {number % SLOTS}M {BLOCK}"
         for command in (write, "flush"):
             line = {"command-line": f'qemu-io -d {key} "{command}"'}
-            said = await monitor.execute("human-monitor-command", line)
-            assert not said.strip(), f"the guest's write failed: {said}"
+            output = await monitor.execute("human-monitor-command", line)
+            assert not output.strip(), f"the guest's write failed: {output}"
 
 
 def byte(number: int) -> int:
@@ -80,12 +80,12 @@ def byte(number: int) -> int:
     return number % 250 + 2
 
 
-def number_of(slots: list[int], most: int) -> int:
+def number_of(slots: list[int], limit: int) -> int:
     """Returns the last number that was written to a disk with this content."""
-    for number in range(most, -1, -1):
+    for number in range(limit, -1, -1):
         expected = [1] * 4 + [0] * 12
-        for each in range(max(1, number - SLOTS + 1), number + 1):
-            expected[each % SLOTS] = byte(each)
+        for written in range(max(1, number - SLOTS + 1), number + 1):
+            expected[written % SLOTS] = byte(written)
         if expected == slots:
             return number
     raise AssertionError(f"the disk was never like this: {slots}")
@@ -94,8 +94,8 @@ def number_of(slots: list[int], most: int) -> int:
 class Faults:
     """The possible faults. Each has a method that injects it at once."""
 
-    def __init__(self, replication: Replication, chance: random.Random) -> None:
-        self.it, self.chance = replication, chance
+    def __init__(self, replication: Replication, rng: random.Random) -> None:
+        self.replication, self.rng = replication, rng
         assert isinstance(replication.peers, FaultyPeers)
         self.peers: FaultyPeers = replication.peers
 
@@ -106,56 +106,63 @@ class Faults:
                 if part in " ".join(process.cmdline()):
                     process.send_signal(number)
 
-    async def nothing(self) -> None:
+    async def no_fault(self) -> None:
         """Nothing fails."""
 
     async def target_loses_power(self) -> None:
         """Kills the target's volume server and its daemon."""
-        self.kill(f"{self.it.world.root}/r2/")
-        node = self.it.world.nodes["n2"]
+        self.kill(f"{self.replication.world.root}/r2/")
+        node = self.replication.world.nodes["n2"]
         with contextlib.suppress(KvorumError):
-            await self.it.receiver.close()
-        self.it.replicas = Replicas(StorageVolumes(node.storages, node.store), node.paths.state / "replicas")
-        self.it.receiver = Receiver(node.store, node.storages, self.it.replicas, self.it.world.root / "r2")
-        self.peers.receiver = self.it.receiver
+            await self.replication.receiver.close()
+        self.replication.replicas = Replicas(
+            StorageVolumes(node.storages, node.store), node.paths.state / "replicas"
+        )
+        self.replication.receiver = Receiver(
+            node.store, node.storages, self.replication.replicas, self.replication.world.root / "r2"
+        )
+        self.peers.receiver = self.replication.receiver
 
     async def target_hangs(self) -> None:
         """Pauses the target's volume server for a while, then resumes or kills it."""
-        self.kill(f"{self.it.world.root}/r2/", signal.SIGSTOP)
-        await asyncio.sleep(self.chance.random())
-        self.kill(f"{self.it.world.root}/r2/", self.chance.choice((signal.SIGCONT, signal.SIGKILL)))
+        self.kill(f"{self.replication.world.root}/r2/", signal.SIGSTOP)
+        await asyncio.sleep(self.rng.random())
+        self.kill(f"{self.replication.world.root}/r2/", self.rng.choice((signal.SIGCONT, signal.SIGKILL)))
 
     async def source_loses_power(self) -> None:
         """Kills the guest's QEMU and the connection to the target."""
-        self.kill(f"{self.it.world.root}/r1/")
-        guest = self.it.source.manager.need_running(100)
+        self.kill(f"{self.replication.world.root}/r1/")
+        guest = self.replication.source.manager.need_running(100)
         os.kill(guest.record.pid, signal.SIGKILL)
         async with asyncio.timeout(60):
-            while self.it.source.manager.running(100) is not None:
+            while self.replication.source.manager.running(100) is not None:
                 await asyncio.sleep(0.02)
 
     async def connection_breaks(self) -> None:
         """The nodes can't reach each other."""
-        self.peers.gone_at = self.chance.choice(("begin", "open", "complete"))
-        self.kill(f"{self.it.world.root}/r1/")
+        self.peers.gone_at = self.rng.choice(("begin", "open", "complete"))
+        self.kill(f"{self.replication.world.root}/r1/")
 
     async def answer_gets_lost(self) -> None:
         """The target carries out a call, but the source gets no answer."""
-        self.peers.lost_at = self.chance.choice(("begin", "open", "complete"))
+        self.peers.lost_at = self.rng.choice(("begin", "open", "complete"))
 
     async def target_is_full(self) -> None:
         """Fills the file system. The guest's own disks are fully allocated, so only new data fails."""
-        with (self.it.world.root / "local" / "ballast").open("wb") as file, contextlib.suppress(OSError):
+        with (
+            (self.replication.world.root / "local" / "ballast").open("wb") as file,
+            contextlib.suppress(OSError),
+        ):
             while True:
                 file.write(bytes(MIB))
                 file.flush()
 
     async def repair(self) -> None:
         """End all faults."""
-        (self.it.world.root / "local" / "ballast").unlink(missing_ok=True)
+        (self.replication.world.root / "local" / "ballast").unlink(missing_ok=True)
         self.peers.gone_at = self.peers.lost_at = ""
-        if self.it.source.manager.running(100) is None:
-            await self.it.source.manager.start(100)
+        if self.replication.source.manager.running(100) is None:
+            await self.replication.source.manager.start(100)
 
 
 @pytest.fixture
@@ -164,17 +171,17 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
         pytest.skip("no QEMU here")
     disks = tmp_path / "local"
     disks.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={ROOM}", "kvorum-test", str(disks)]
+    mount = ["mount", "-t", "tmpfs", "-o", f"size={FILE_SYSTEM_BYTES}", "kvorum-test", str(disks)]
     if subprocess.run(mount, check=False, capture_output=True).returncode:
         pytest.skip("no file system can be mounted here")
     try:
         world = World(tmp_path, await guests_world.qemu_facts())
         await world.setup()
-        it = Replication(world)
-        await it.setup()
-        it.peers = it.sender._peers = FaultyPeers(it.receiver)
-        yield it
-        await it.close()
+        replication = Replication(world)
+        await replication.setup()
+        replication.peers = replication.sender._peers = FaultyPeers(replication.receiver)
+        yield replication
+        await replication.close()
         await world.close()
     finally:
         subprocess.run(["umount", "-l", str(disks)], check=True)
@@ -182,52 +189,52 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
 
 @pytest.mark.timeout(60 + 30 * ROUNDS)
 async def test_no_fault_breaks_a_restore_point(replication: Replication) -> None:
-    it, writer = replication, Writer(replication)
-    await it.source.manager.start(100)
-    writing = asyncio.create_task(writer.write_on())
+    writer = Writer(replication)
+    await replication.source.manager.start(100)
+    write_task = asyncio.create_task(writer.write_on())
     while writer.written < SLOTS:  # then the guest's disks need no more room
         await asyncio.sleep(0.01)
     safe = newest = 0
     for seed in range(SEED, SEED + ROUNDS):
-        chance = random.Random(seed)
-        faults = Faults(it, chance)
-        every: list[Callable[[], object]] = [
-            faults.nothing, faults.target_loses_power, faults.target_hangs, faults.source_loses_power,
+        rng = random.Random(seed)
+        faults = Faults(replication, rng)
+        injectors: list[Callable[[], object]] = [
+            faults.no_fault, faults.target_loses_power, faults.target_hangs, faults.source_loses_power,
             faults.connection_breaks, faults.answer_gets_lost, faults.target_is_full,
         ]  # fmt: skip
-        fault = every[seed % len(every)]
+        fault = injectors[seed % len(injectors)]
         print(f"seed {seed}: {fault.__name__}")
-        begun = writer.written
-        run = asyncio.create_task(it.run())
-        await asyncio.sleep(chance.random() * 0.6)
+        written_before = writer.written
+        run = asyncio.create_task(replication.run())
+        await asyncio.sleep(rng.random() * 0.6)
         await fault()  # type: ignore[misc]
         with contextlib.suppress(KvorumError):
             await run
-            safe = begun
+            safe = written_before
         await faults.repair()
-        assert not writing.done(), writing.exception()
-        if it.replicas.read("100-0") is not None and it.replica().newest is not None:
-            newest = check(it, writer, safe)
+        assert not write_task.done(), write_task.exception()
+        if replication.replicas.read("100-0") is not None and replication.replica().newest is not None:
+            newest = check(replication, writer, safe)
         # The next run succeeds, and sends only what was written meanwhile.
-        begun = writer.written
-        sent = await it.run()
-        most = min(SLOTS, writer.written + 1 - newest + 1) if newest else SLOTS + 4 * MIB // BLOCK
-        assert sent.bytes <= len(KEYS) * most * BLOCK, f"seed {seed}: {sent.bytes} bytes were sent"
-        safe = begun
-        newest = check(it, writer, safe)
-    writing.cancel()
-    await asyncio.gather(writing, return_exceptions=True)
-    await it.source.manager.stop(100)
-    await it.take_over()
-    await it.world.nodes["n2"].manager.start(100)
+        written_before = writer.written
+        sent = await replication.run()
+        max_blocks = min(SLOTS, writer.written + 1 - newest + 1) if newest else SLOTS + 4 * MIB // BLOCK
+        assert sent.bytes <= len(KEYS) * max_blocks * BLOCK, f"seed {seed}: {sent.bytes} bytes were sent"
+        safe = written_before
+        newest = check(replication, writer, safe)
+    write_task.cancel()
+    await asyncio.gather(write_task, return_exceptions=True)
+    await replication.source.manager.stop(100)
+    await replication.take_over()
+    await replication.world.nodes["n2"].manager.start(100)
 
 
-def check(it: Replication, writer: Writer, safe: int) -> int:
+def check(replication: Replication, writer: Writer, safe: int) -> int:
     """Check that the newest restore point is consistent across both disks.
 
     Both disks must have every number up to ``safe``. Returns the last number that both have.
     """
-    first, second = (number_of(slots, writer.written + 1) for slots in it.holds())
+    first, second = (number_of(slots, writer.written + 1) for slots in replication.holds())
     assert first - second in (0, 1), f"the disks stand at {first} and {second}"
     assert second >= safe, f"the newest restore point has {second}, but {safe} was safe"
     return second

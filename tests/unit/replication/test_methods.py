@@ -71,11 +71,11 @@ async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\trate 10\n"
     (row,) = await jobs.replication_jobs(ctx, NoParameters())
     assert (row["guest"], row["jobnum"], row["rate"]) == (100, 0, 10)
-    seen = str((await jobs.replication_job(ctx, ReplicationId(id="100-0")))["digest"])
-    await jobs.update(ctx, UpdateParameters(id="100-0", disable=True, delete="rate", digest=seen))
+    digest = str((await jobs.replication_job(ctx, ReplicationId(id="100-0")))["digest"])
+    await jobs.update(ctx, UpdateParameters(id="100-0", disable=True, delete="rate", digest=digest))
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\tdisable 1\n"
     with pytest.raises(Conflict):
-        await jobs.update(ctx, UpdateParameters(id="100-0", comment="late", digest=seen))
+        await jobs.update(ctx, UpdateParameters(id="100-0", comment="late", digest=digest))
     await jobs.update(ctx, UpdateParameters(id="100-0", disable=False))
     assert "disable" not in text(ctx)
     await jobs.delete(ctx, DeleteParameters(id="100-0"))
@@ -97,7 +97,7 @@ async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
 
 
 @pytest.mark.parametrize(
-    ("id", "target", "sentence"),
+    ("id", "target", "message"),
     [
         ("100-1", "n2", "job '100-0' already replicates VM 100 to 'n2'"),
         ("100-0", "n2", "already exists"),
@@ -107,11 +107,11 @@ async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
         ("101-0", "n2", "'here', which node 'n2' does not have"),
     ],
 )
-async def test_a_job_that_could_not_run_is_refused(ctx: Context, id: str, target: str, sentence: str) -> None:
+async def test_a_job_that_could_not_run_is_refused(ctx: Context, id: str, target: str, message: str) -> None:
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     with pytest.raises(KvorumError) as refused:
         await jobs.create(ctx, CreateParameters(id=id, target=target))
-    assert sentence in f"{refused.value} {getattr(refused.value, 'errors', '')}"
+    assert message in f"{refused.value} {getattr(refused.value, 'errors', '')}"
 
 
 async def test_replication_needs_the_right_for_the_guest(ctx: Context) -> None:
@@ -155,26 +155,26 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     forgotten: list[str] = []
     sender, receiver = Sender(), Receiver()
     runner = Runner(ctx.store, sender, receiver, SimpleNamespace(forget=forget))  # type: ignore[arg-type]
-    told: list[Event] = []
+    events: list[Event] = []
 
-    async def tell(event: Event) -> None:
-        told.append(event)
+    async def notify(event: Event) -> None:
+        events.append(event)
 
-    runner.notify = tell
+    runner.notify = notify
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
-    said: list[str] = []
-    await runner.run("100-0", said.append)
-    assert any("sending" in line for line in said) and runner.status("100-0")["fail_count"] == 0
+    output: list[str] = []
+    await runner.run("100-0", output.append)
+    assert any("sending" in line for line in output) and runner.status("100-0")["fail_count"] == 0
     sender.fails = "no route"
     with pytest.raises(KvorumError, match="no route"):
-        await runner.run("100-0", said.append)
+        await runner.run("100-0", output.append)
     assert runner.status("100-0")["error"] == "no route"
-    assert not told, "it is tried again first"
+    assert not events, "it is tried again first"
     for _ in range(NOTIFY_AT_FAILURES):
         with pytest.raises(KvorumError, match="no route"):
-            await runner.run("100-0", said.append)
-    [event] = told
+            await runner.run("100-0", output.append)
+    [event] = events
     assert (event.type, event.fields["job-id"], event.data["error"]) == ("replication", "100-0", "no route")
     # The guest has come from n2, so the replica goes there now.
     await ctx.store.write(FILE, "local: 100-0\n\ttarget n1\n\tsource n2\n")
@@ -204,9 +204,9 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     runner.run_now("100-0")
-    said: asyncio.Queue[str] = asyncio.Queue()
-    asked = asyncio.create_task(runner.run("100-0", said.put_nowait))
-    assert "waiting for the current run to end" in await said.get()
+    output: asyncio.Queue[str] = asyncio.Queue()
+    request_task = asyncio.create_task(runner.run("100-0", output.put_nowait))
+    assert "waiting for the current run to end" in await output.get()
     assert runner.status("100-0")["next_sync"] <= time.time()
     if disabled:
         await jobs.update(ctx, UpdateParameters(id="100-0", disable=True))
@@ -214,10 +214,10 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     sender.may_end.set()
     if disabled:
         with pytest.raises(KvorumError, match="it is disabled"):
-            await asked
+            await request_task
     else:
-        await asked
-        lines = [said.get_nowait() for _ in range(said.qsize())]
+        await request_task
+        lines = [output.get_nowait() for _ in range(output.qsize())]
         assert [line[-1] for line in lines if "sending" in line] == ["1", "2"]
     assert sender.runs == (1 if disabled else 2)
 
@@ -227,14 +227,16 @@ async def test_a_run_ends_as_soon_as_its_target_leaves_the_cluster(ctx: Context)
     runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
-    left = tuple(msgspec.structs.replace(one, online=one.name != "n2") for one in store.membership.members)
+    members_left = tuple(
+        msgspec.structs.replace(member, online=member.name != "n2") for member in store.membership.members
+    )
 
-    def say(line: str) -> None:
+    def on_line(line: str) -> None:
         if "sending" in line:
-            store.set_membership(msgspec.structs.replace(store.membership, members=left))
+            store.set_membership(msgspec.structs.replace(store.membership, members=members_left))
 
     with pytest.raises(KvorumError, match="node 'n2' went offline"):
-        await runner.run("100-0", say)
+        await runner.run("100-0", on_line)
 
 
 async def test_a_failed_job_runs_again_once_its_target_is_back(
@@ -245,8 +247,8 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     sender = Sender()
     runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
-    answering: dict[str, bytes] = {"n1": b""}
-    monkeypatch.setattr(store, "published", lambda key: answering if key == NODE_RECORD_KEY else {})
+    published: dict[str, bytes] = {"n1": b""}
+    monkeypatch.setattr(store, "published", lambda key: published if key == NODE_RECORD_KEY else {})
 
     async def runs() -> int:
         """Lets the runner check its targets, and returns the number of runs so far."""
@@ -258,7 +260,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     with pytest.raises(KvorumError, match="can't be reached"):
         await runner.run("100-0", lambda line: None)
     assert await runs() == 1
-    sender.fails, answering["n2"] = "", b""
+    sender.fails, published["n2"] = "", b""
     assert await runs() == 2 and runner.status("100-0")["fail_count"] == 0
     assert await runs() == 2
     sender.fails = "no route"
@@ -266,7 +268,9 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
         await runner.run("100-0", lambda line: None)
     members = store.membership.members
     for online in (False, True):
-        changed = tuple(msgspec.structs.replace(one, online=online or one.name != "n2") for one in members)
+        changed = tuple(
+            msgspec.structs.replace(member, online=online or member.name != "n2") for member in members
+        )
         store.set_membership(msgspec.structs.replace(store.membership, members=changed))
         assert await runs() == (4 if online else 3)
 
@@ -281,7 +285,7 @@ async def test_disks_that_could_not_be_replicated_are_refused_beforehand(ctx: Co
     assert "storage 'here', which node 'n2' does not have" in refused.value.errors["scsi1"]
 
 
-async def test_a_replicated_guest_goes_with_its_jobs_only(ctx: Context) -> None:
+async def test_a_replicated_guest_is_destroyed_only_together_with_its_jobs(ctx: Context) -> None:
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     requirements = Requirements(ctx.store, ctx.services.get(Storages))
     with pytest.raises(KvorumError, match="replication job '100-0'; remove the job first"):
@@ -297,12 +301,12 @@ async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
 ) -> None:
     transact, other = ctx.store.transact, "local: 101-0\n\ttarget n2\n"
 
-    async def late(*arguments: object, **values: object) -> object:
+    async def racing_write(*arguments: object, **values: object) -> object:
         monkeypatch.setattr(ctx.store, "transact", transact)
         await ctx.store.write(FILE, other)
         return await transact(*arguments, **values)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(ctx.store, "transact", late)
+    monkeypatch.setattr(ctx.store, "transact", racing_write)
     with pytest.raises(Conflict):
         await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     assert text(ctx) == other

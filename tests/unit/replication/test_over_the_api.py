@@ -60,8 +60,8 @@ async def test_a_run_finds_every_method_of_its_target(tmp_path_factory: pytest.T
         ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
         (row,) = await points.points(ctx, ReplicationId(id="100-0"))
         subprocess.run(["qemu-io", "-f", "qcow2", "-c", "write -P 9 0 3M", str(disk)], check=True)
-        wish = {"node": "n1", "id": "100-0", "point": str(row["point"])}
-        await (await points.roll_back(ctx, points.RollbackParameters.model_validate(wish))).run(Lines())
+        params = {"node": "n1", "id": "100-0", "point": str(row["point"])}
+        await (await points.roll_back(ctx, points.RollbackParameters.model_validate(params))).run(Lines())
         await (await points.clone_point(ctx, points.CloneParameters(node="n1", id="100-0", newid=900))).run(
             Lines()
         )
@@ -71,11 +71,11 @@ async def test_a_run_finds_every_method_of_its_target(tmp_path_factory: pytest.T
             image = storages.of(volume).path(
                 VolumeId.parse(file.text.partition("scsi0: ")[2].partition(",")[0])
             )
-            told = subprocess.run(
+            result = subprocess.run(
                 ["qemu-io", "-f", "qcow2", "-c", "read -P 2 0 1M", "-c", "read -P 1 1M 1M", str(image)],
                 check=True, capture_output=True, text=True,
             )  # fmt: skip
-            assert "failed" not in told.stdout, (vmid, told.stdout)
+            assert "failed" not in result.stdout, (vmid, result.stdout)
 
 
 @pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
@@ -99,8 +99,8 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
             vmid=100, job="100-0", source="n2", target="n1", at=sent.at, lost_s=1.0, guest=needs.guest,
             volumes=needs.disks,
         )  # fmt: skip
-        given = Write(failover.path(100), msgspec.json.encode(record))
-        await store.transact([Write.of(path, f"lock: rollback\n{text}"), given])
+        write = Write(failover.path(100), msgspec.json.encode(record))
+        await store.transact([Write.of(path, f"lock: rollback\n{text}"), write])
         await NodeGuests(services).start(100, Lines())
         try:
             disk = services.get(GuestManager).need_running(100).config.disks["scsi0"]

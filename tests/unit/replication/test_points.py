@@ -32,11 +32,11 @@ def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> N
     replica = Replica(job="100-0", vmid=100, guest="a", volumes={"scsi0": ("local:a", 1)})
     for number in range(5):
         replica = completed(replica, point(number, 10 * number), keep=2, held=[point(1).id])
-    assert [int(each.id, 16) for each in replica.points] == [1, 3, 4]
+    assert [int(kept_point.id, 16) for kept_point in replica.points] == [1, 3, 4]
     assert list(space(replica).values()) == [30, 40, 0]
     assert replica.points[0].disks == {"scsi0": "local:a"}
     assert find_point(replica, "") is replica.newest and find_point(replica, "77") is None
-    assert [int(each.id, 16) for each in completed(replica, point(5), keep=1).points] == [5]
+    assert [int(kept_point.id, 16) for kept_point in completed(replica, point(5), keep=1).points] == [5]
 
 
 def test_a_clone_reaches_nothing_outside() -> None:
@@ -47,8 +47,10 @@ def test_a_clone_reaches_nothing_outside() -> None:
         "serial1: socket\nide2: local:iso/a.iso,media=cdrom\nmemory: 64\n[old]\nmemory: 32\n"
     )
     new, lines = cloned(GuestConfig.parse(100, text), 900, {"scsi0"}, "900.conf")
-    left = {key: value for key, value in new.settings.items() if key not in ("smbios1", "meta", "vmgenid")}
-    assert left == {
+    settings = {
+        key: value for key, value in new.settings.items() if key not in ("smbios1", "meta", "vmgenid")
+    }
+    assert settings == {
         "boot": "order=scsi0",
         "lock": "clone",
         "memory": "64",
@@ -64,11 +66,11 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
         pytest.skip("no QEMU here")
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    it = Replication(world)
-    await it.setup()
+    replication = Replication(world)
+    await replication.setup()
     await world.shared.write("replication.cfg", JOB)
-    yield it
-    await it.close()
+    yield replication
+    await replication.close()
     await world.close()
 
 
@@ -87,13 +89,13 @@ def byte(replication: Replication, key: str, at_mib: int, node: str = "n1", vmid
     world = replication.world.nodes[node]
     volume = world.manager.registry.config(vmid).disks[key].volume
     assert volume is not None
-    whole = replication.world.root / "read"
+    exported = replication.world.root / "read"
     path = world.storages.of(volume).path(volume)
-    subprocess.run(["qemu-img", "convert", "-U", "-O", "raw", str(path), str(whole)], check=True)
-    return whole.read_bytes()[at_mib * MIB]
+    subprocess.run(["qemu-img", "convert", "-U", "-O", "raw", str(path), str(exported)], check=True)
+    return exported.read_bytes()[at_mib * MIB]
 
 
-async def test_a_guest_goes_back_and_nothing_else_is_lost(replication: Replication) -> None:
+async def test_a_guest_is_rolled_back_and_nothing_else_is_lost(replication: Replication) -> None:
     manager = replication.source.manager
     await manager.start(100)
     await replication.run()
@@ -122,7 +124,7 @@ async def test_a_connection_that_is_no_longer_needed_breaks_no_rollback(
 ) -> None:
     copy = rollbacks.copy
 
-    async def late(*arguments: object, **values: object) -> int:
+    async def delayed(*arguments: object, **values: object) -> int:
         await replication.sender.close()  # as happens some time after the last run
         return await copy(*arguments, **values)  # type: ignore[arg-type]
 
@@ -131,7 +133,7 @@ async def test_a_connection_that_is_no_longer_needed_breaks_no_rollback(
     await replication.run()
     await replication.write(7, at_mib=2)
     await manager.stop(100)
-    monkeypatch.setattr(rollbacks, "copy", late)
+    monkeypatch.setattr(rollbacks, "copy", delayed)
     await go_back(replication, replication.replica().points[0].id)
     assert [byte(replication, key, 2) for key in KEYS] == [1, 1]
 
@@ -150,11 +152,11 @@ async def test_a_guest_stays_locked_while_its_disks_are_half_written(
     assert replication.source.manager.registry.lock(100) == ""
     replication.peers.gone_at = ""
 
-    async def failing(*_: object) -> int:
+    async def fail(*_: object) -> int:
         raise KvorumError("the connection has ended")
 
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", failing)
+        patched.setattr("kvorum.replication.rollback.copy", fail)
         await go_back(replication, first)
     with pytest.raises(KvorumError, match="locked"):
         await replication.source.manager.start(100)
@@ -170,17 +172,17 @@ async def test_a_new_guest_runs_from_a_restore_point_while_replication_goes_on(
     await replication.write(7, at_mib=2)
     target, first = replication.world.nodes["n2"], replication.replica().points[0].id
     await replication.world.shared.write("replication.cfg", JOB.replace("3", "1"))
-    copying = asyncio.Event()
-    replication.log.wanted["copying"] = copying
+    copy_started = asyncio.Event()
+    replication.log.wanted["copying"] = copy_started
     work = asyncio.create_task(
         clone(
             target.manager, target.storages, target.unfinished, replication.replicas, "100-0", first, 900,
             who="root@pam", log=replication.log,
         )
     )  # fmt: skip
-    told = asyncio.create_task(copying.wait())
-    await asyncio.wait({work, told}, return_when=asyncio.FIRST_COMPLETED)
-    told.cancel()
+    start_waiter = asyncio.create_task(copy_started.wait())
+    await asyncio.wait({work, start_waiter}, return_when=asyncio.FIRST_COMPLETED)
+    start_waiter.cancel()
     await replication.run()
     await work
     await target.manager.start(900)
@@ -193,13 +195,13 @@ async def test_a_new_guest_runs_from_a_restore_point_while_replication_goes_on(
 async def test_half_written_disks_replace_no_restore_point(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def failing(*_: object) -> int:
+    async def fail(*_: object) -> int:
         raise KvorumError("the connection has ended")
 
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     first = await replication.run()
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", failing)
+        patched.setattr("kvorum.replication.rollback.copy", fail)
         await go_back(replication, first.id)
     points = replication.replica().points
     with pytest.raises(KvorumError, match=r"VM 100 is locked \(rollback\)"):
@@ -221,13 +223,13 @@ async def test_a_template_is_not_rolled_back(replication: Replication) -> None:
 async def test_a_repeated_rollback_keeps_the_state_before_it(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def failing(*_: object) -> int:
+    async def fail(*_: object) -> int:
         raise KvorumError("the connection has ended")
 
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     first = await replication.run()
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", failing)
+        patched.setattr("kvorum.replication.rollback.copy", fail)
         await go_back(replication, first.id)
     _, saved = replication.replica().points
     await go_back(replication, first.id)
@@ -237,14 +239,14 @@ async def test_a_repeated_rollback_keeps_the_state_before_it(
 async def test_a_rollback_that_is_repeated_after_a_crash_before_its_saving_run_saves_the_disks(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def dying(*_: object, **__: object) -> None:
-        patched.setattr(registry, "edit", dying)  # a dead daemon removes no lock
+    async def crash(*_: object, **__: object) -> None:
+        patched.setattr(registry, "edit", crash)  # a dead daemon removes no lock
         raise SystemError("the daemon has died")
 
     registry = replication.source.manager.registry
     first = await replication.run()
     with monkeypatch.context() as patched, pytest.raises(SystemError):
-        patched.setattr(replication.sender, "run", dying)
+        patched.setattr(replication.sender, "run", crash)
         await go_back(replication, first.id)
     assert registry.lock(100) == "rollback"
     await go_back(replication, first.id)

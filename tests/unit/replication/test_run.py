@@ -35,10 +35,10 @@ async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
         pytest.skip("no QEMU here")
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
-    it = Replication(world)
-    await it.setup()
-    yield it
-    await it.close()
+    replication = Replication(world)
+    await replication.setup()
+    yield replication
+    await replication.close()
     await world.close()
 
 
@@ -79,7 +79,7 @@ async def test_a_target_that_dies_leaves_the_guest_and_the_last_restore_point(
     assert replication.holds() == [[1] * 4 + [0] * 5 + [7, 6] + [0] * 5] * 2
 
 
-async def test_a_target_that_dies_while_data_flow_ends_the_run_alone(replication: Replication) -> None:
+async def test_a_target_that_dies_during_the_transfer_ends_only_the_run(replication: Replication) -> None:
     await replication.source.manager.start(100)
     text = "local: 100-0\n\ttarget n2\n\trate 1\n"
     await replication.world.shared.write("replication.cfg", text)
@@ -98,16 +98,16 @@ async def test_a_target_that_dies_while_data_flow_ends_the_run_alone(replication
 async def test_a_slow_copy_leaves_the_event_loops_threads_to_other_operations(
     replication: Replication, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    loop, copying, may_end = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+    loop, copy_started, may_end = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
     loop.set_default_executor(ThreadPoolExecutor(2))
 
     def wait(pace: RateLimiter, size: int) -> None:
-        loop.call_soon_threadsafe(copying.set)
+        loop.call_soon_threadsafe(copy_started.set)
         may_end.wait()
 
     monkeypatch.setattr(RateLimiter, "wait", wait)
     run = asyncio.create_task(replication.run())
-    await copying.wait()
+    await copy_started.wait()
     try:
         async with asyncio.timeout(30):
             await replication.source.storages.get("local").allocate(101, MIB, "raw")
@@ -124,7 +124,7 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
     await replication.write(7, at_mib=9)
     complete = replication.receiver.complete
 
-    async def late(*arguments: object, **values: object) -> object:
+    async def delayed(*arguments: object, **values: object) -> object:
         for process in psutil.Process().children():
             if f"{replication.world.root}/r2/" in " ".join(process.cmdline()):
                 process.kill()
@@ -132,7 +132,7 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
             pass
         return await complete(*arguments, **values)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(replication.receiver, "complete", late)
+    monkeypatch.setattr(replication.receiver, "complete", delayed)
     with pytest.raises(KvorumError, match="closed during the transfer"):
         await replication.run()
     monkeypatch.undo()
@@ -158,7 +158,7 @@ async def test_data_is_sent_without_tls_if_the_cluster_option_allows_it(replicat
     assert replication.holds() == [[1] * 4 + [0] * 12] * 2
 
 
-async def test_disks_come_and_go_with_the_guests(replication: Replication) -> None:
+async def test_the_replica_gains_and_loses_disks_with_the_guest(replication: Replication) -> None:
     await replication.run()
     path = "nodes/n1/qemu-server/100.conf"
     file = replication.world.shared.read(path)
@@ -176,7 +176,7 @@ async def test_disks_come_and_go_with_the_guests(replication: Replication) -> No
     assert not list(replication.world.root.glob("local/images/**/*replica*"))
 
 
-async def test_a_guest_goes_on_from_its_newest_restore_point_when_its_node_is_lost(
+async def test_a_guest_restarts_from_its_newest_restore_point_when_its_node_is_lost(
     replication: Replication,
 ) -> None:
     await replication.source.manager.start(100)
@@ -206,9 +206,9 @@ async def test_a_guest_goes_on_from_its_newest_restore_point_when_its_node_is_lo
         read = subprocess.run(command, check=True, capture_output=True, text=True)
         assert "verification failed" not in read.stdout
     request = Request(job="100-0", vmid=100, guest="", source="n1", disks=())
-    for late in (replication.receiver.begin(request), replication.receiver.open("100-0")):
+    for late_call in (replication.receiver.begin(request), replication.receiver.open("100-0")):
         with pytest.raises(KvorumError, match="now runs from this replica on node 'n2'"):
-            await late  # a run of the old node, which is back
+            await late_call  # a run of the old node, which is back
     await target.manager.start(100)
     await replication.receiver.remove("100-0")
     assert replication.replicas.read("100-0") is None
@@ -226,9 +226,9 @@ async def test_the_state_of_a_tpm_is_raw_after_a_takeover(replication: Replicati
     await replication.run()
     await replication.take_over()
     target = replication.world.nodes["n2"]
-    found = target.manager.registry.config(100).disks["tpmstate0"].volume
-    assert found is not None and found != volume
-    assert target.storages.of(found).path(found).read_bytes()[:6] == b"state\0"
+    state_volume = target.manager.registry.config(100).disks["tpmstate0"].volume
+    assert state_volume is not None and state_volume != volume
+    assert target.storages.of(state_volume).path(state_volume).read_bytes()[:6] == b"state\0"
 
 
 async def test_a_guest_that_went_back_to_a_snapshot_keeps_its_restore_points(
@@ -244,9 +244,12 @@ async def test_a_guest_that_went_back_to_a_snapshot_keeps_its_restore_points(
 
 def test_blocks_that_differ_are_joined() -> None:
     block, other = bytes(DIGEST_BYTES), b"x" * DIGEST_BYTES
-    ours = block + other + other + block + other
-    found = list(differing(ours, block * 5, 1 << 20, (1 << 20) + (4 << 16) + 512))
-    assert [(each.offset - (1 << 20), each.length) for each in found] == [(1 << 16, 2 << 16), (4 << 16, 512)]
+    local = block + other + other + block + other
+    extents = list(differing(local, block * 5, 1 << 20, (1 << 20) + (4 << 16) + 512))
+    assert [(extent.offset - (1 << 20), extent.length) for extent in extents] == [
+        (1 << 16, 2 << 16),
+        (4 << 16, 512),
+    ]
 
 
 async def test_a_disk_that_grows_is_not_copied_whole(replication: Replication) -> None:

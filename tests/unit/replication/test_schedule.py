@@ -18,39 +18,39 @@ from kvorum.replication.schedule import (
 )
 
 NOON = 1_800_000_000.0  # a full minute
-EACH_MINUTE = CalendarEvent.parse("*:*")
-EACH_SECOND = CalendarEvent.parse("*:*:*")
+EVERY_MINUTE = CalendarEvent.parse("*:*")
+EVERY_SECOND = CalendarEvent.parse("*:*:*")
 ENDS = (Ended("100-0", sync=NOON), Ended("100-0", error="no route"), Ended("100-0", error="busy", busy=True))
 
 
-def begun(event: CalendarEvent = EACH_MINUTE, ids: tuple[str, ...] = ("100-0",)) -> State:
+def initial_state(event: CalendarEvent = EVERY_MINUTE, ids: tuple[str, ...] = ("100-0",)) -> State:
     state, started = step(State(), Configured(dict.fromkeys(ids, event)), NOON)
     assert started == ids[:MAX_AT_ONCE]
     return state
 
 
 def test_a_new_job_runs_at_once_and_then_by_its_schedule() -> None:
-    state, _ = step(begun(), Ended("100-0", sync=NOON), NOON + 2)
+    state, _ = step(initial_state(), Ended("100-0", sync=NOON), NOON + 2)
     assert state.jobs["100-0"].last_sync == NOON and state.jobs["100-0"].duration == 2
     assert step(state, Tick(), NOON + 59)[1] == ()
     assert step(state, Tick(), NOON + 60)[1] == ("100-0",)
 
 
 def test_a_job_keeps_its_interval_in_the_repeated_hour(summer_time_ends: float) -> None:
-    state, _ = step(State(), Configured({"100-0": EACH_MINUTE}), summer_time_ends)
+    state, _ = step(State(), Configured({"100-0": EVERY_MINUTE}), summer_time_ends)
     state, started = step(state, Ended("100-0", sync=summer_time_ends), summer_time_ends + 2)
     assert (started, state.jobs["100-0"].due) == ((), summer_time_ends + 60)
 
 
 def test_a_job_never_runs_twice_at_once() -> None:
-    state = begun(EACH_SECOND)
+    state = initial_state(EVERY_SECOND)
     for after in range(1, 10):
         state, started = step(state, Tick(), NOON + after)
         assert started == ()
 
 
 def test_the_times_that_a_run_has_missed_are_made_up_by_one_run() -> None:
-    state, started = step(begun(), Ended("100-0", sync=NOON), NOON + 200)
+    state, started = step(initial_state(), Ended("100-0", sync=NOON), NOON + 200)
     assert started == ("100-0",)
     state, started = step(state, Ended("100-0", sync=NOON + 200), NOON + 202)
     assert started == () and state.jobs["100-0"].due == NOON + 240
@@ -58,7 +58,7 @@ def test_the_times_that_a_run_has_missed_are_made_up_by_one_run() -> None:
 
 @pytest.mark.parametrize("end", ENDS)
 def test_a_request_during_a_run_starts_another_one(end: Ended) -> None:
-    state, started = step(begun(), Requested("100-0"), NOON + 1)
+    state, started = step(initial_state(), Requested("100-0"), NOON + 1)
     assert started == ()
     state, _ = step(state, Configured({"100-0": CalendarEvent.parse("yearly")}), NOON + 1.5)
     state, started = step(state, end, NOON + 2)
@@ -71,7 +71,7 @@ def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
 
     A scheduled run at that moment would open the volumes again.
     """
-    state, _ = step(begun(EACH_SECOND), Ended("100-0", sync=NOON), NOON + 0.2)
+    state, _ = step(initial_state(EVERY_SECOND), Ended("100-0", sync=NOON), NOON + 0.2)
     state, _ = step(state, Requested("100-0"), NOON + 0.8)
     state, started = step(state, Ended("100-0", sync=NOON + 0.8), NOON + 1.9)
     assert started == ()
@@ -81,15 +81,15 @@ def test_no_scheduled_run_follows_a_requested_one_at_once() -> None:
 
 @pytest.mark.parametrize("end", ENDS)
 def test_a_job_that_is_removed_during_its_run_does_not_start_again(end: Ended) -> None:
-    state, _ = step(begun(EACH_SECOND), Requested("100-0"), NOON + 1)
+    state, _ = step(initial_state(EVERY_SECOND), Requested("100-0"), NOON + 1)
     state, _ = step(state, Configured({}), NOON + 1)
     assert step(state, end, NOON + 9) == (State(), ())
-    state, started = step(state, Configured({"100-0": EACH_SECOND}), NOON + 2)
+    state, started = step(state, Configured({"100-0": EVERY_SECOND}), NOON + 2)
     assert started == () and step(state, end, NOON + 9)[1] == ("100-0",)
 
 
-def test_a_failed_job_is_tried_again_later_and_later() -> None:
-    state, now, pauses = begun(EACH_SECOND), NOON, []
+def test_a_failed_job_is_retried_with_a_growing_delay() -> None:
+    state, now, pauses = initial_state(EVERY_SECOND), NOON, []
     for _ in range(9):
         state, started = step(state, Ended("100-0", error="no route"), now)
         assert started == ()
@@ -104,7 +104,7 @@ def test_a_failed_job_is_tried_again_later_and_later() -> None:
 
 
 def test_a_failed_job_is_tried_at_once_when_its_target_is_back() -> None:
-    state, now = begun(EACH_MINUTE, ("100-0", "101-0")), NOON
+    state, now = initial_state(EVERY_MINUTE, ("100-0", "101-0")), NOON
     state, _ = step(state, Ended("101-0", sync=now), now)
     for _ in range(9):
         state, _ = step(state, Ended("100-0", error="no route"), now)
@@ -120,7 +120,7 @@ def test_a_failed_job_is_tried_at_once_when_its_target_is_back() -> None:
 
 
 def test_the_backoff_is_reset_if_the_target_returns_during_a_run() -> None:
-    state, now = begun(), NOON
+    state, now = initial_state(), NOON
     for _ in range(6):
         state, _ = step(state, Ended("100-0", error="no route"), now)
         now = state.jobs["100-0"].due or 0.0
@@ -133,25 +133,25 @@ def test_the_backoff_is_reset_if_the_target_returns_during_a_run() -> None:
 
 def test_the_job_that_waits_longest_goes_first() -> None:
     ids = tuple(f"{100 + n}-0" for n in range(MAX_AT_ONCE + 2))
-    state = begun(EACH_SECOND, ids)
+    state = initial_state(EVERY_SECOND, ids)
     state, started = step(state, Ended("100-0", sync=NOON), NOON + 5)
     assert started == (ids[MAX_AT_ONCE],)
 
 
 def test_a_clock_that_is_set_back_delays_no_job() -> None:
-    state, _ = step(begun(), Ended("100-0", sync=NOON), NOON + 2)
+    state, _ = step(initial_state(), Ended("100-0", sync=NOON), NOON + 2)
     state, started = step(state, Tick(), NOON - 3600)
     assert started == () and state.jobs["100-0"].due == NOON - 3540
 
 
 def test_a_job_runs_at_once_when_it_is_asked_for_and_ends_with_its_configuration() -> None:
-    state, _ = step(begun(), Ended("100-0", sync=NOON), NOON + 2)
+    state, _ = step(initial_state(), Ended("100-0", sync=NOON), NOON + 2)
     assert step(state, Requested("100-0"), NOON + 3)[1] == ("100-0",)
     assert step(state, Configured({}), NOON + 3)[0].jobs == {}
 
 
 def test_a_busy_guest_is_no_failure() -> None:
-    state = begun(EACH_MINUTE)
+    state = initial_state(EVERY_MINUTE)
     for now in (NOON, NOON + 5, NOON + 10):
         state, _ = step(state, Ended("100-0", error="busy", busy=True), now)
         assert (state.jobs["100-0"].failures, state.jobs["100-0"].due) == (0, now + 5)
@@ -159,24 +159,24 @@ def test_a_busy_guest_is_no_failure() -> None:
         assert started == ("100-0",)
 
 
-@pytest.mark.parametrize(("jobs", "took"), [(20, 0.8), (7, 2.7)])
-def test_many_frequent_jobs_of_one_node_stay_recent(jobs: int, took: float) -> None:
+@pytest.mark.parametrize(("jobs", "duration_s"), [(20, 0.8), (7, 2.7)])
+def test_many_frequent_jobs_of_one_node_stay_recent(jobs: int, duration_s: float) -> None:
     """The jobs run every 5 s on a busy node.
 
     With 7 jobs of 2.7 s each, some runs end only after the job's next run is due.
     """
-    every = CalendarEvent.parse("*:*:0/5")
+    schedule = CalendarEvent.parse("*:*:0/5")
     ids = [f"{100 + number}-0" for number in range(jobs)]
-    state, started = step(State(), Configured(dict.fromkeys(ids, every)), NOON)
-    ends, oldest = dict.fromkeys(started, NOON + took), 0.0
+    state, started = step(State(), Configured(dict.fromkeys(ids, schedule)), NOON)
+    ends, oldest = dict.fromkeys(started, NOON + duration_s), 0.0
     for tenth in range(1, 600):
         now = NOON + tenth / 10
         for id in [id for id, end in ends.items() if end <= now]:
-            begun_at = ends.pop(id) - took
-            state, more = step(state, Ended(id, sync=begun_at), now)
-            ends |= dict.fromkeys(more, now + took)
+            started_at = ends.pop(id) - duration_s
+            state, more = step(state, Ended(id, sync=started_at), now)
+            ends |= dict.fromkeys(more, now + duration_s)
         state, more = step(state, Tick(), now)
-        ends |= dict.fromkeys(more, now + took)
+        ends |= dict.fromkeys(more, now + duration_s)
         if tenth > 100:
             oldest = max(oldest, *(now - job.last_sync for job in state.jobs.values()))
     assert oldest < 10

@@ -20,63 +20,63 @@ from kvorum.store.memory import MemoryStore
 DATA = b"0123456789" * 300_000
 
 
-async def pieces(data: bytes = DATA, fail: bool = False) -> AsyncIterator[bytes]:
+async def chunks(data: bytes = DATA, fail: bool = False) -> AsyncIterator[bytes]:
     for at in range(0, len(data), 65536):
         yield data[at : at + 65536]
     if fail:
         raise ParameterError({}, "the client is gone")
 
 
-def arriving(path: Path, algorithm: str | None = None) -> IncomingFile:
+def incoming_file(path: Path, algorithm: str | None = None) -> IncomingFile:
     """Returns an ``IncomingFile`` whose intent log is beside its target folder."""
     root = path.parent.with_name(f"{path.parent.name}.node")
     storages = Storages(MemoryStore("n1"), Paths.under(root))
     return IncomingFile(path, IncompleteVolumes(storages, root / "notes"), algorithm)
 
 
-def left(folder: Path) -> list[str]:
+def file_names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir()) if folder.exists() else []
 
 
 async def test_a_file_is_visible_only_when_it_is_complete(tmp_path: Path) -> None:
     path = tmp_path / "iso" / "x.iso"
-    arrival = arriving(path, "sha256")
-    assert await arrival.receive(pieces()) == len(DATA)
+    arrival = incoming_file(path, "sha256")
+    assert await arrival.receive(chunks()) == len(DATA)
     assert not path.exists()
     await arrival.commit(hashlib.sha256(DATA).hexdigest().upper())
-    assert path.read_bytes() == DATA and left(path.parent) == ["x.iso"]
+    assert path.read_bytes() == DATA and file_names(path.parent) == ["x.iso"]
     assert path.stat().st_mode & 0o777 == 0o644, "guests' QEMUs read it under a uid of their own"
 
 
 async def test_a_wrong_checksum_names_both_and_leaves_nothing(tmp_path: Path) -> None:
-    arrival = arriving(tmp_path / "x.iso", "md5")
-    await arrival.receive(pieces(b"abc"))
+    arrival = incoming_file(tmp_path / "x.iso", "md5")
+    await arrival.receive(chunks(b"abc"))
     with pytest.raises(StorageError, match="md5 is '900150983cd24fb0d6963f7d28e17f72', expected 'dead'"):
         await arrival.commit("dead")
-    assert left(tmp_path) == []
+    assert file_names(tmp_path) == []
 
 
 async def test_a_client_that_goes_away_leaves_nothing(tmp_path: Path) -> None:
     with pytest.raises(ParameterError):
-        await arriving(tmp_path / "x.iso").receive(pieces(fail=True))
-    assert left(tmp_path) == []
+        await incoming_file(tmp_path / "x.iso").receive(chunks(fail=True))
+    assert file_names(tmp_path) == []
 
 
-async def test_a_name_that_is_taken_is_kept_unless_replacing_is_meant(tmp_path: Path) -> None:
+async def test_an_existing_file_is_kept_unless_replacing_is_requested(tmp_path: Path) -> None:
     (tmp_path / "x.iso").write_text("old")
-    second = arriving(tmp_path / "x.iso")
-    await second.receive(pieces(b"new"))
+    second = incoming_file(tmp_path / "x.iso")
+    await second.receive(chunks(b"new"))
     with pytest.raises(StorageError, match="already exists"):
         await second.commit()
-    assert (tmp_path / "x.iso").read_text() == "old" and left(tmp_path) == ["x.iso"]
-    third = arriving(tmp_path / "x.iso")
-    await third.receive(pieces(b"new"))
+    assert (tmp_path / "x.iso").read_text() == "old" and file_names(tmp_path) == ["x.iso"]
+    third = incoming_file(tmp_path / "x.iso")
+    await third.receive(chunks(b"new"))
     await third.commit(replace=True)
     assert (tmp_path / "x.iso").read_text() == "new"
 
 
 @pytest.mark.parametrize(
-    ("given", "name"),
+    ("raw_name", "name"),
     [
         ("x.iso", "x.iso"),
         ("../../etc/x y.ISO", "x_y.ISO"),
@@ -84,23 +84,23 @@ async def test_a_name_that_is_taken_is_kept_unless_replacing_is_meant(tmp_path: 
         ("a/.b/x.iso", "x.iso"),
     ],
 )
-def test_a_name_is_made_plain(given: str, name: str) -> None:
-    assert file_name("iso", given) == name
+def test_a_name_is_sanitized(raw_name: str, name: str) -> None:
+    assert file_name("iso", raw_name) == name
 
 
 @pytest.mark.parametrize(
     ("content", "name"), [("import", "X.OVA"), ("import", "D.QCOW2"), ("vztmpl", "a.TAR.GZ")]
 )
-def test_the_ending_of_a_name_may_be_capitals(content: str, name: str) -> None:
+def test_a_names_extension_may_be_uppercase(content: str, name: str) -> None:
     assert file_name(content, name) == name
 
 
 @pytest.mark.parametrize(
-    "given", ["", ".iso", "..", "../..", "x", "x.iso/", ".hidden.iso", "x.tar.gz", "-x.iso"]
+    "raw_name", ["", ".iso", "..", "../..", "x", "x.iso/", ".hidden.iso", "x.tar.gz", "-x.iso"]
 )
-def test_an_invalid_name_is_refused(given: str) -> None:
+def test_an_invalid_name_is_refused(raw_name: str) -> None:
     with pytest.raises(ParameterError, match=r"Parameter verification failed"):
-        file_name("iso", given)
+        file_name("iso", raw_name)
 
 
 def test_only_the_storages_content_types_are_accepted(tmp_path: Path) -> None:
@@ -113,8 +113,8 @@ async def test_an_incomplete_file_is_not_listed(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "iso"}))
     volume, path = destination_of(storage, "iso", "x.iso")
     assert volume == VolumeId("local", "iso/x.iso")
-    arrival = arriving(path)
-    await arrival.receive(pieces(b"abc"))
+    arrival = incoming_file(path)
+    await arrival.receive(chunks(b"abc"))
     assert storage.list_blocking() == []
     await arrival.commit()
     assert [v.volid for v in storage.list_blocking()] == ["local:iso/x.iso"]
@@ -144,19 +144,19 @@ async def server() -> AsyncIterator[str]:
 async def test_a_file_is_fetched_and_its_progress_reported(server: str, tmp_path: Path) -> None:
     offer = await query_file_info(f"{server}/x.iso", True)
     assert offer == ("x.iso", "application/x-iso9660-image", len(DATA))
-    told: list[float] = []
-    arrival = arriving(tmp_path / "x.iso", "sha1")
-    async with fetching(f"{server}/x.iso", True, "", told.append) as (_, chunks):
+    progress: list[float] = []
+    arrival = incoming_file(tmp_path / "x.iso", "sha1")
+    async with fetching(f"{server}/x.iso", True, "", progress.append) as (_, chunks):
         await arrival.receive(chunks)
     await arrival.commit(hashlib.sha1(DATA).hexdigest())
-    assert (tmp_path / "x.iso").read_bytes() == DATA and told[-1] == 1.0
+    assert (tmp_path / "x.iso").read_bytes() == DATA and progress[-1] == 1.0
 
 
 @pytest.mark.parametrize(
-    ("path", "sentence"), [("/none.iso", "answered 404"), ("/round", "redirects more than 5 times")]
+    ("path", "message"), [("/none.iso", "answered 404"), ("/round", "redirects more than 5 times")]
 )
-async def test_a_url_without_a_file_is_named(server: str, path: str, sentence: str) -> None:
-    with pytest.raises(StorageError, match=sentence):
+async def test_a_url_without_a_file_is_named(server: str, path: str, message: str) -> None:
+    with pytest.raises(StorageError, match=message):
         async with fetching(f"{server}{path}", True):
             pass
     with pytest.raises(StorageError, match="can't be downloaded"):
@@ -164,16 +164,16 @@ async def test_a_url_without_a_file_is_named(server: str, path: str, sentence: s
 
 
 async def test_a_forbidden_address_is_not_contacted(server: str) -> None:
-    asked: list[str] = []
+    checked: list[str] = []
 
-    def may(address: str) -> bool:
-        asked.append(address)
+    def is_allowed(address: str) -> bool:
+        checked.append(address)
         return False
 
     for path in ("x.iso", "round"):
         with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1, which is .* only root"):
-            await query_file_info(f"{server}/{path}", True, is_allowed=may)
-    assert asked == ["127.0.0.1"] * 2
+            await query_file_info(f"{server}/{path}", True, is_allowed=is_allowed)
+    assert checked == ["127.0.0.1"] * 2
 
 
 @pytest.mark.parametrize(

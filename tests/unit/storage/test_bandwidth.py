@@ -34,9 +34,9 @@ def test_without_any_limit_there_is_none() -> None:
     assert rate_kib_s("clone", 0, "", [UsedStorage("", False)]) == 0
 
 
-@pytest.mark.parametrize(("asked", "rate"), [(100, 100), (499, 499), (9000, 500), (0, 500)])
-def test_everybody_may_ask_for_less_and_not_for_more(asked: int, rate: int) -> None:
-    assert rate_kib_s("clone", asked, CLUSTER, [UsedStorage("", False)]) == rate
+@pytest.mark.parametrize(("requested", "rate"), [(100, 100), (499, 499), (9000, 500), (0, 500)])
+def test_everybody_may_ask_for_less_and_not_for_more(requested: int, rate: int) -> None:
+    assert rate_kib_s("clone", requested, CLUSTER, [UsedStorage("", False)]) == rate
 
 
 def test_a_user_who_may_allocate_there_may_raise_or_remove_the_limit() -> None:
@@ -47,15 +47,15 @@ def test_a_user_who_may_allocate_there_may_raise_or_remove_the_limit() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("copy=1", "'copy' is not an operation"),
         ("clone=fast", "clone=fast is not a number"),
         ("5", "key=value"),
     ],
 )
-def test_a_wrong_setting_gives_the_reason(text: str, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_a_wrong_setting_gives_the_reason(text: str, reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
         check(text)
     entry = StorageConfig.parse(f"dir: vz\n\tpath /a\n\tbwlimit {text}\n").get("vz")
-    assert why in entry.error and "key 'bwlimit'" in entry.error
+    assert reason in entry.error and "key 'bwlimit'" in entry.error

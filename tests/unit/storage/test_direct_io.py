@@ -11,11 +11,11 @@ from kvorum.storage.direct_io import supports_direct_io, supports_guest_direct_i
 
 
 def test_direct_io_is_used_for_whole_blocks_if_the_file_system_supports_it(tmp_path: Path) -> None:
-    whole, odd = tmp_path / "whole", tmp_path / "odd"
-    whole.write_bytes(bytes(8192))
-    odd.write_bytes(bytes(8192 + 512))
-    assert supports_direct_io(whole, "raw") and supports_direct_io(odd, "qcow2")
-    assert not supports_direct_io(odd, "raw")
+    aligned, unaligned = tmp_path / "whole", tmp_path / "odd"
+    aligned.write_bytes(bytes(8192))
+    unaligned.write_bytes(bytes(8192 + 512))
+    assert supports_direct_io(aligned, "raw") and supports_direct_io(unaligned, "qcow2")
+    assert not supports_direct_io(unaligned, "raw")
 
 
 def test_direct_io_is_not_used_for_missing_or_special_files(tmp_path: Path) -> None:
@@ -23,21 +23,21 @@ def test_direct_io_is_not_used_for_missing_or_special_files(tmp_path: Path) -> N
     assert not supports_direct_io(Path("/proc/self/status"), "qcow2")
 
 
-@pytest.mark.parametrize(("able", "expected"), [(True, True), (False, False)])
-async def test_a_copy_goes_past_the_cache_where_it_can(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, able: bool, expected: bool
+@pytest.mark.parametrize(("supported", "expected"), [(True, True), (False, False)])
+async def test_a_copy_uses_direct_io_where_it_is_supported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, supported: bool, expected: bool
 ) -> None:
     source, target = tmp_path / "source.raw", tmp_path / "target.raw"
     source.write_bytes(b"\x07" * (1 << 20))
     target.write_bytes(bytes(1 << 20))
-    monkeypatch.setattr(images, "supports_direct_io", lambda path, format: able and path == target)
-    asked: list[str] = []
+    monkeypatch.setattr(images, "supports_direct_io", lambda path, format: supported and path == target)
+    arguments_seen: list[str] = []
     running = qemu_img.running
     monkeypatch.setattr(
-        qemu_img, "running", lambda arguments: (asked.extend(arguments), running(arguments))[1]
+        qemu_img, "running", lambda arguments: (arguments_seen.extend(arguments), running(arguments))[1]
     )
     await images.convert(source, "raw", ("-n", "-O", "raw", str(target)))
-    assert (" ".join(asked).count("-t none") == 1) is expected
+    assert (" ".join(arguments_seen).count("-t none") == 1) is expected
     assert target.read_bytes() == source.read_bytes()
 
 

@@ -29,11 +29,11 @@ def files(storage: DirectoryStorage) -> list[str]:
 
 
 async def test_numbers_are_given_from_zero_and_gaps_are_filled(storage: DirectoryStorage) -> None:
-    made = [await storage.allocate(100, 1 << 20, format) for format in ("qcow2", "raw", "qcow2")]
-    assert [v.name for v in made] == [
+    volumes = [await storage.allocate(100, 1 << 20, format) for format in ("qcow2", "raw", "qcow2")]
+    assert [v.name for v in volumes] == [
         "100/vm-100-disk-0.qcow2", "100/vm-100-disk-1.raw", "100/vm-100-disk-2.qcow2",
     ]  # fmt: skip
-    await storage.free(made[1])
+    await storage.free(volumes[1])
     assert (await storage.allocate(100, 1 << 20, "qcow2")).name == "100/vm-100-disk-1.qcow2"
     assert [v.size for v in storage.list_blocking(100)] == [1 << 20] * 3
 
@@ -53,11 +53,11 @@ def test_no_name_leaves_the_storage(storage: DirectoryStorage, name: str) -> Non
 async def test_an_image_is_imported_into_another_format(storage: DirectoryStorage, tmp_path: Path) -> None:
     source = tmp_path / "source.qcow2"
     subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", source, "3M"], check=True)
-    told: list[float] = []
-    volume = await storage.import_disk(100, source, "raw", told.append)
+    progress: list[float] = []
+    volume = await storage.import_disk(100, source, "raw", progress.append)
     assert volume.name == "100/vm-100-disk-0.raw"
     assert await storage.size(volume) == 3 << 20
-    assert told[-1] == 1.0
+    assert progress[-1] == 1.0
 
 
 def make_text(path: Path) -> None:
@@ -154,14 +154,14 @@ async def test_a_backup_keeps_notes_and_a_protected_one_stays(tmp_path: Path) ->
         await storage.free(volume)
     result = Verification(state="ok", time=1_773_435_604, text="its guest agent answered")
     await storage.save_verification(volume, result)
-    assert [each.verification for each in storage.list_blocking()] == [result]
+    assert [backup.verification for backup in storage.list_blocking()] == [result]
     await storage.annotate(volume, None, False)
     assert storage.list_blocking()[0].notes == "before the upgrade\nto 13", "what is not given stays"
     await storage.free(volume)
     assert files(storage) == [] and storage.list_blocking() == []
 
 
-async def test_only_a_backup_that_is_there_takes_notes(tmp_path: Path) -> None:
+async def test_only_an_existing_backup_takes_notes(tmp_path: Path) -> None:
     storage = DirectoryStorage(StorageEntry("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
     with pytest.raises(StorageError, match="not a backup"):
         await storage.annotate(VolumeId("b", "iso/x.iso"), "note", None)
@@ -187,14 +187,14 @@ async def test_returned_names_are_synced_to_disk(
 
     monkeypatch.setattr(os, "fsync", fsync)
     folder = storage.root / "images/100"
-    made = await storage.allocate(100, 1 << 20, "qcow2")
-    kept = await storage.allocate(100, 1 << 20, "raw")
+    qcow2_volume = await storage.allocate(100, 1 << 20, "qcow2")
+    raw_volume = await storage.allocate(100, 1 << 20, "raw")
     assert synced[folder] == ["vm-100-disk-0.qcow2", "vm-100-disk-1.raw"]
-    base = await storage.make_base(made)
+    base = await storage.make_base(qcow2_volume)
     assert synced[folder] == ["base-100-disk-0.qcow2", "vm-100-disk-1.raw"]
     clone = await storage.clone(base, None, 101)
     assert synced[storage.root / "images/101"] == ["vm-101-disk-0.qcow2"]
-    await storage.free(kept)
+    await storage.free(raw_volume)
     assert synced[folder] == ["base-100-disk-0.qcow2"]
     await storage.free(clone)
 

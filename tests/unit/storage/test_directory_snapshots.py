@@ -75,7 +75,7 @@ async def test_a_disk_that_has_grown_gets_its_size_back(storage: DirectoryStorag
     assert await storage.size(volume) == SIZE
 
 
-async def test_a_snapshot_in_the_middle_goes_and_the_others_stay(storage: DirectoryStorage) -> None:
+async def test_deleting_a_snapshot_in_the_middle_keeps_the_others(storage: DirectoryStorage) -> None:
     volume = await storage.allocate(100, SIZE, "qcow2")
     for byte, name in enumerate(("one", "two", "three"), 1):
         write(storage, volume, byte)
@@ -141,8 +141,8 @@ async def test_a_storage_that_is_moved_takes_its_clones_along(
 async def test_the_list_shows_each_clones_base(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
     clone = await storage.clone(base, None, 101)
-    shown = {volume.volid: (volume.vmid, volume.parent) for volume in storage.list_blocking()}
-    assert shown == {str(base): (100, None), str(clone): (101, str(base))}
+    listed = {volume.volid: (volume.vmid, volume.parent) for volume in storage.list_blocking()}
+    assert listed == {str(base): (100, None), str(clone): (101, str(base))}
 
 
 async def test_a_base_is_removed_only_after_its_clones(storage: DirectoryStorage) -> None:
@@ -186,23 +186,23 @@ async def test_a_clone_that_fails_leaves_nothing(
     storage: DirectoryStorage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     base = await base_of(storage)
-    told: list[VolumeId | None] = []
+    reserved: list[VolumeId | None] = []
 
     async def full(*_: object) -> None:
         raise StorageError("no room")
 
     monkeypatch.setattr(images, "overlay", full)
     with pytest.raises(StorageError, match="no room"):
-        await storage.clone(base, None, 101, told.append)
-    assert [str(volume) for volume in told] == [f"{base}/101/vm-101-disk-0.qcow2"]
+        await storage.clone(base, None, 101, reserved.append)
+    assert [str(volume) for volume in reserved] == [f"{base}/101/vm-101-disk-0.qcow2"]
     assert not (storage.root / "images" / "101").exists()
 
 
 async def test_a_clone_is_given_to_another_guest_with_its_base(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
-    given = await storage.hand_over(await storage.clone(base, None, 101), 105)
-    assert given.name == f"{base.name}/105/vm-105-disk-0.qcow2"
-    assert holds(storage, given, 7)
+    reassigned = await storage.hand_over(await storage.clone(base, None, 101), 105)
+    assert reassigned.name == f"{base.name}/105/vm-105-disk-0.qcow2"
+    assert holds(storage, reassigned, 7)
     with pytest.raises(StorageError, match="can't be renamed"):
         storage.reassigned_name(base, 105)
 
@@ -236,10 +236,10 @@ async def test_a_copy_has_the_content_at_a_snapshot_or_the_present_one(storage: 
 async def test_a_copy_of_a_clone_is_independent(storage: DirectoryStorage) -> None:
     base = await base_of(storage)
     clone = await storage.clone(base, None, 101)
-    whole = await copied(storage, clone)
+    full_copy = await copied(storage, clone)
     await storage.free(clone)
     await storage.free(base)
-    assert holds(storage, whole, 7)
+    assert holds(storage, full_copy, 7)
 
 
 async def test_an_image_that_refers_to_an_unexpected_file_is_not_copied(

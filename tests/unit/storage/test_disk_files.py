@@ -23,7 +23,7 @@ def killed_at_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("killed_at_a_sync")
-def test_a_removal_that_is_broken_off_leaves_no_empty_folder(tmp_path: Path) -> None:
+def test_an_interrupted_removal_leaves_no_empty_folder(tmp_path: Path) -> None:
     """A disk's empty folder must be removed before the sync.
 
     The sync takes milliseconds, and the daemon may be killed during it.

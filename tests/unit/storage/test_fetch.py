@@ -20,14 +20,14 @@ class Server:
 
     def __init__(self) -> None:
         self.port = 0
-        self.asked: list[str] = []
+        self.requests: list[str] = []
 
     def url(self, host: str = "127.0.0.1", path: str = "") -> str:
         return f"http://{host}:{self.port}{path}"
 
     async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.asked.append((await reader.readuntil(b"\r\n\r\n")).split()[1].decode())
-        moved = self.asked[-1].endswith("/moved")
+        self.requests.append((await reader.readuntil(b"\r\n\r\n")).split()[1].decode())
+        moved = self.requests[-1].endswith("/moved")
         status = f"302 Found\r\nLocation: {self.url(path='/x.iso')}" if moved else "200 OK"
         writer.write(f"HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode())
         await writer.drain()
@@ -43,8 +43,8 @@ async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Server]:
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     server = Server()
-    async with await asyncio.start_server(server.answer, "127.0.0.1", 0) as listening:
-        server.port = listening.sockets[0].getsockname()[1]
+    async with await asyncio.start_server(server.answer, "127.0.0.1", 0) as listener:
+        server.port = listener.sockets[0].getsockname()[1]
         yield server
 
 
@@ -59,7 +59,7 @@ async def test_only_root_downloads_from_the_node(server: Server, host: str, by_p
     url, proxy = server.url(host, "/x.iso"), server.url() if by_proxy else ""
     with pytest.raises(StorageError, match=r"leads to 127\.0\.0\.1.*only root"):
         await fetch.query_file_info(url, True, proxy, user)
-    assert server.asked == []
+    assert server.requests == []
     assert (await fetch.query_file_info(url, True, proxy)).name == "x.iso"
 
 
@@ -68,7 +68,7 @@ async def test_a_redirect_is_checked_before_the_proxy_gets_it(server: Server) ->
     with pytest.raises(StorageError, match="only root"):
         async with fetch.fetching(url, True, server.url(), is_allowed=user):
             pass
-    assert server.asked == [url]
+    assert server.requests == [url]
 
 
 async def test_a_user_downloads_from_a_name_that_only_the_proxy_resolves(server: Server) -> None:

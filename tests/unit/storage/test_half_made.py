@@ -32,7 +32,7 @@ class Node:
 
     def __init__(self, root: Path) -> None:
         self.root, paths = root, Paths.under(root)
-        self.notes, self.place = paths.state / "half-made", paths.state / "vz"
+        self.notes, self.storage_dir = paths.state / "half-made", paths.state / "vz"
         storages, services = Storages(MemoryStore("n1"), paths), Services()
         self.half_made = IncompleteVolumes(storages, self.notes)
         services.add(Storages, storages)
@@ -41,22 +41,34 @@ class Node:
 
     @property
     def volumes(self) -> set[str]:
-        return {path.name for path in self.place.rglob("*") if path.is_file()}
+        return {path.name for path in self.storage_dir.rglob("*") if path.is_file()}
 
     def assert_sound(self, before: set[str], after: set[str]) -> None:
         assert self.volumes in (before, after)
         assert not self.notes.exists() or not list(self.notes.glob("*.json"))
-        assert all(list(folder.iterdir()) for folder in self.place.glob("images/*")), "an empty folder stays"
+        assert all(list(folder.iterdir()) for folder in self.storage_dir.glob("images/*")), (
+            "an empty folder stays"
+        )
 
 
 async def allocate(node: Node) -> None:
-    given = {"node": "n1", "storage": "local", "vmid": 100, "filename": "vm-100-disk-7.qcow2", "size": "1024"}
-    await volumes.allocate(node.context, volumes.AllocateParameters(**given))  # type: ignore[arg-type]
+    params = {
+        "node": "n1",
+        "storage": "local",
+        "vmid": 100,
+        "filename": "vm-100-disk-7.qcow2",
+        "size": "1024",
+    }
+    await volumes.allocate(node.context, volumes.AllocateParameters(**params))  # type: ignore[arg-type]
 
 
 async def copy(node: Node) -> None:
-    given = {"node": "n1", "volume": "local:100/vm-100-disk-0.raw", "target": "local:200/vm-200-disk-0.qcow2"}
-    work = await volumes.copy(node.context, volumes.CopyParameters(**given))
+    params = {
+        "node": "n1",
+        "volume": "local:100/vm-100-disk-0.raw",
+        "target": "local:200/vm-200-disk-0.qcow2",
+    }
+    work = await volumes.copy(node.context, volumes.CopyParameters(**params))
     await work.run(Lines())
 
 
@@ -64,54 +76,54 @@ async def arrive(node: Node) -> None:
     async def data() -> Any:
         yield b"data"
 
-    arrival = IncomingFile(node.place / "template/iso/x.iso", node.half_made)
+    arrival = IncomingFile(node.storage_dir / "template/iso/x.iso", node.half_made)
     await arrival.receive(data())
     await arrival.commit(replace=True)
 
 
-MAKING: dict[str, Callable[[Node], Coroutine[Any, Any, None]]] = {
+CREATORS: dict[str, Callable[[Node], Coroutine[Any, Any, None]]] = {
     "allocate": allocate,
     "copy": copy,
     "arrive": arrive,
 }
 
 
-async def begun(tmp_path: Path) -> Node:
+async def prepared_node(tmp_path: Path) -> Node:
     node = Node(tmp_path / "node")
     await node.context.service(Storages).get("local").allocate(100, 1 << 20, "raw")
     return node
 
 
-@pytest.mark.parametrize("making", MAKING)
-async def test_whenever_the_daemon_dies_the_next_one_leaves_no_half_of_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, making: str
+@pytest.mark.parametrize("operation", CREATORS)
+async def test_a_crash_at_any_step_leaves_no_incomplete_volume(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, operation: str
 ) -> None:
-    node = await begun(tmp_path)
+    node = await prepared_node(tmp_path)
     before, moments = node.volumes, list[tuple[Path, str]]()
 
-    def copied(when: str) -> None:
+    def copy_state(when: str) -> None:
         at = tmp_path / f"copy{len(moments)}"
         shutil.copytree(node.root, at)
         for note in Node(at).notes.glob("*.json"):
             note.write_text(note.read_text().replace(str(node.root), str(at)))
         moments.append((at, when))
 
-    def around(kind: Any, name: str) -> None:
+    def copy_around(kind: Any, name: str) -> None:
         real = getattr(kind, name)
 
         def blocking(*arguments: Any, **options: Any) -> Any:
-            copied(f"before {name}")
+            copy_state(f"before {name}")
             try:
                 return real(*arguments, **options)
             finally:
-                copied(f"after {name}")
+                copy_state(f"after {name}")
 
         async def waiting(*arguments: Any, **options: Any) -> Any:
-            copied(f"before {name}")
+            copy_state(f"before {name}")
             try:
                 return await real(*arguments, **options)
             finally:
-                copied(f"after {name}")
+                copy_state(f"after {name}")
 
         monkeypatch.setattr(kind, name, waiting if asyncio.iscoroutinefunction(real) else blocking)
 
@@ -121,29 +133,29 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_no_half_of_it(
             (disk_files, "make_folder"), (images, "create"),
             (images, "convert"), (arrival, "_append"), (arrival, "_rename"),
         ):  # fmt: skip
-            around(kind, name)
-        await MAKING[making](node)
+            copy_around(kind, name)
+        await CREATORS[operation](node)
         monkeypatch.undo()
     after = node.volumes
     node.assert_sound(after, after)
     assert len(after - before) == 1 and len(moments) >= 8
     for at, when in moments:
-        later = Node(at)
-        await later.half_made.remove_leftovers()
+        restarted = Node(at)
+        await restarted.half_made.remove_leftovers()
         try:
-            later.assert_sound(before, after)
+            restarted.assert_sound(before, after)
         except AssertionError as error:
             raise AssertionError(f"{when} ({at.name}): {error}") from error
-        if later.volumes == before:
-            await MAKING[making](later)
-            later.assert_sound(after, after)
+        if restarted.volumes == before:
+            await CREATORS[operation](restarted)
+            restarted.assert_sound(after, after)
 
 
 @pytest.mark.parametrize("error", [StorageError("no room"), asyncio.CancelledError()])
 async def test_a_failed_or_stopped_creation_leaves_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
-    node = await begun(tmp_path)
+    node = await prepared_node(tmp_path)
     before = node.volumes
 
     async def fails(*arguments: Any, **options: Any) -> None:
@@ -158,7 +170,7 @@ async def test_a_failed_or_stopped_creation_leaves_nothing(
 async def test_a_volume_that_cannot_be_removed_is_reported_and_stays_recorded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    node = await begun(tmp_path)
+    node = await prepared_node(tmp_path)
     node.half_made.begin_record(volume="local:100/vm-100-disk-0.raw")
     (node.notes / "garbage.json").write_text("{")
     await node.half_made.remove_leftovers()
@@ -178,30 +190,30 @@ async def test_a_volume_that_cannot_be_removed_is_reported_and_stays_recorded(
 
 
 async def test_a_name_that_another_took_is_not_touched(tmp_path: Path) -> None:
-    node = await begun(tmp_path)
+    node = await prepared_node(tmp_path)
     before = node.volumes
     with pytest.raises(KvorumError, match="exists"):
-        async with node.half_made.tracking() as reserving:
+        async with node.half_made.tracking() as on_reserve:
             kind = node.context.service(Storages).get("local")
-            await kind.allocate(100, 1024, "raw", "vm-100-disk-0.raw", reserving)
+            await kind.allocate(100, 1024, "raw", "vm-100-disk-0.raw", on_reserve)
     node.assert_sound(before, before)
 
 
-def test_a_name_taken_meanwhile_is_noted_no_longer(tmp_path: Path) -> None:
+def test_a_name_taken_meanwhile_is_no_longer_recorded(tmp_path: Path) -> None:
     node = Node(tmp_path)
 
     async def taken() -> None:
-        async with node.half_made.tracking() as reserving:
-            reserving(VolumeId.parse("local:100/vm-100-disk-0.raw"))
-            reserving(None)
+        async with node.half_made.tracking() as on_reserve:
+            on_reserve(VolumeId.parse("local:100/vm-100-disk-0.raw"))
+            on_reserve(None)
             assert not list(node.notes.glob("*.json"))
 
     asyncio.run(taken())
 
 
 async def test_a_volume_recorded_by_version_0_1_0_is_removed(tmp_path: Path) -> None:
-    node = await begun(tmp_path)
-    half = node.place / "template/iso/.arriving-1"
+    node = await prepared_node(tmp_path)
+    half = node.storage_dir / "template/iso/.arriving-1"
     half.parent.mkdir(parents=True, exist_ok=True)
     half.write_text("half")
     node.notes.mkdir(parents=True, exist_ok=True)
@@ -214,7 +226,7 @@ async def test_a_volume_recorded_by_version_0_1_0_is_removed(tmp_path: Path) -> 
 async def test_a_record_without_a_volume_is_reported_and_blocks_no_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    node = await begun(tmp_path)
+    node = await prepared_node(tmp_path)
     node.notes.mkdir(parents=True, exist_ok=True)
     (node.notes / "a.json").write_text('{"volume":"nonsense"}')
     (node.notes / "b.json").write_text('{"volume":"local:100/vm-100-disk-0.raw"}')

@@ -33,9 +33,9 @@ async def test_a_failure_is_reported_completely_however_many_writes_it_takes(
 async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hanging = tmp_path / "qemu-img"
-    hanging.write_text("#!/bin/sh\nexec sleep 60\n")
-    hanging.chmod(0o755)
+    hanging_program = tmp_path / "qemu-img"
+    hanging_program.write_text("#!/bin/sh\nexec sleep 60\n")
+    hanging_program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(silence, "CHECK_EVERY_S", 0.01)
     monkeypatch.setattr(silence, "UNRESPONSIVE_TIMEOUT_S", 0.05)

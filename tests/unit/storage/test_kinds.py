@@ -51,17 +51,17 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     if request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
         monkeypatch.setattr(zfspool, "CONTROL_DEVICE", tmp_path / "none")
-        place = {"pool": "tank", "mountpoint": str(tmp_path / "zfs/tank")}
+        location = {"pool": "tank", "mountpoint": str(tmp_path / "zfs/tank")}
     else:
         fake_subvolumes.install(monkeypatch)
-        place = {"path": str(tmp_path / "place")}
+        location = {"path": str(tmp_path / "place")}
 
     server = {"nfs": {"server": "nas", "export": "/x"}, "cifs": {"server": "nas", "share": "x"}}
-    place |= server.get(request.param, {})
+    location |= server.get(request.param, {})
     mounts = (mounted_here(tmp_path, monkeypatch),) if request.param in server else ()
 
     def opened(**settings: str) -> StorageKind:
-        entry = StorageEntry(request.param, "s1", {**place, "content": "images", **settings})
+        entry = StorageEntry(request.param, "s1", {**location, "content": "images", **settings})
         StorageConfig(()).add(entry)
         return KINDS[request.param](entry, *mounts)
 
@@ -87,9 +87,9 @@ def names(kind: StorageKind) -> list[str]:
 async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
     await kind.activate()
     assert kind.list_blocking() == []
-    noted: list[VolumeId | None] = []
-    volume = await kind.allocate(100, 2 * MIB, on_reserve=noted.append)
-    assert noted == [volume]
+    reserved: list[VolumeId | None] = []
+    volume = await kind.allocate(100, 2 * MIB, on_reserve=reserved.append)
+    assert reserved == [volume]
     path = kind.path(volume)
     assert path.exists() and path.is_absolute()
     assert kind.format(volume) == kind.capabilities.formats[0]
@@ -109,14 +109,16 @@ async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
         await kind.size(volume)
 
 
-async def test_numbers_are_given_from_zero_gaps_are_filled_and_others_guests_count_for_nothing(
+async def test_numbering_starts_at_zero_fills_gaps_and_ignores_other_guests(
     kind: StorageKind,
 ) -> None:
     await kind.allocate(1000, MIB)
-    made = [await kind.allocate(100, MIB) for _ in range(3)]
-    assert ["disk-0" in made[0].name, "disk-1" in made[1].name, "disk-2" in made[2].name] == [True] * 3
-    await kind.free(made[1])
-    assert await kind.allocate(100, MIB) == made[1]
+    volumes = [await kind.allocate(100, MIB) for _ in range(3)]
+    assert ["disk-0" in volumes[0].name, "disk-1" in volumes[1].name, "disk-2" in volumes[2].name] == [
+        True
+    ] * 3
+    await kind.free(volumes[1])
+    assert await kind.allocate(100, MIB) == volumes[1]
 
 
 @pytest.mark.parametrize("format", ["raw", "qcow2"])
@@ -133,16 +135,16 @@ async def test_every_advertised_format_is_created_and_every_other_refused(
 
 async def test_a_name_that_is_taken_is_refused_and_stays_another_s(kind: StorageKind) -> None:
     first = await kind.allocate(100, MIB)
-    noted: list[VolumeId | None] = []
+    reserved: list[VolumeId | None] = []
     with pytest.raises(StorageError, match="already exists"):
-        await kind.allocate(100, MIB, name=first.name.rpartition("/")[2], on_reserve=noted.append)
-    assert noted in ([], [first, None])
+        await kind.allocate(100, MIB, name=first.name.rpartition("/")[2], on_reserve=reserved.append)
+    assert reserved in ([], [first, None])
     assert names(kind) == [first.name]
 
 
-async def test_of_two_that_are_made_at_once_each_gets_its_own(kind: StorageKind) -> None:
-    made = await asyncio.gather(*(kind.allocate(100, MIB) for _ in range(3)))
-    assert len(set(made)) == 3 and sorted(names(kind)) == sorted(v.name for v in made)
+async def test_concurrent_allocations_get_different_names(kind: StorageKind) -> None:
+    volumes = await asyncio.gather(*(kind.allocate(100, MIB) for _ in range(3)))
+    assert len(set(volumes)) == 3 and sorted(names(kind)) == sorted(v.name for v in volumes)
 
 
 async def test_an_image_is_imported_with_its_content(kind: StorageKind, source: Path) -> None:
@@ -191,22 +193,22 @@ async def test_a_failed_or_stopped_operation_leaves_nothing(
     assert kind.list_blocking() == []
 
 
-async def test_stopped_while_its_place_is_claimed_it_leaves_nothing(kind: StorageKind) -> None:
+async def test_a_cancellation_while_the_name_is_reserved_leaves_nothing(kind: StorageKind) -> None:
     loop, reached = asyncio.get_running_loop(), asyncio.Event()
     task: asyncio.Task[VolumeId] | None = None
 
-    def reserving(volume: VolumeId | None) -> None:
+    def on_reserve(volume: VolumeId | None) -> None:
         assert task is not None
         loop.call_soon_threadsafe(task.cancel)
         loop.call_soon_threadsafe(reached.set)
 
-    task = asyncio.create_task(kind.allocate(100, MIB, on_reserve=reserving))
+    task = asyncio.create_task(kind.allocate(100, MIB, on_reserve=on_reserve))
     with pytest.raises(asyncio.CancelledError):
         await task
     assert reached.is_set() and kind.list_blocking() == []
 
 
-async def test_a_disk_is_handed_to_another_guest_once_and_again(kind: StorageKind, source: Path) -> None:
+async def test_handing_a_disk_to_another_guest_can_be_repeated(kind: StorageKind, source: Path) -> None:
     volume = await kind.import_disk(100, source)
     other = await kind.allocate(101, MIB)
     free = await kind.allocate(102, MIB)
@@ -233,22 +235,26 @@ def test_no_name_leaves_the_storage(kind: StorageKind, name: str) -> None:
 
 async def test_unsupported_content_is_refused(open_kind: Open, source: Path) -> None:
     other = open_kind(content="rootdir")
-    for making in (other.allocate(100, MIB), other.import_disk(100, source)):
+    for attempt in (other.allocate(100, MIB), other.import_disk(100, source)):
         with pytest.raises(StorageError, match="does not allow content 'images'"):
-            await making
+            await attempt
     assert other.list_blocking() == []
 
 
 async def test_a_storage_reports_its_space(kind: StorageKind) -> None:
     await kind.activate()
-    room = kind.status_blocking()
-    assert room.total >= room.avail > 0 and room.used >= 0
+    status = kind.status_blocking()
+    assert status.total >= status.avail > 0 and status.used >= 0
 
 
 def test_a_storage_describes_itself(kind: StorageKind) -> None:
-    can = kind.capabilities
+    capabilities = kind.capabilities
     assert KINDS[kind.type] is type(kind)
-    assert can.formats and can.snapshots <= set(can.formats) and can.clones <= set(can.formats)
+    assert (
+        capabilities.formats
+        and capabilities.snapshots <= set(capabilities.formats)
+        and capabilities.clones <= set(capabilities.formats)
+    )
     assert "images" in kind.holds and not set(kind.keys) & {"content", "nodes", "disable"}
 
 
@@ -263,14 +269,17 @@ def write(kind: StorageKind, volume: VolumeId, byte: int) -> None:
 
 
 def reads(path: Path, format: str, byte: int, snapshot: str = "") -> bool:
-    inside = ["--image-opts", f"driver={format},file.filename={path}"]
+    image_options = ["--image-opts", f"driver={format},file.filename={path}"]
     if snapshot:
         copy = path.with_name("copied.raw")
         argv = ["qemu-img", "convert", "-U", "-f", format, "-l", f"snapshot.name={snapshot}", "-O", "raw"]
         subprocess.run([*argv, path, copy], check=True)
-        inside = ["-f", "raw", str(copy)]
+        image_options = ["-f", "raw", str(copy)]
     done = subprocess.run(
-        ["qemu-io", "-r", *inside, "-c", f"read -P {byte} 0 64k"], check=True, capture_output=True, text=True
+        ["qemu-io", "-r", *image_options, "-c", f"read -P {byte} 0 64k"],
+        check=True,
+        capture_output=True,
+        text=True,
     )
     if snapshot:
         copy.unlink()
@@ -289,11 +298,11 @@ def with_snapshots(request: pytest.FixtureRequest, kind: StorageKind) -> str:
     """
     formats: frozenset[str] = getattr(kind.capabilities, request.param)
     if not formats:
-        pytest.skip("it makes none of this sort")
+        pytest.skip("this kind of storage does not take this sort of snapshot")
     return sorted(formats)[0]
 
 
-async def test_a_disk_goes_back_to_a_snapshot_as_often_as_asked(
+async def test_a_disk_can_be_rolled_back_to_a_snapshot_repeatedly(
     kind: StorageKind, with_snapshots: str
 ) -> None:
     volume = await kind.allocate(100, MIB, with_snapshots)
@@ -333,7 +342,7 @@ async def test_a_rollback_to_an_older_snapshot_works_or_names_the_later_ones(
     assert holds(kind, volume, 1)
 
 
-async def test_a_snapshot_goes_and_the_disk_stays_and_with_the_disk_all_go(
+async def test_deleting_a_snapshot_keeps_the_disk_and_freeing_the_disk_deletes_all_snapshots(
     kind: StorageKind, with_snapshots: str
 ) -> None:
     volume = await kind.allocate(100, MIB, with_snapshots)
@@ -350,7 +359,9 @@ async def test_a_snapshot_goes_and_the_disk_stays_and_with_the_disk_all_go(
         await kind.snapshots(VolumeId(volume.storage, volume.name.replace("disk-0", "disk-9")))
 
 
-async def test_its_snapshots_go_with_a_disk_to_another_guest(kind: StorageKind, with_snapshots: str) -> None:
+async def test_a_disk_keeps_its_snapshots_when_it_is_handed_to_another_guest(
+    kind: StorageKind, with_snapshots: str
+) -> None:
     volume = await kind.allocate(100, MIB, with_snapshots)
     write(kind, volume, 1)
     await kind.snapshot(volume, "one")
@@ -380,7 +391,7 @@ async def test_a_snapshot_is_readable_while_the_disk_changes(kind: StorageKind, 
 def clonable(request: pytest.FixtureRequest, kind: StorageKind) -> str:
     """Each format for which the kind supports linked clones."""
     if request.param not in kind.capabilities.clones:
-        pytest.skip("it has none of this format, and says so")
+        pytest.skip("this kind of storage has no linked clones in this format")
     return str(request.param)
 
 
@@ -391,27 +402,27 @@ async def test_a_clone_has_its_bases_content_and_both_stay_independent(
     write(kind, volume, 7)
     base = await kind.make_base(volume)
     assert base == kind.name_as_base(volume) == await kind.make_base(volume) and "base-100-" in base.name
-    noted: list[VolumeId | None] = []
-    clone = await kind.clone(base, None, 101, noted.append)
+    reserved: list[VolumeId | None] = []
+    clone = await kind.clone(base, None, 101, reserved.append)
     second = await kind.clone(base, None, 101)
-    assert noted == [clone] and clone != second
+    assert reserved == [clone] and clone != second
     assert holds(kind, clone, 7)
     write(kind, clone, 8)
     assert holds(kind, clone, 8) and holds(kind, base, 7) and holds(kind, second, 7)
     assert sorted(names(kind)) == sorted(v.name for v in (base, clone, second))
     assert await kind.size(clone) == MIB
-    resting = await kind.clones(base)
-    assert set(resting) in (set(), {clone, second})
-    assert kind.parent(clone) == (base if resting else None)
-    if resting:
+    linked = await kind.clones(base)
+    assert set(linked) in (set(), {clone, second})
+    assert kind.parent(clone) == (base if linked else None)
+    if linked:
         with pytest.raises(StorageError, match="these volumes need it"):
             await kind.free(base)
     with pytest.raises(StorageError, match="can't be renamed"):
         await kind.hand_over(base, 102)
     moved = await kind.hand_over(clone, 102)
     assert holds(kind, moved, 8)
-    for each in (moved, second, base):
-        assert await kind.free(each)
+    for volume_id in (moved, second, base):
+        assert await kind.free(volume_id)
     assert names(kind) == []
 
 

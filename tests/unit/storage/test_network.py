@@ -34,7 +34,7 @@ def server(tmp_path: Path) -> FileServer:
 
 
 @pytest.fixture
-def mounting(server: FileServer, tmp_path: Path) -> Mounts:
+def mount_manager(server: FileServer, tmp_path: Path) -> Mounts:
     return Mounts(tmp_path / "notes", lambda storage: f"secret of {storage}", server.table, server.run)
 
 
@@ -42,13 +42,13 @@ Open = Callable[..., StorageKind]
 
 
 @pytest.fixture
-def opened(mounting: Mounts, tmp_path: Path) -> Open:
+def opened(mount_manager: Mounts, tmp_path: Path) -> Open:
     def open_one(type: str = "nfs", **settings: str) -> StorageKind:
-        own = NFS if type == "nfs" else CIFS
-        options = {"path": str(tmp_path / "pve/nas"), "content": "images,backup,iso", **own, **settings}
+        defaults = NFS if type == "nfs" else CIFS
+        options = {"path": str(tmp_path / "pve/nas"), "content": "images,backup,iso", **defaults, **settings}
         entry = StorageEntry(type, "nas", options)
         StorageConfig(()).add(entry)
-        return KINDS[type](entry, mounting)  # type: ignore[call-arg]
+        return KINDS[type](entry, mount_manager)  # type: ignore[call-arg]
 
     return open_one
 
@@ -87,13 +87,13 @@ def test_ipv6_addresses_are_written_as_each_program_takes_them(server: FileServe
 
 
 def test_an_administrators_mount_is_used_and_never_unmounted(
-    server: FileServer, opened: Open, mounting: Mounts
+    server: FileServer, opened: Open, mount_manager: Mounts
 ) -> None:
     kind = opened()
     Path(kind.entry.path).mkdir(parents=True)
     server.run(("mount.nfs", "nas:/volume1/vms", kind.entry.path), 1)
     kind.status_blocking()
-    mounting.release(())
+    mount_manager.release(())
     assert server.count("mount.nfs") == 1 and server.count("umount") == 0
 
 
@@ -101,33 +101,35 @@ def test_an_administrators_mount_is_used_and_never_unmounted(
 def test_an_administrators_mount_after_a_failed_one_is_never_unmounted(
     server: FileServer, tmp_path: Path, failure: type[StorageError]
 ) -> None:
-    def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
+    def run(command: Sequence[str], deadline_s: float, stdin: str = "", settings: object = None) -> str:
         if command[0] == "mount.nfs":
             raise failure("no")
         return server.run(command, deadline_s)
 
-    mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
+    mount_manager = Mounts(tmp_path / "notes", table=server.table, run=run)
     mount = mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")
     with pytest.raises(StorageError):
-        mounting.probe(mount)
+        mount_manager.probe(mount)
     server.run(("mount.nfs", mount.source, str(mount.path)), 1)
-    mounting.release(())
+    mount_manager.release(())
     assert server.mounted == [str(mount.path)]
 
 
 def test_a_mount_that_is_made_just_before_its_deadline_is_unmounted(
     server: FileServer, tmp_path: Path
 ) -> None:
-    def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
+    def run(command: Sequence[str], deadline_s: float, stdin: str = "", settings: object = None) -> str:
         output = server.run(command, deadline_s)
         if command[0] == "mount.nfs":
             raise ProgramTimedOut("late")
         return output
 
-    mounting = Mounts(tmp_path / "notes", table=server.table, run=run)
+    mount_manager = Mounts(tmp_path / "notes", table=server.table, run=run)
     with pytest.raises(StorageError):
-        mounting.probe(mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs"))
-    mounting.release(())
+        mount_manager.probe(
+            mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")
+        )
+    mount_manager.release(())
     assert server.mounted == []
 
 
@@ -140,17 +142,17 @@ def test_another_file_system_at_the_path_is_refused(server: FileServer, opened: 
 
 
 def test_a_storage_that_is_not_needed_any_more_is_unmounted_unless_it_is_in_use(
-    server: FileServer, opened: Open, mounting: Mounts
+    server: FileServer, opened: Open, mount_manager: Mounts
 ) -> None:
     kind = opened(content="images")
     kind.status_blocking()
-    mounting.release({("nas", kind.entry.path)})
+    mount_manager.release({("nas", kind.entry.path)})
     assert server.mounted == [kind.entry.path]
     server.in_use = True
-    mounting.release(())
+    mount_manager.release(())
     assert server.mounted == [kind.entry.path]
     server.in_use = False
-    mounting.release(())
+    mount_manager.release(())
     assert server.mounted == []
 
 
@@ -191,7 +193,7 @@ async def test_commands_fail_at_once_while_the_server_is_silent_and_go_on_after(
     server.answers = False
     with pytest.raises(StorageError, match=r"'nas' does not answer; check the server '192.0.2.10'"):
         kind.status_blocking()
-    asked = len(server.calls)
+    calls_before = len(server.calls)
     volume = VolumeId("nas", "100/vm-100-disk-0.qcow2")
     for work in (
         kind.activate(),
@@ -203,7 +205,7 @@ async def test_commands_fail_at_once_while_the_server_is_silent_and_go_on_after(
     ):
         with pytest.raises(StorageError, match="does not answer"):
             await work
-    assert len(server.calls) == asked, "nobody asks a server that has just not answered"
+    assert len(server.calls) == calls_before, "nobody asks a server that has just not answered"
     server.answers = True
     kind.status_blocking()
     await kind.activate()
@@ -255,9 +257,9 @@ def test_a_missing_program_is_named_with_its_package(monkeypatch: pytest.MonkeyP
 @pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 async def test_files_are_accessed_in_a_process_of_their_own(server: FileServer, opened: Open) -> None:
     kind = opened()
-    noted: list[VolumeId | None] = []
-    volume = await kind.allocate(100, 2 * MIB, "qcow2", on_reserve=noted.append)
-    assert noted == [volume] and kind.path(volume).is_file()
+    reserved: list[VolumeId | None] = []
+    volume = await kind.allocate(100, 2 * MIB, "qcow2", on_reserve=reserved.append)
+    assert reserved == [volume] and kind.path(volume).is_file()
     assert (Path(kind.entry.path) / "template/iso").is_dir()
     (listed,) = await asyncio.to_thread(kind.list_blocking, 100)
     assert (listed.volid, listed.size) == (str(volume), 2 * MIB)
@@ -269,14 +271,16 @@ async def test_files_are_accessed_in_a_process_of_their_own(server: FileServer, 
 
 
 async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_removed_later(
-    server: FileServer, opened: Open, mounting: Mounts, tmp_path: Path
+    server: FileServer, opened: Open, mount_manager: Mounts, tmp_path: Path
 ) -> None:
     store = MemoryStore("n1")
     kind = opened()
     text = "".join(f"\t{key} {value}\n" for key, value in kind.entry.options.items())
     await store.write("storage.cfg", f"nfs: nas\n{text}")
-    half_made = IncompleteVolumes(Storages(store, Paths.under(tmp_path), mounting), tmp_path / "half-made")
-    place = kind.path(VolumeId("nas", "iso/a.iso"))
+    half_made = IncompleteVolumes(
+        Storages(store, Paths.under(tmp_path), mount_manager), tmp_path / "half-made"
+    )
+    path = kind.path(VolumeId("nas", "iso/a.iso"))
 
     async def sent(breaks_off: bool) -> AsyncIterator[bytes]:
         yield b"iso"
@@ -286,16 +290,16 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
                 kind.status_blocking()
 
     with pytest.raises(StorageError, match="does not answer"):
-        await IncomingFile(place, half_made, access=kind.access).receive(sent(True))
-    assert list(place.parent.glob(".arriving-*")) and half_made.left.is_set()
+        await IncomingFile(path, half_made, access=kind.access).receive(sent(True))
+    assert list(path.parent.glob(".arriving-*")) and half_made.left.is_set()
     server.answers = True
     kind.status_blocking()
     await half_made.remove_leftovers()
-    assert not list(place.parent.iterdir())
-    arrival = IncomingFile(place, half_made, access=kind.access)
+    assert not list(path.parent.iterdir())
+    arrival = IncomingFile(path, half_made, access=kind.access)
     await arrival.receive(sent(False))
     await arrival.commit()
-    assert place.read_bytes() == b"iso" and not await half_made.list_leftovers()
+    assert path.read_bytes() == b"iso" and not await half_made.list_leftovers()
 
 
 async def test_a_volume_that_can_not_be_recorded_is_not_made(server: FileServer, opened: Open) -> None:
@@ -322,7 +326,7 @@ async def test_nothing_is_written_into_a_folder_that_is_no_mount(server: FileSer
 
 
 @pytest.mark.parametrize(
-    ("type", "settings", "said"),
+    ("type", "settings", "message"),
     [
         ("nfs", {"server": "-o"}, "'-o' is not a server"),
         ("nfs", {"server": ""}, "a host name or an IP address"),
@@ -336,14 +340,14 @@ async def test_nothing_is_written_into_a_folder_that_is_no_mount(server: FileSer
     ],
 )
 def test_wrong_settings_are_refused_with_what_is_allowed(
-    opened: Open, type: str, settings: dict[str, str], said: str
+    opened: Open, type: str, settings: dict[str, str], message: str
 ) -> None:
     with pytest.raises(StorageError) as refused:
         opened(type, **settings)
-    assert said in str(refused.value)
+    assert message in str(refused.value)
 
 
-def test_storages_as_people_have_saved_them_are_read() -> None:
+def test_storages_from_real_configurations_are_read() -> None:
     config = StorageConfig.parse(
         "nfs: nas\n\texport /volume1/backup\n\tpath /mnt/pve/nas\n\tserver 192.0.2.10\n\tcontent backup,iso\n"
         "\toptions vers=4.2\n\tprune-backups keep-last=3\n\n"
@@ -357,16 +361,16 @@ def test_storages_as_people_have_saved_them_are_read() -> None:
 # Scanning a server
 
 
-def answering(output: str) -> mounts.Run:
-    def run(command: Sequence[str], deadline_s: float, given: str = "", settings: object = None) -> str:
+def fake_run(output: str) -> mounts.Run:
+    def run(command: Sequence[str], deadline_s: float, stdin: str = "", settings: object = None) -> str:
         return output
 
     return run
 
 
 def test_the_exports_of_a_server_are_listed() -> None:
-    found = scan.exports("nas", answering("/volume1/backup 192.0.2.0/24,10.0.0.1\n/volume 2   *\n"))
-    assert found == [
+    exports = scan.exports("nas", fake_run("/volume1/backup 192.0.2.0/24,10.0.0.1\n/volume 2   *\n"))
+    assert exports == [
         {"path": "/volume1/backup", "options": "192.0.2.0/24,10.0.0.1"},
         {"path": "/volume 2", "options": "*"},
     ]
@@ -374,4 +378,4 @@ def test_the_exports_of_a_server_are_listed() -> None:
 
 def test_the_shares_of_a_server_are_listed_without_its_own() -> None:
     output = "Disk|Data|All | files\nDisk|C$|Default share\nIPC|IPC$|IPC Service\nPrinter|hp|\nserver nas\n"
-    assert scan.shares("nas", run=answering(output)) == [{"share": "Data", "description": "All | files"}]
+    assert scan.shares("nas", run=fake_run(output)) == [{"share": "Data", "description": "All | files"}]

@@ -44,9 +44,9 @@ async def test_the_mount_point_can_not_be_deleted(world: World) -> None:
 
 async def test_a_password_without_a_user_is_refused(world: World) -> None:
     nfs = {"type": "nfs", "storage": "nas", "server": "nas", "export": "/x", "password": "x"}
-    for given in ({**CIFS, "username": "", "password": "x"}, nfs):
+    for params in ({**CIFS, "username": "", "password": "x"}, nfs):
         with pytest.raises(ParameterError, match="only a cifs storage with a 'username'"):
-            await world.call("POST", "/storage", given)
+            await world.call("POST", "/storage", params)
     assert world.text("storage.cfg") is None
 
 
@@ -100,8 +100,8 @@ async def test_the_node_s_zfs_pools_and_file_systems_are_listed(
 ) -> None:
     fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank", "rpool")
     subprocess.run(["zfs", "create", "tank/vms"], check=True)
-    found = await world.call("GET", "/nodes/n1/scan/zfs")
-    assert found == [{"pool": "tank"}, {"pool": "tank/vms"}, {"pool": "rpool"}]
+    result = await world.call("GET", "/nodes/n1/scan/zfs")
+    assert result == [{"pool": "tank"}, {"pool": "tank/vms"}, {"pool": "rpool"}]
 
 
 async def test_settings_of_every_kind_have_the_types_of_the_schema(world: World) -> None:
@@ -109,9 +109,9 @@ async def test_settings_of_every_kind_have_the_types_of_the_schema(world: World)
     numbers = ("max-protected-backups", "port", "saferemove-stepsize")
     lines = "".join(f"\t{name} yes\n" for name in flags) + "".join(f"\t{name} 4\n" for name in numbers)
     await world.store.write("storage.cfg", f"rbd: ceph\n\tpool vms\n\tcontent images\n{lines}")
-    found = await world.call("GET", "/storage/ceph")
-    assert isinstance(found, dict)
-    assert found.items() >= (dict.fromkeys(flags, True) | dict.fromkeys(numbers, 4)).items()
+    result = await world.call("GET", "/storage/ceph")
+    assert isinstance(result, dict)
+    assert result.items() >= (dict.fromkeys(flags, True) | dict.fromkeys(numbers, 4)).items()
 
 
 async def test_an_appliance_is_read_only_from_a_server_that_answers(world: World, tmp_path: Path) -> None:

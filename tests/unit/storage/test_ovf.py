@@ -48,7 +48,7 @@ def envelope(*items: str, files: tuple[str, ...] = ("disk1.vmdk", "disk2.vmdk"),
 </Envelope>""".encode()
 
 
-WHOLE = (
+VALID_DESCRIPTOR = (
     item(3, 1, VirtualQuantity="4"),
     item(4, 2, AllocationUnits="byte * 2^20", VirtualQuantity="2048"),
     item(6, 3, ResourceSubType="VirtualSCSI"),
@@ -61,7 +61,7 @@ WHOLE = (
 
 
 def test_a_machine_is_read() -> None:
-    assert ovf.parse(envelope(*WHOLE)) == Appliance(
+    assert ovf.parse(envelope(*VALID_DESCRIPTOR)) == Appliance(
         name="My-web-server",
         cores=4,
         memory_mib=2048,
@@ -77,7 +77,7 @@ BOMB = '<!DOCTYPE x [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;&a;"><!ENTITY f SYSTEM 
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
         (b"", "is not valid XML"),
         (b"\x00\xff\xfe", "is not valid XML"),
@@ -104,8 +104,8 @@ BOMB = '<!DOCTYPE x [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;&a;"><!ENTITY f SYSTEM 
         (envelope(*[item(10, n) for n in range(99)]), "more than 64 disks or 32 network cards"),
     ],
 )
-def test_an_invalid_or_oversized_descriptor_is_refused_with_the_reason(data: bytes, said: str) -> None:
-    with pytest.raises(NotAnAppliance, match=said):
+def test_an_invalid_or_oversized_descriptor_is_refused_with_the_reason(data: bytes, message: str) -> None:
+    with pytest.raises(NotAnAppliance, match=message):
         ovf.parse(data)
 
 
@@ -122,7 +122,7 @@ def test_a_damaged_descriptor_is_read_or_refused(data: st.DataObject) -> None:
 
     Parsing must either raise ``NotAnAppliance``, or return disks whose file names contain no path.
     """
-    text = bytearray(envelope(*WHOLE))
+    text = bytearray(envelope(*VALID_DESCRIPTOR))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(text)))
         length = data.draw(st.integers(0, 40))
@@ -144,9 +144,9 @@ def test_a_damaged_descriptor_is_read_or_refused(data: st.DataObject) -> None:
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
 
-def archive(path: Path, members: dict[str, bytes | Path], odd: tuple[tarfile.TarInfo, ...] = ()) -> Path:
+def archive(path: Path, members: dict[str, bytes | Path], special: tuple[tarfile.TarInfo, ...] = ()) -> Path:
     with tarfile.open(path, "w") as tar:
-        for info in odd:
+        for info in special:
             tar.addfile(info)
         for name, content in members.items():
             data = content.read_bytes() if isinstance(content, Path) else content
@@ -179,23 +179,23 @@ async def test_a_disk_in_an_ova_is_imported_where_it_is(
     tmp_path: Path, raw: Path, format: str, options: tuple[str, ...]
 ) -> None:
     store = MemoryStore("n1")
-    place = tmp_path / "a, place"
-    await store.write("storage.cfg", f"dir: local\n\tpath {place}\n\tcontent images,import\n")
+    folder = tmp_path / "a, place"
+    await store.write("storage.cfg", f"dir: local\n\tpath {folder}\n\tcontent images,import\n")
     storages = Storages(store, Paths.under(tmp_path / "node"))
-    (place / "import").mkdir(parents=True)
+    (folder / "import").mkdir(parents=True)
     disk = raw if format == "raw" else image(raw, format, *options)
     descriptor = envelope(item(17, 1, HostResource="ovf:/disk/d0"), files=("disk.x",))
-    path = archive(place / "import/x.ova", {"x.ovf": descriptor, "disk.x": disk})
+    path = archive(folder / "import/x.ova", {"x.ovf": descriptor, "disk.x": disk})
     assert ova.read(path).disks == (ApplianceDisk("scsi0", "disk.x"),)
     source = storages.import_source(VolumeId.parse("local:import/x.ova/disk.x"))
     kind = storages.get("local")
     volume = await kind.import_disk(100, source, "qcow2")
     compared = ["qemu-img", "compare", "-f", "raw", "-F", "qcow2", raw, kind.path(volume)]
     assert subprocess.run(compared, check=False).returncode == 0
-    assert {p.name for p in place.rglob("*") if p.is_file()} == {"x.ova", "vm-100-disk-0.qcow2"}
+    assert {p.name for p in folder.rglob("*") if p.is_file()} == {"x.ova", "vm-100-disk-0.qcow2"}
 
 
-def test_the_endings_of_names_may_be_capitals(tmp_path: Path, raw: Path) -> None:
+def test_extensions_may_be_uppercase(tmp_path: Path, raw: Path) -> None:
     descriptor = envelope(item(17, 1, HostResource="ovf:/disk/d0"), files=("disk.x",))
     path = archive(tmp_path / "X.OVA", {"X.OVF": descriptor, "disk.x": raw})
     (tmp_path / "Y.OVF").write_bytes(descriptor)
@@ -207,30 +207,30 @@ async def test_references_outside_an_ova_are_not_read(tmp_path: Path, raw: Path)
     subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", "-b", raw, "-F", "raw", backed], check=True)
     flat = image(raw, "vmdk", "-o", "subformat=monolithicFlat")
     path = archive(tmp_path / "x.ova", {"backed": backed, "flat": flat, "text": b"no disk" * 600})
-    for name, said in (
+    for name, message in (
         ("backed", "needs another file as its base"),
         ("flat", "in another file"),
         ("text", "not a disk image"),
     ):
-        with pytest.raises(NotADiskImage, match=said):
+        with pytest.raises(NotADiskImage, match=message):
             await inspection.check_importable(ova.part(path, name))
 
 
-def odd(name: str, kind: bytes, link: str = "") -> tarfile.TarInfo:
+def special_member(name: str, kind: bytes, link: str = "") -> tarfile.TarInfo:
     info = tarfile.TarInfo(name)
     info.type, info.linkname = kind, link
     return info
 
 
-def test_links_devices_and_names_that_leave_are_no_parts(tmp_path: Path) -> None:
+def test_links_devices_and_escaping_names_are_not_parts(tmp_path: Path) -> None:
     path = archive(
         tmp_path / "x.ova",
         {"./plain.vmdk": b"x", "../../etc/cron.d/evil": b"x", "/etc/passwd": b"x", "a/b.vmdk": b"x"},
         (
-            odd("link.vmdk", tarfile.SYMTYPE, "/etc/shadow"),
-            odd("hard.vmdk", tarfile.LNKTYPE, "/etc/shadow"),
-            odd("device", tarfile.BLKTYPE),
-            odd("pipe", tarfile.FIFOTYPE),
+            special_member("link.vmdk", tarfile.SYMTYPE, "/etc/shadow"),
+            special_member("hard.vmdk", tarfile.LNKTYPE, "/etc/shadow"),
+            special_member("device", tarfile.BLKTYPE),
+            special_member("pipe", tarfile.FIFOTYPE),
         ),
     )
     assert set(ova.parts(path)) == {"plain.vmdk"}
@@ -239,16 +239,16 @@ def test_links_devices_and_names_that_leave_are_no_parts(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "message"),
     [
         (b"no tar at all", "is not an OVA"),
         (b"", "is not an OVA"),
         (b"\x1f\x8b" + b"x" * 600, "is not an OVA"),
     ],
 )
-def test_an_invalid_archive_is_refused(tmp_path: Path, content: bytes, said: str) -> None:
+def test_an_invalid_archive_is_refused(tmp_path: Path, content: bytes, message: str) -> None:
     (tmp_path / "x.ova").write_bytes(content)
-    with pytest.raises(NotAnAppliance, match=said):
+    with pytest.raises(NotAnAppliance, match=message):
         ova.read(tmp_path / "x.ova")
 
 
@@ -260,8 +260,8 @@ def test_an_archive_that_lacks_something_is_refused(tmp_path: Path) -> None:
         ova.read(archive(tmp_path / "x.ova", {"x.ovf": descriptor}))
     with pytest.raises(NotAnAppliance, match="has no OVF descriptor; it has"):
         ova.read(archive(tmp_path / "y.ova", {"a": b"x"}))
-    whole = archive(tmp_path / "z.ova", {"x.ovf": descriptor, "disk1.vmdk": b"x" * 5000}).read_bytes()
-    (tmp_path / "cut.ova").write_bytes(whole[: len(descriptor) + 3000])
+    complete = archive(tmp_path / "z.ova", {"x.ovf": descriptor, "disk1.vmdk": b"x" * 5000}).read_bytes()
+    (tmp_path / "cut.ova").write_bytes(complete[: len(descriptor) + 3000])
     with pytest.raises(StorageError):
         ova.read(tmp_path / "cut.ova")
 
@@ -270,7 +270,8 @@ def test_an_archive_that_lacks_something_is_refused(tmp_path: Path) -> None:
 @given(st.data())
 def test_a_damaged_archive_is_read_or_refused(tmp_path: Path, data: st.DataObject) -> None:
     path = archive(
-        tmp_path / "x.ova", {"x.ovf": envelope(*WHOLE), "disk1.vmdk": b"x", "disk2.vmdk": b"y" * 600}
+        tmp_path / "x.ova",
+        {"x.ovf": envelope(*VALID_DESCRIPTOR), "disk1.vmdk": b"x", "disk2.vmdk": b"y" * 600},
     )
     content = bytearray(path.read_bytes())
     for _ in range(data.draw(st.integers(1, 6))):

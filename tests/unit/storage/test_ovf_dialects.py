@@ -137,7 +137,7 @@ def disk_file(name: str, more: str = "") -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("written", "there"),
+    ("written", "file_name"),
     [
         ("Büro-disk1.vmdk", "Büro-disk1.vmdk"),
         ("Büro-disk1.vmdk", "Bu\u0308ro-disk1.vmdk"),
@@ -148,38 +148,38 @@ def disk_file(name: str, more: str = "") -> bytes:
 )
 @pytest.mark.parametrize("packed", [False, True])
 def test_a_disk_is_found_under_any_name_that_a_file_may_have(
-    tmp_path: Path, written: str, there: str, packed: bool
+    tmp_path: Path, written: str, file_name: str, packed: bool
 ) -> None:
     if packed:
         manifest = tmp_path / "a.ova"
         with tarfile.open(manifest, "w") as tar:
-            for name, data in (("a.ovf", disk_file(written)), (there, b"disk")):
+            for name, data in (("a.ovf", disk_file(written)), (file_name, b"disk")):
                 info = tarfile.TarInfo(name)
                 info.size = len(data)
                 tar.addfile(info, io.BytesIO(data))
     else:
         manifest = tmp_path / "a.ovf"
         manifest.write_bytes(disk_file(written))
-        (tmp_path / there).write_bytes(b"disk")
+        (tmp_path / file_name).write_bytes(b"disk")
     machine = ova.read(manifest)
-    assert machine.disks[0].file == there
-    place = manifest if packed else tmp_path
+    assert machine.disks[0].file == file_name
+    location = manifest if packed else tmp_path
     assert (
         appliance_settings(machine, manifest, "local", None)["scsi0"]
-        == f"local:0,import-from={place}/{there}"
+        == f"local:0,import-from={location}/{file_name}"
     )
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
         (disk_file("a.vmdk", "ovf:compression='gzip'"), "compressed with gzip; decompress it"),
         (disk_file("a.vmdk", "ovf:chunkSize='1000'"), "split into several files; join them"),
         (disk_file("a,b.vmdk"), "contains a comma; rename the file"),
     ],
 )
-def test_an_unsupported_appliance_is_refused_with_the_remedy(data: bytes, said: str) -> None:
-    with pytest.raises(NotAnAppliance, match=said):
+def test_an_unsupported_appliance_is_refused_with_the_remedy(data: bytes, message: str) -> None:
+    with pytest.raises(NotAnAppliance, match=message):
         ovf.parse(data)
 
 
@@ -210,12 +210,12 @@ def test_the_operating_system_is_followed(section: str, ostype: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "each", "found"), [(4, 2, (2, 2)), (4, 1, (4, 1)), (4, 3, (1, 4)), (6, 0, (1, 6))]
+    ("count", "per_socket", "expected"), [(4, 2, (2, 2)), (4, 1, (4, 1)), (4, 3, (1, 4)), (6, 0, (1, 6))]
 )
-def test_cpus_are_divided_into_sockets(count: int, each: int, found: tuple[int, int]) -> None:
-    cpu = item(InstanceID=1, ResourceType=3, VirtualQuantity=count, CoresPerSocket=each)
+def test_cpus_are_divided_into_sockets(count: int, per_socket: int, expected: tuple[int, int]) -> None:
+    cpu = item(InstanceID=1, ResourceType=3, VirtualQuantity=count, CoresPerSocket=per_socket)
     machine = ovf.parse(envelope(hardware=cpu))
-    assert (machine.sockets, machine.cores) == found
+    assert (machine.sockets, machine.cores) == expected
 
 
 @pytest.mark.parametrize(
@@ -236,9 +236,13 @@ def test_the_disk_with_the_first_address_is_booted_and_notes_are_kept() -> None:
     files = "<File ovf:href='./b.vmdk' ovf:id='b'/><File ovf:href='a.vmdk' ovf:id='a'/>"
     disks = "".join(
         item(
-            HostResource=f"ovf:/file/{name}", InstanceID=id, Parent=3, AddressOnParent=place, ResourceType=17
+            HostResource=f"ovf:/file/{name}",
+            InstanceID=id,
+            Parent=3,
+            AddressOnParent=address,
+            ResourceType=17,
         )
-        for name, id, place in (("b", 8, 1), ("a", 9, 0))
+        for name, id, address in (("b", 8, 1), ("a", 9, 0))
     )
     notes = "<AnnotationSection><Info>i</Info><Annotation>One\nTwo</Annotation></AnnotationSection>"
     machine = ovf.parse(envelope(files, disks, notes))

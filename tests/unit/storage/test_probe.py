@@ -11,13 +11,13 @@ from kvorum.storage.probe import Probe
 
 
 async def test_a_stuck_question_is_answered_with_the_last_value_and_asked_only_once() -> None:
-    release, asked, stuck = threading.Event(), [], [False]
+    release, calls, stuck = threading.Event(), [], [False]
 
     def question() -> int:
-        asked.append(1)
+        calls.append(1)
         if stuck[0]:
             release.wait(10)
-        return len(asked)
+        return len(calls)
 
     probe = Probe("storage 's'", question)
     assert (await probe.ask(5)).value == 1
@@ -26,7 +26,7 @@ async def test_a_stuck_question_is_answered_with_the_last_value_and_asked_only_o
         answer = await probe.ask(0.05)
         assert answer.value == 1
         assert "did not answer within 0.05 s" in answer.error
-    assert len(asked) == 2
+    assert len(calls) == 2
     release.set()
     assert (await probe.ask(5)).value == 2
 

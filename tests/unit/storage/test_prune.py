@@ -27,16 +27,16 @@ def on(*days: str) -> list[Volume]:
     return [backup(datetime.datetime.fromisoformat(day)) for day in days]
 
 
-def kept(volumes: list[Volume], rules: str) -> list[str]:
+def kept_timestamps(volumes: list[Volume], rules: str) -> list[str]:
     """Returns the timestamps of the backups that are kept, as written in their names."""
-    return [one.volid[29:48] for one in mark_backups(volumes, parse(rules)) if one.mark == "keep"]
+    return [entry.volid[29:48] for entry in mark_backups(volumes, parse(rules)) if entry.mark == "keep"]
 
 
 NIGHTLY = on(*(f"2026-{month:02}-{day:02} 01:00" for month in range(1, 7) for day in range(1, 29)))
 
 
 def test_the_newest_of_each_period_stays_and_later_rules_look_at_older_ones() -> None:
-    assert kept(NIGHTLY, "keep-last=2,keep-daily=2,keep-monthly=2") == [
+    assert kept_timestamps(NIGHTLY, "keep-last=2,keep-daily=2,keep-monthly=2") == [
         "2026_06_28-01_00_00",
         "2026_06_27-01_00_00",
         "2026_06_26-01_00_00",
@@ -48,22 +48,22 @@ def test_the_newest_of_each_period_stays_and_later_rules_look_at_older_ones() ->
 
 def test_of_a_period_only_the_newest_stays() -> None:
     day = on("2026-03-01 06:00", "2026-03-01 12:00", "2026-03-01 12:40", "2026-02-28 23:00")
-    assert kept(day, "keep-daily=5") == ["2026_03_01-12_40_00", "2026_02_28-23_00_00"]
-    assert kept(day, "keep-hourly=2") == ["2026_03_01-12_40_00", "2026_03_01-06_00_00"]
+    assert kept_timestamps(day, "keep-daily=5") == ["2026_03_01-12_40_00", "2026_02_28-23_00_00"]
+    assert kept_timestamps(day, "keep-hourly=2") == ["2026_03_01-12_40_00", "2026_03_01-06_00_00"]
 
 
 def test_weeks_are_those_of_iso_8601_also_over_a_new_year() -> None:
     days = on("2027-01-03 01:00", "2026-12-31 01:00", "2026-12-28 01:00", "2026-12-27 01:00")
-    assert kept(days, "keep-weekly=5") == ["2027_01_03-01_00_00", "2026_12_27-01_00_00"]
+    assert kept_timestamps(days, "keep-weekly=5") == ["2027_01_03-01_00_00", "2026_12_27-01_00_00"]
 
 
 def test_periods_without_a_backup_do_not_count() -> None:
-    assert len(kept(on("2026-05-01", "2024-05-01", "2020-05-01"), "keep-yearly=3")) == 3
+    assert len(kept_timestamps(on("2026-05-01", "2024-05-01", "2020-05-01"), "keep-yearly=3")) == 3
 
 
 @pytest.mark.parametrize("rules", ["", "keep-all=1", "keep-last=0", "keep-all=0"])
 def test_without_a_rule_everything_stays(rules: str) -> None:
-    assert len(kept(NIGHTLY, rules)) == len(NIGHTLY)
+    assert len(kept_timestamps(NIGHTLY, rules)) == len(NIGHTLY)
 
 
 def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_count() -> None:
@@ -76,7 +76,9 @@ def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_co
         backup(newest, type="lxc"),
         own_name,
     ]
-    marks = {one.volid.partition("/")[2]: one.mark for one in mark_backups(volumes, parse("keep-last=1"))}
+    marks = {
+        entry.volid.partition("/")[2]: entry.mark for entry in mark_backups(volumes, parse("keep-last=1"))
+    }
     assert marks == {
         "vzdump-qemu-100-2026_05_01-00_00_00.vma.zst": "remove",
         "vzdump-qemu-100-2026_05_02-00_00_00.vma.zst": "keep",
@@ -88,7 +90,7 @@ def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_co
 
 
 @pytest.mark.parametrize(
-    ("rules", "wrong"),
+    ("rules", "message"),
     [
         ("keep-last", "key=value"),
         ("keep-lats=1", "'keep-lats' is not a rule"),
@@ -98,8 +100,8 @@ def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_co
         ("keep-daily=99999", "from 0 to 10000"),
     ],
 )
-def test_a_wrong_rule_is_named(rules: str, wrong: str) -> None:
-    with pytest.raises(ValueError, match=wrong):
+def test_a_wrong_rule_is_named(rules: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         parse(rules)
 
 
@@ -108,19 +110,19 @@ def test_the_newest_stays_and_no_rule_keeps_more_than_its_count(
     moments: list[datetime.datetime], rules: dict[str, int]
 ) -> None:
     volumes = [backup(at) for at in {at.replace(microsecond=0) for at in moments}]
-    found = mark_backups(volumes, rules)
-    assert {one.volid for one in found} == {volume.volid for volume in volumes}
-    stay = [one for one in found if one.mark == "keep"]
+    marked = mark_backups(volumes, rules)
+    assert {entry.volid for entry in marked} == {volume.volid for volume in volumes}
+    kept = [entry for entry in marked if entry.mark == "keep"]
     total = sum(rules.values())
-    assert len(stay) <= (total or len(volumes))
-    assert len(stay) >= min(len(volumes), max(rules.get("keep-last", 0), 1 if total else len(volumes)))
-    if found:
-        assert found[0].mark == "keep"
+    assert len(kept) <= (total or len(volumes))
+    assert len(kept) >= min(len(volumes), max(rules.get("keep-last", 0), 1 if total else len(volumes)))
+    if marked:
+        assert marked[0].mark == "keep"
 
 
 @given(MOMENTS, RULE)
 def test_pruning_again_removes_nothing_more(moments: list[datetime.datetime], rules: dict[str, int]) -> None:
-    volumes = {one.volid: one for one in (backup(at) for at in moments)}
-    stay = [one.volid for one in mark_backups(volumes.values(), rules) if one.mark == "keep"]
-    again = mark_backups([volumes[name] for name in stay], rules)
-    assert [one.volid for one in again if one.mark == "keep"] == stay
+    volumes = {entry.volid: entry for entry in (backup(at) for at in moments)}
+    kept = [entry.volid for entry in mark_backups(volumes.values(), rules) if entry.mark == "keep"]
+    again = mark_backups([volumes[name] for name in kept], rules)
+    assert [entry.volid for entry in again if entry.mark == "keep"] == kept

@@ -48,20 +48,20 @@ class World:
         services.add(Storages, self.storages)
         return Context(self.store, services, Identity("user@pve"), authority)
 
-    async def pruned(self, given: Mapping[str, object], authority: Authority | None = None) -> Lines:
-        work = await remove(self.context(authority or Everything()), parameters(**given))
+    async def pruned(self, params: Mapping[str, object], authority: Authority | None = None) -> Lines:
+        work = await remove(self.context(authority or Everything()), parameters(**params))
         assert (work.type, work.id) == ("prunebackups", "local")
         log = Lines()
         await work.run(log)
         return log
 
     @property
-    def left(self) -> set[str]:
+    def remaining(self) -> set[str]:
         return {path.name[12:26] for path in self.dump.glob("*.zst")}
 
 
-def parameters(**given: object) -> PruneParameters:
-    return PruneParameters.model_validate({"node": "n1", "storage": "local", **given})
+def parameters(**params: object) -> PruneParameters:
+    return PruneParameters.model_validate({"node": "n1", "storage": "local", **params})
 
 
 @pytest.fixture
@@ -78,44 +78,44 @@ async def test_a_preview_shows_the_verdict_of_the_storages_rules_on_each_backup(
         ("2026_05_02-01_00_00", "remove", 100),
         ("2026_05_01-01_00_00", "protected", 100),
     ]
-    assert len(world.left) == 6
+    assert len(world.remaining) == 6
 
 
 async def test_the_rules_of_the_call_count_before_the_storages(world: World) -> None:
-    given = parameters(**{"prune-backups": "keep-last=2"})
-    rows = await preview(world.context(Everything()), given)
+    params = parameters(**{"prune-backups": "keep-last=2"})
+    rows = await preview(world.context(Everything()), params)
     assert [row["mark"] for row in rows].count("remove") == 1
 
 
 async def test_pruning_removes_backups_with_their_notes_and_keeps_protected_ones(world: World) -> None:
     log = await world.pruned({})
-    assert world.left == {"100-2026_05_01", "100-2026_05_03", "101-2026_05_03"}
+    assert world.remaining == {"100-2026_05_01", "100-2026_05_03", "101-2026_05_03"}
     assert not (world.dump / "vzdump-qemu-100-2026_05_02-01_00_00.vma.zst.notes").exists()
     assert "prune options: keep-last=1" in log.lines[0] and not log.warnings
 
 
 async def test_one_guests_backups_are_pruned_alone(world: World) -> None:
     await world.pruned({"vmid": 101})
-    assert {name for name in world.left if name.startswith("101")} == {"101-2026_05_03"}
-    assert len([name for name in world.left if name.startswith("100")]) == 3
+    assert {name for name in world.remaining if name.startswith("101")} == {"101-2026_05_03"}
+    assert len([name for name in world.remaining if name.startswith("100")]) == 3
 
 
 async def test_without_rules_nothing_goes(world: World) -> None:
     await world.configure()
     await world.pruned({})
-    assert len(world.left) == 6
+    assert len(world.remaining) == 6
 
 
 async def test_a_user_who_may_back_up_a_guest_prunes_only_its_backups(world: World) -> None:
-    own = Granted("/storage/local Datastore.AllocateSpace", "/vms/101 VM.Backup")
+    own_rights = Granted("/storage/local Datastore.AllocateSpace", "/vms/101 VM.Backup")
     with pytest.raises(PermissionDenied, match=r"Datastore\.Allocate\)"):
-        await world.pruned({}, own)
+        await world.pruned({}, own_rights)
     with pytest.raises(PermissionDenied):
-        await world.pruned({"vmid": 100}, own)
-    await world.pruned({"vmid": 101}, own)
-    assert "101-2026_05_01" not in world.left and "100-2026_05_02" in world.left
+        await world.pruned({"vmid": 100}, own_rights)
+    await world.pruned({"vmid": 101}, own_rights)
+    assert "101-2026_05_01" not in world.remaining and "100-2026_05_02" in world.remaining
     await world.pruned({}, Granted("/storage/local Datastore.Allocate"))
-    assert "100-2026_05_02" not in world.left
+    assert "100-2026_05_02" not in world.remaining
 
 
 async def test_wrong_rules_are_named_with_their_source(world: World) -> None:

@@ -22,12 +22,12 @@ def pair(tmp_path: Path) -> tuple[Path, Path]:
     return source, target
 
 
-def answers(monkeypatch: pytest.MonkeyPatch, code: int = 0) -> list[int]:
+def fake_ioctl(monkeypatch: pytest.MonkeyPatch, code: int = 0) -> list[int]:
     """Fakes the reflink ioctl, which succeeds or fails with ``code``. Returns the list of its requests."""
-    asked: list[int] = []
+    requests: list[int] = []
 
     def ioctl(target: int, number: int, source: int) -> int:
-        asked.append(number)
+        requests.append(number)
         if code:
             raise OSError(code, os.strerror(code))
         data = os.pread(source, 1 << 20, 0)
@@ -36,71 +36,71 @@ def answers(monkeypatch: pytest.MonkeyPatch, code: int = 0) -> list[int]:
         return 0
 
     monkeypatch.setattr(fcntl, "ioctl", ioctl)
-    return asked
+    return requests
 
 
 def test_an_empty_file_gets_the_content(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = answers(monkeypatch)
+    requests = fake_ioctl(monkeypatch)
     assert reflink.try_clone(*pair)
-    assert asked == [0x40049409] and pair[1].read_bytes() == DATA
+    assert requests == [0x40049409] and pair[1].read_bytes() == DATA
 
 
-def test_a_file_that_is_not_there_is_made(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
-    answers(monkeypatch)
+def test_a_missing_file_is_created(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_ioctl(monkeypatch)
     pair[1].unlink()
     assert reflink.try_clone(*pair)
     assert pair[1].read_bytes() == DATA and pair[1].stat().st_mode & 0o777 == 0o600
 
 
 def test_a_larger_file_keeps_its_size(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
-    answers(monkeypatch)
+    fake_ioctl(monkeypatch)
     os.truncate(pair[1], 1 << 20)
     assert reflink.try_clone(*pair)
     assert pair[1].read_bytes() == DATA + bytes((1 << 20) - len(DATA))
 
 
-def test_a_file_whose_room_is_reserved_keeps_it(
+def test_a_preallocated_file_stays_preallocated(
     pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked = answers(monkeypatch)
+    requests = fake_ioctl(monkeypatch)
     with pair[1].open("r+b") as file:
         os.posix_fallocate(file.fileno(), 0, 1 << 20)
-    assert not reflink.try_clone(*pair) and asked == []
+    assert not reflink.try_clone(*pair) and requests == []
 
 
 @pytest.mark.parametrize("code", [errno.EOPNOTSUPP, errno.EXDEV, errno.EINVAL, errno.ENOTTY])
-async def test_where_the_file_system_cant_it_is_copied(
+async def test_data_is_copied_if_the_file_system_has_no_reflinks(
     pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    asked = answers(monkeypatch, code)
-    told: list[float] = []
-    await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])), progress=told.append)
-    assert asked == [0x40049409] and pair[1].read_bytes() == DATA and told[-1] == 1.0
+    requests = fake_ioctl(monkeypatch, code)
+    progress: list[float] = []
+    await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])), progress=progress.append)
+    assert requests == [0x40049409] and pair[1].read_bytes() == DATA and progress[-1] == 1.0
 
 
-async def test_a_copy_of_raw_data_needs_no_program_where_it_can(
+async def test_a_copy_of_raw_data_needs_no_program_with_reflinks(
     pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    answers(monkeypatch)
-    told: list[float] = []
+    fake_ioctl(monkeypatch)
+    progress: list[float] = []
     await images.create(pair[1], "raw", len(DATA))
     monkeypatch.setattr(qemu_img, "running", None)
-    await images.convert(pair[0], "raw", ("-n", "-O", "raw", str(pair[1])), progress=told.append)
-    assert pair[1].read_bytes() == DATA and told == [1.0]
+    await images.convert(pair[0], "raw", ("-n", "-O", "raw", str(pair[1])), progress=progress.append)
+    assert pair[1].read_bytes() == DATA and progress == [1.0]
 
 
 @pytest.mark.parametrize(("source", "target"), [("raw", "qcow2"), ("qcow2", "raw")])
 async def test_another_format_is_converted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str, target: str
 ) -> None:
-    asked = answers(monkeypatch)
+    requests = fake_ioctl(monkeypatch)
     await images.create(tmp_path / "one", source, 1 << 20)
     (tmp_path / "two").touch()
     await images.convert(tmp_path / "one", source, ("-O", target, str(tmp_path / "two")))
-    assert asked == [] and (await inspection.inspect(tmp_path / "two", target)).virtual_size == 1 << 20
+    assert requests == [] and (await inspection.inspect(tmp_path / "two", target)).virtual_size == 1 << 20
 
 
 async def test_a_full_disk_is_reported(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
-    answers(monkeypatch, errno.ENOSPC)
+    fake_ioctl(monkeypatch, errno.ENOSPC)
     with pytest.raises(StorageError, match=r"could not copy '.*source.raw': No space left on device"):
         await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])))

@@ -25,7 +25,7 @@ def test_snapshots_of_other_programs_are_left_alone():
 def test_data_without_a_record_is_garbage_only_after_a_complete_backup_of_the_same_guest():
     snapshots = [data("a", 1), data("b", 2), record("r", "b"), data("c", 3), data("d", 1, vmid=101)]
     catalog = catalog_of(snapshots)
-    assert [each.snapshot.id for each in catalog.backups] == ["b"] and catalog.garbage == ("a",)
+    assert [backup.snapshot.id for backup in catalog.backups] == ["b"] and catalog.garbage == ("a",)
     assert catalog_of([*snapshots, listed("x", "kvorum-record=unreadable")]).garbage == ()
 
 
@@ -40,14 +40,17 @@ def test_changes_of_two_nodes_at_once_both_count_in_any_order():
         assert (backup.state.notes, backup.state.protected) == ("a, ü", True)
 
 
-def test_a_removal_loses_for_good_against_a_protection_at_the_same_time():
+def test_a_concurrent_protection_permanently_wins_over_a_removal():
     removed = [data("a", 1), record("r", "a"), record("s", "a", 1, removed=True)]
     assert catalog_of(removed) == Catalog((), ("a",), ("r", "s"))
     for id in "bz":
-        both = [*removed, record(id, "a", 1, protected=True)]
-        assert catalog_of(both).backups and catalog_of([*both, record("u", "a", 2, protected=False)]).backups
+        snapshots = [*removed, record(id, "a", 1, protected=True)]
+        assert (
+            catalog_of(snapshots).backups
+            and catalog_of([*snapshots, record("u", "a", 2, protected=False)]).backups
+        )
 
 
-def test_the_stored_format_stays():
+def test_the_stored_format_is_unchanged():
     assert Record(key="a", size=1).tag == "kvorum-record=%7B%22key%22%3A%22a%22%2C%22size%22%3A1%7D"
     assert data_tags("a", "name") == ["name", "kvorum-data=a"]

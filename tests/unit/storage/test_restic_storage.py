@@ -34,8 +34,8 @@ async def kind(world, tmp_path):
 
 
 async def add(world, repository, **more):
-    given = {"type": "restic", "storage": "vault", "repository": str(repository), "password": PASSWORD}
-    await world.call("POST", "/storage", given | more)
+    params = {"type": "restic", "storage": "vault", "repository": str(repository), "password": PASSWORD}
+    await world.call("POST", "/storage", params | more)
 
 
 async def state(world, deadline_s=30):
@@ -96,8 +96,8 @@ async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind
         await kind.free(VOLUME)
     with pytest.raises(StorageError, match="shorten them"):
         await kind.annotate(VOLUME, "€" * 3000, None)
-    [found] = await world.storages.content("vault", 100)
-    assert (found.notes, found.protected, found.verification) == ("--a, b\n€", True, result)
+    [backup] = await world.storages.content("vault", 100)
+    assert (backup.notes, backup.protected, backup.verification) == ("--a, b\n€", True, result)
     assert await world.storages.content("vault", 101) == []
 
 
@@ -113,12 +113,12 @@ async def test_a_stale_lock_is_removed_without_a_signal_to_the_new_owner_of_its_
 async def test_the_server_gets_the_login_and_no_error_shows_it(world, monkeypatch):
     logins = []
 
-    class Refusing(http.server.BaseHTTPRequestHandler):
+    class RefusingHandler(http.server.BaseHTTPRequestHandler):
         def do_HEAD(self):
             logins.append(base64.b64decode(self.headers["Authorization"].split()[1]))
             self.send_error(401)
 
-    with http.server.HTTPServer(("127.0.0.1", 0), Refusing) as server:
+    with http.server.HTTPServer(("127.0.0.1", 0), RefusingHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         login = {"username": "anna", "server-password": "t0p@/:"}
         try:
@@ -136,8 +136,8 @@ async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkey
     with socket.create_server(("127.0.0.1", 0)) as server:
         await add(world, f"rest:http://127.0.0.1:{server.getsockname()[1]}/a", disable="1")
         await world.call("PUT", "/storage/vault", {"disable": "0"})
-        found = await state(world)
-        assert "does not answer" in found.error and found.entry.shared
+        status = await state(world)
+        assert "does not answer" in status.error and status.entry.shared
         monkeypatch.setattr(reader.CatalogReader, "read", None)
         with pytest.raises(StorageError, match="does not answer"):
             await world.storages.content("vault")

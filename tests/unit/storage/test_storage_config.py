@@ -112,7 +112,7 @@ def test_a_bad_section_disables_only_its_own_storage(section: str, parts: tuple[
 
 
 @pytest.mark.parametrize(
-    ("section", "said"),
+    ("section", "message"),
     [
         (
             "dir: good\n\tpath /other\n",
@@ -123,13 +123,13 @@ def test_a_bad_section_disables_only_its_own_storage(section: str, parts: tuple[
         ("rubbish\n\tpath /x\n", "line 4: 'rubbish' does not start a section; write 'TYPE: NAME'"),
     ],
 )
-def test_a_section_that_is_no_storage_is_named_beside_the_one_before_it(section: str, said: str) -> None:
+def test_a_section_that_is_no_storage_is_named_beside_the_one_before_it(section: str, message: str) -> None:
     config = StorageConfig.parse(f"{GOOD}\n{section}\ndir: more\n\tpath /more\n")
     assert [(entry.id, entry.path, entry.error) for entry in config.entries] == [
         ("good", "/good", ""),
         ("more", "/more", ""),
     ]
-    assert config.get("good").notice == f"storage.cfg {said}"
+    assert config.get("good").notice == f"storage.cfg {message}"
     assert section in config.update("more", {"content": "iso"}).render()
 
 

@@ -30,10 +30,15 @@ def config(tmp_path: Path) -> str:
 async def test_each_storage_of_this_node_is_published_with_its_space(tmp_path: Path) -> None:
     store = MemoryStore()
     await store.write("storage.cfg", config(tmp_path))
-    here, gone = await collect(Storages(store, Paths.under(tmp_path)), store.node)
-    assert (here.storage, here.plugintype, here.content, here.shared) == ("here", "dir", "images", True)
-    assert here.available and here.maxdisk > here.disk >= 0
-    assert gone == StorageRecord(storage="gone", plugintype="dir", content="images,rootdir")
+    working, missing = await collect(Storages(store, Paths.under(tmp_path)), store.node)
+    assert (working.storage, working.plugintype, working.content, working.shared) == (
+        "here",
+        "dir",
+        "images",
+        True,
+    )
+    assert working.available and working.maxdisk > working.disk >= 0
+    assert missing == StorageRecord(storage="gone", plugintype="dir", content="images,rootdir")
 
 
 async def test_a_storage_that_hangs_holds_up_no_other(
@@ -52,8 +57,8 @@ async def test_a_storage_that_hangs_holds_up_no_other(
     await store.write("storage.cfg", config(tmp_path))
     try:
         async with asyncio.timeout(5):
-            here, gone = await collect(Storages(store, Paths.under(tmp_path)), store.node)
-        assert here.available and not gone.available
+            working, missing = await collect(Storages(store, Paths.under(tmp_path)), store.node)
+        assert working.available and not missing.available
     finally:
         let_go.set()
 
@@ -61,21 +66,21 @@ async def test_a_storage_that_hangs_holds_up_no_other(
 async def test_a_change_of_storage_cfg_is_published_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store, told = MemoryStore(), asyncio.Queue[list[str]]()
+    store, published = MemoryStore(), asyncio.Queue[list[str]]()
     publish = store.publish
 
     async def note(key: str, value: bytes, ttl: float = 30.0) -> None:
         await publish(key, value, ttl)
-        told.put_nowait([record.storage for record in read_records(store)[store.node]])
+        published.put_nowait([record.storage for record in read_records(store)[store.node]])
 
     monkeypatch.setattr(store, "publish", note)
     async with asyncio.timeout(4), service.running(Services(), store, Paths.under(tmp_path)):
-        assert await told.get() == ["local"]
+        assert await published.get() == ["local"]
         await store.write("storage.cfg", config(tmp_path))
-        assert await told.get() == ["here", "gone"]
+        assert await published.get() == ["here", "gone"]
 
 
-async def test_nonsense_of_another_version_is_left_out() -> None:
+async def test_unreadable_statistics_of_another_version_are_left_out() -> None:
     store = MemoryStore()
     await store.publish(KEY, b"\xc1")
     assert read_records(store) == {}

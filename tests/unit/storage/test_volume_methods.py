@@ -34,8 +34,8 @@ class Allow:
         return frozenset()
 
 
-class Keep:
-    """Keeps a task's work instead of starting it."""
+class FakeTasks:
+    """Stores a task's work instead of starting the task."""
 
     work: Work | None = None
 
@@ -56,9 +56,9 @@ class World:
     """A node with its storage ``local``."""
 
     def __init__(self, root: Path) -> None:
-        self.store, self.services, self.tasks = MemoryStore("n1"), Services(), Keep()
+        self.store, self.services, self.tasks = MemoryStore("n1"), Services(), FakeTasks()
         paths = Paths.under(root)
-        self.place = paths.state / "vz"
+        self.storage_dir = paths.state / "vz"
         storages = Storages(self.store, paths)
         self.services.add(Storages, storages)
         self.half_made = IncompleteVolumes(storages, paths.state / "half-made")
@@ -66,15 +66,15 @@ class World:
         self.caller = Caller(self.store, self.services, Allow(), self.tasks)
 
     async def call(
-        self, verb: str, path: str, given: Mapping[str, str] | None = None, who: Identity = ROOT,
+        self, verb: str, path: str, params: Mapping[str, str] | None = None, identity: Identity = ROOT,
         upload: Upload | None = None,
     ) -> object:  # fmt: skip
-        pairs: Pairs = list((given or {}).items())
+        pairs: Pairs = list((params or {}).items())
         match = ROUTER.match(verb, path)
-        self.caller.authorise(match, who, pairs)
-        return await self.caller.call(match, who, pairs, upload)
+        self.caller.authorise(match, identity, pairs)
+        return await self.caller.call(match, identity, pairs, upload)
 
-    async def carried_out(self) -> list[str]:
+    async def run_task(self) -> list[str]:
         assert self.tasks.work is not None
         log = Lines()
         await self.tasks.work.run(log)
@@ -90,25 +90,25 @@ UPLOAD = "/nodes/n1/storage/local/upload"
 
 
 async def test_an_upload_is_a_task_that_ends_with_the_file_in_its_place(world: World) -> None:
-    given = {"content": "iso", "filename": "debian.iso", "checksum-algorithm": "sha512"}
-    given["checksum"] = hashlib.sha512(b"data").hexdigest()
-    await world.call("POST", UPLOAD, given, upload=File(b"data"))
+    params = {"content": "iso", "filename": "debian.iso", "checksum-algorithm": "sha512"}
+    params["checksum"] = hashlib.sha512(b"data").hexdigest()
+    await world.call("POST", UPLOAD, params, upload=File(b"data"))
     assert world.tasks.work is not None and world.tasks.work.type == "imgcopy"
-    assert not (world.place / "template/iso/debian.iso").exists()
-    await world.carried_out()
-    assert (world.place / "template/iso/debian.iso").read_bytes() == b"data"
+    assert not (world.storage_dir / "template/iso/debian.iso").exists()
+    await world.run_task()
+    assert (world.storage_dir / "template/iso/debian.iso").read_bytes() == b"data"
 
 
 async def test_a_wrong_checksum_fails_the_task(world: World) -> None:
-    given = {"content": "iso", "filename": "x.iso", "checksum-algorithm": "md5", "checksum": "0" * 32}
-    await world.call("POST", UPLOAD, given, upload=File(b"data"))
+    params = {"content": "iso", "filename": "x.iso", "checksum-algorithm": "md5", "checksum": "0" * 32}
+    await world.call("POST", UPLOAD, params, upload=File(b"data"))
     with pytest.raises(KvorumError, match="checksum mismatch"):
-        await world.carried_out()
-    assert list((world.place / "template/iso").iterdir()) == []
+        await world.run_task()
+    assert list((world.storage_dir / "template/iso").iterdir()) == []
 
 
 @pytest.mark.parametrize(
-    ("given", "wrong"),
+    ("params", "parameter"),
     [
         ({"content": "images", "filename": "x.iso"}, "content"),
         ({"content": "iso", "filename": "x.exe"}, "filename"),
@@ -117,13 +117,13 @@ async def test_a_wrong_checksum_fails_the_task(world: World) -> None:
         ({"content": "iso", "filename": "x.iso", "tmpfilename": "/etc/shadow"}, "tmpfilename"),
     ],
 )
-async def test_a_wrong_upload_is_named(world: World, given: dict[str, str], wrong: str) -> None:
+async def test_a_wrong_upload_is_named(world: World, params: dict[str, str], parameter: str) -> None:
     with pytest.raises(ParameterError) as caught:
-        await world.call("POST", UPLOAD, given, upload=File(b"data"))
-    assert wrong in caught.value.errors
+        await world.call("POST", UPLOAD, params, upload=File(b"data"))
+    assert parameter in caught.value.errors
 
 
-LEADS_OUT = [
+ESCAPING_NAMES = [
     "local:../../etc/passwd", "local:iso/../../../etc/passwd", "local:iso/..", "local:100/../../etc/passwd",
     "local:iso%2F..%2F..%2Fetc%2Fpasswd", "..%2F..%2Fetc%2Fpasswd", "local:/etc/passwd",
     "local:iso//etc/passwd",
@@ -132,12 +132,12 @@ LEADS_OUT = [
 
 
 @pytest.mark.parametrize("verb", ["GET", "PUT", "DELETE", "POST"])
-@pytest.mark.parametrize("volume", LEADS_OUT)
+@pytest.mark.parametrize("volume", ESCAPING_NAMES)
 async def test_no_volume_name_leads_out_of_its_storage(world: World, verb: str, volume: str) -> None:
-    given = {"PUT": {"notes": "n"}, "POST": {"target": "local:100/vm-100-disk-0.raw"}}.get(verb, {})
+    params = {"PUT": {"notes": "n"}, "POST": {"target": "local:100/vm-100-disk-0.raw"}}.get(verb, {})
     with pytest.raises(KvorumError) as caught:
-        await world.call(verb, f"/nodes/n1/storage/local/content/{volume}", given)
-        await world.carried_out()
+        await world.call(verb, f"/nodes/n1/storage/local/content/{volume}", params)
+        await world.run_task()
     assert "passwd" in str(caught.value) or "volume" in str(caught.value) or caught.value.code in (400, 501)
 
 
@@ -153,14 +153,14 @@ async def test_no_copy_leads_out_of_its_storage(world: World, target: str) -> No
 
 @pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 async def test_a_disk_is_copied_by_root_alone(world: World) -> None:
-    made = await world.services.get(Storages).get("local").allocate(100, 1 << 20, "raw")
-    (world.place / "images" / made.name).write_bytes(b"x" * (1 << 20))
-    path = f"/nodes/n1/storage/local/content/{made}"
-    given = {"target": "200/vm-200-disk-3.qcow2"}
+    volume = await world.services.get(Storages).get("local").allocate(100, 1 << 20, "raw")
+    (world.storage_dir / "images" / volume.name).write_bytes(b"x" * (1 << 20))
+    path = f"/nodes/n1/storage/local/content/{volume}"
+    params = {"target": "200/vm-200-disk-3.qcow2"}
     with pytest.raises(PermissionDenied):
-        await world.call("POST", path, given, Identity("user@pve"))
-    await world.call("POST", path, given)
-    await world.carried_out()
+        await world.call("POST", path, params, Identity("user@pve"))
+    await world.call("POST", path, params)
+    await world.run_task()
     rows = await world.services.get(Storages).content("local", 200)
     assert [(row.volid, row.size) for row in rows] == [("local:200/vm-200-disk-3.qcow2", 1 << 20)]
 
@@ -174,14 +174,14 @@ async def test_a_download_comes_in_as_a_task(world: World) -> None:
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/x.iso"
-        given = {"content": "iso", "filename": "x.iso", "url": url}
-        await world.call("POST", "/nodes/n1/storage/local/download-url", given)
-        lines = await world.carried_out()
-    assert (world.place / "template/iso/x.iso").read_bytes() == b"data" and lines[-1].endswith(
+        params = {"content": "iso", "filename": "x.iso", "url": url}
+        await world.call("POST", "/nodes/n1/storage/local/download-url", params)
+        lines = await world.run_task()
+    assert (world.storage_dir / "template/iso/x.iso").read_bytes() == b"data" and lines[-1].endswith(
         "finished: 4 bytes"
     )
     with pytest.raises(KvorumError, match=r"'local:iso/x\.iso' already exists"):
-        await world.call("POST", "/nodes/n1/storage/local/download-url", given)
+        await world.call("POST", "/nodes/n1/storage/local/download-url", params)
 
 
 @pytest.mark.parametrize("options", [("-b", "{secret}", "-F", "raw"), ("-o", "data_file={secret}")])
@@ -191,46 +191,46 @@ async def test_an_image_that_reaches_beyond_its_storage_is_not_copied(
     """A guest controls its image's content, and a qcow2 header can refer to any file on the host."""
     secret = tmp_path / "secret"
     secret.write_bytes(b"the host's own".ljust(1 << 20, b"."))
-    image = world.place / "images/100/vm-100-disk-0.qcow2"
+    image = world.storage_dir / "images/100/vm-100-disk-0.qcow2"
     image.parent.mkdir(parents=True)
-    given = [option.format(secret=secret) for option in options]
-    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", *given, image, "1M"], check=True)
+    arguments = [option.format(secret=secret) for option in options]
+    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", *arguments, image, "1M"], check=True)
     volume = "/nodes/n1/storage/local/content/local:100/vm-100-disk-0.qcow2"
     await world.call("POST", volume, {"target": "200/vm-200-disk-0.raw"})
     with pytest.raises(StorageError, match=re.escape(str(secret))):
-        await world.carried_out()
-    assert not (world.place / "images/200").exists()
+        await world.run_task()
+    assert not (world.storage_dir / "images/200").exists()
 
 
 async def test_a_volumes_path_is_returned_even_if_the_file_is_missing(world: World) -> None:
-    asked = "/kvorum/nodes/n1/volume-path"
-    told = await world.call("GET", asked, {"volume": "local:100/vm-100-disk-0.qcow2"})
-    assert told == str(world.place / "images/100/vm-100-disk-0.qcow2")
-    assert await world.call("GET", asked, {"volume": "local:iso/a.iso"}) == str(
-        world.place / "template/iso/a.iso"
+    api_path = "/kvorum/nodes/n1/volume-path"
+    result = await world.call("GET", api_path, {"volume": "local:100/vm-100-disk-0.qcow2"})
+    assert result == str(world.storage_dir / "images/100/vm-100-disk-0.qcow2")
+    assert await world.call("GET", api_path, {"volume": "local:iso/a.iso"}) == str(
+        world.storage_dir / "template/iso/a.iso"
     )
     with pytest.raises(ParameterError, match="volume"):
-        await world.call("GET", asked, {"volume": "/etc/passwd"})
+        await world.call("GET", api_path, {"volume": "/etc/passwd"})
     with pytest.raises(StorageError, match="storage 'nowhere' does not exist"):
-        await world.call("GET", asked, {"volume": "nowhere:100/a.raw"})
+        await world.call("GET", api_path, {"volume": "nowhere:100/a.raw"})
 
 
 async def test_several_types_of_content_are_listed_and_an_unknown_one_is_named(world: World) -> None:
     for folder, name in (("template/iso", "a.iso"), ("snippets", "b.yaml"), ("import", "c.qcow2")):
-        (world.place / folder).mkdir(parents=True)
-        (world.place / folder / name).touch()
-    asked = "/nodes/n1/storage/local/content"
+        (world.storage_dir / folder).mkdir(parents=True)
+        (world.storage_dir / folder / name).touch()
+    api_path = "/nodes/n1/storage/local/content"
     for types in ("iso,import", "iso; import", "import iso"):
-        found = await world.call("GET", asked, {"content": types})
-        assert isinstance(found, list) and {each.content for each in found} == {"iso", "import"}
-    for path in (asked, "/nodes/n1/storage"):
+        volumes = await world.call("GET", api_path, {"content": types})
+        assert isinstance(volumes, list) and {volume.content for volume in volumes} == {"iso", "import"}
+    for path in (api_path, "/nodes/n1/storage"):
         with pytest.raises(ParameterError, match="content") as caught:
             await world.call("GET", path, {"content": "ISO"})
         assert "'ISO' is not a type of content; allowed: images" in caught.value.errors["content"]
 
 
 async def test_an_empty_setting_of_a_storage_is_not_set_and_removes_one(world: World) -> None:
-    given = {
+    params = {
         "storage": "usb",
         "type": "dir",
         "path": "/mnt/usb",
@@ -238,7 +238,7 @@ async def test_an_empty_setting_of_a_storage_is_not_set_and_removes_one(world: W
         "format": "",
         "prune-backups": "",
     }
-    await world.call("POST", "/storage", given)
+    await world.call("POST", "/storage", params)
     row = await world.call("GET", "/storage/usb")
     assert isinstance(row, dict) and not {"nodes", "format", "prune-backups"} & row.keys()
     await world.call("PUT", "/storage/usb", {"nodes": "n1", "content": "iso"})
@@ -252,20 +252,20 @@ async def test_an_empty_setting_of_a_storage_is_not_set_and_removes_one(world: W
 
 @pytest.mark.parametrize(("suffix", "format"), [("raw", "qcow2"), ("qcow2", "raw")])
 async def test_a_name_that_contradicts_the_format_is_refused(world: World, suffix: str, format: str) -> None:
-    given = {"vmid": "100", "filename": f"vm-100-disk-0.{suffix}", "size": "1M", "format": format}
+    params = {"vmid": "100", "filename": f"vm-100-disk-0.{suffix}", "size": "1M", "format": format}
     with pytest.raises(ParameterError) as caught:
-        await world.call("POST", "/nodes/n1/storage/local/content", given)
+        await world.call("POST", "/nodes/n1/storage/local/content", params)
     assert f"end it with '.{format}'" in caught.value.errors["filename"]
 
 
 async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outdated(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    storages, back, asked = world.services.get(Storages), threading.Event(), []
+    storages, recovered, calls = world.services.get(Storages), threading.Event(), []
 
     def listing(self: DirectoryStorage, vmid: int, content: object) -> list[object]:
-        asked.append(vmid)
-        back.wait(10)
+        calls.append(vmid)
+        recovered.wait(10)
         return [vmid]
 
     monkeypatch.setattr(DirectoryStorage, "list_blocking", listing)
@@ -274,6 +274,6 @@ async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outd
         for vmid in (100, 100, 101):
             with pytest.raises(StorageError, match="did not answer"):
                 await storages.content("local", vmid)
-    back.set()
-    found: list[object] = [*await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))]
-    assert found == [[102], [103]] and sorted(asked) == [100, 102, 103]
+    recovered.set()
+    results: list[object] = [*await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))]
+    assert results == [[102], [103]] and sorted(calls) == [100, 102, 103]

@@ -15,7 +15,7 @@ OPTIONS = {"pool": "tank/vms", "content": "images", "blocksize": "16k"}
 
 
 @pytest.fixture
-def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def answer_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Installs a ``zfs`` that logs its arguments and runs the Python code in the file ``answer``."""
     program = tmp_path / "zfs"
     program.write_text(
@@ -30,7 +30,7 @@ def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("words", "kind", "said"),
+    ("words", "kind", "message"),
     [
         ("cannot open 'x': dataset does not exist", zfs.NoDataset, "does not exist"),
         ("cannot create 'x': dataset already exists", zfs.DatasetExists, "already exists"),
@@ -42,9 +42,11 @@ def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("", StorageError, "ended with status 1"),
     ],
 )  # fmt: skip
-def test_each_failure_gives_one_error_of_its_kind(say: Path, words: str, kind: type, said: str) -> None:
-    (say / "answer").write_text(f"sys.exit({words!r} or 1)")
-    with pytest.raises(StorageError, match=said) as error:
+def test_each_failure_gives_one_error_of_its_kind(
+    answer_file: Path, words: str, kind: type, message: str
+) -> None:
+    (answer_file / "answer").write_text(f"sys.exit({words!r} or 1)")
+    with pytest.raises(StorageError, match=message) as error:
         zfs.run("create", "x")
     assert type(error.value) is kind and "\n" not in str(error.value)
 
@@ -57,12 +59,14 @@ def test_a_node_without_zfs_names_the_package_to_install(
         ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS)).status_blocking()
 
 
-def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_busy_dataset_is_retried_for_a_limited_time(
+    answer_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     busy = "sys.exit('cannot destroy: dataset is busy')"
-    (say / "answer").write_text(f"if (here / 'calls').read_text().count(chr(10)) < 3: {busy}")
+    (answer_file / "answer").write_text(f"if (here / 'calls').read_text().count(chr(10)) < 3: {busy}")
     zfs.run("destroy", "x", retry_if_busy=True)
-    assert (say / "calls").read_text() == "destroy x\n" * 3
-    (say / "answer").write_text(busy)
+    assert (answer_file / "calls").read_text() == "destroy x\n" * 3
+    (answer_file / "answer").write_text(busy)
     with pytest.raises(StorageError, match="busy"):
         zfs.run("destroy", "x")
     monkeypatch.setattr(zfs, "BUSY_TIMEOUT_S", 0.1)
@@ -72,33 +76,33 @@ def test_a_busy_dataset_is_retried_for_a_limited_time(say: Path, monkeypatch: py
 
 @pytest.mark.parametrize(("sparse", "flag"), [("1", " -s"), ("0", "")])
 def test_where_the_kernel_has_zfs_a_disk_is_a_volume_of_whole_blocks(
-    say: Path, monkeypatch: pytest.MonkeyPatch, sparse: str, flag: str
+    answer_file: Path, monkeypatch: pytest.MonkeyPatch, sparse: str, flag: str
 ) -> None:
-    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", say)
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", answer_file)
     monkeypatch.setattr(zvols, "await_device", lambda path: None)
     kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", {**OPTIONS, "sparse": sparse}))
     volume = VolumeId("s1", "vm-100-disk-0")
     assert str(kind.path(volume)) == "/dev/zvol/tank/vms/vm-100-disk-0"
     kind._claim(volume, (5 << 20) + 1024)
     created = f"create{flag} -b 16k -V {6 << 20} tank/vms/vm-100-disk-0\n"
-    assert (say / "calls").read_text() == created
+    assert (answer_file / "calls").read_text() == created
     assert kind.capabilities.thin == (sparse == "1")
 
 
 async def test_a_volume_is_used_after_its_device_has_appeared(
-    say: Path, monkeypatch: pytest.MonkeyPatch
+    answer_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """udev makes the links below /dev/zvol some time after ``zfs`` has ended."""
     waited: list[str] = []
-    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", say)
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", answer_file)
     monkeypatch.setattr(zvols, "await_device", lambda path: waited.append(path.name))
     monkeypatch.setattr(zvols, "await_removal", lambda path: waited.append(f"no {path.name}"))
     kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS))
 
-    async def there(volume: VolumeId) -> None:
+    async def skip_check(volume: VolumeId) -> None:
         return
 
-    monkeypatch.setattr(kind, "_must_exist", there)
+    monkeypatch.setattr(kind, "_must_exist", skip_check)
     monkeypatch.setattr(kind, "_snapshots", lambda volume: ["one"])
     monkeypatch.setattr(datasets.Datasets, "rename", lambda *names: None)
     monkeypatch.setattr(datasets.Datasets, "make_base", lambda *names: None)
@@ -110,8 +114,8 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
         last = source.path.name
     await kind.free(volume)
     await kind.wait_until_ready(volume)
-    gone = "no vm-100-disk-0"
-    assert waited == [gone, "vm-101-disk-0", gone, "base-100-disk-0", last, gone, "vm-100-disk-0"]
+    removal = "no vm-100-disk-0"
+    assert waited == [removal, "vm-101-disk-0", removal, "base-100-disk-0", last, removal, "vm-100-disk-0"]
 
 
 def test_a_link_to_the_device_of_another_volume_is_not_used(
