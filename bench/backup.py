@@ -148,7 +148,7 @@ class Bench:
         targets = {key: (kind, format) for key, (kind, _) in prepared.targets.items()}
         prepared = dataclasses.replace(prepared, targets=targets)
         with self.track_memory("restore"):
-            await restores.make(prepared, who="root@pam", log=Lines())
+            await restores.restore(prepared, who="root@pam", log=Lines())
 
     async def copy(self, target: Path, level: int) -> None:
         """Runs the baseline of a backup."""
@@ -201,7 +201,7 @@ class Bench:
         return WriteStats(size / MIB / period, spent / 1e6 / (count or 1), period)
 
     async def _statistics(self, vmid: int) -> tuple[int, int, int]:
-        rows = await self.node.manager.need_running(vmid).monitor.execute("query-blockstats")
+        rows = await self.node.manager.require_running(vmid).monitor.execute("query-blockstats")
         stats = next(row["stats"] for row in rows if row.get("qdev"))
         return stats["wr_bytes"], stats["wr_operations"], stats["wr_total_time_ns"]
 

@@ -35,7 +35,7 @@ WRITES = 20
 
 async def change(bench: Bench, data_mib: int, rng: random.Random) -> None:
     """Have the guest write new data."""
-    monitor, source = bench.node.manager.need_running(DATA).monitor, bench.world.root / "new"
+    monitor, source = bench.node.manager.require_running(DATA).monitor, bench.world.root / "new"
     for _ in range(WRITES):
         source.write_bytes(rng.randbytes(MIB))
         write = f"write -q -s {source} {rng.randrange(data_mib)}M 1M"
@@ -65,7 +65,7 @@ async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: i
         restores = Restores(node.manager, node.storages, node.unfinished, root / "scratch")
         snapshot = await storage.snapshot_of(VolumeId.parse(backup.volid))
         prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), snapshot)
-        await restores.make(prepared, who="root@pam", log=Lines())
+        await restores.restore(prepared, who="root@pam", log=Lines())
 
     def restore_baseline() -> None:
         plain.run("restore", "latest", "--target", str(root / "copy"), deadline_s=3600)

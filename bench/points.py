@@ -54,7 +54,7 @@ async def measure(root: Path) -> None:
     await world.shared.write("nodes/n1/qemu-server/100.conf", f"memory: 64\nvga: none\n{disks}")
     points = PointsInTime(node.manager, node.storages, root / "scratch")
     await node.manager.start(100)
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     figures: dict[str, list[float]] = {"pause": [], "baseline": [], "take": [], "end": []}
     try:
         for number in range(ROUNDS):

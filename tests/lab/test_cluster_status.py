@@ -66,7 +66,7 @@ def test_status_matches_corosync_quorumtool_exactly(ring: object) -> None:
     assert "Activity blocked" in alone
     with ring.inside(2):
         view = read_cluster_view()
-    assert explain_view(view).sentence.endswith("Start n1 or n3 to restore quorum.")
+    assert explain_view(view).summary.endswith("Start n1 or n3 to restore quorum.")
     assert nodes_block(view).endswith("         2          1 n2 (local)\n")
 
 
@@ -91,4 +91,4 @@ async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_pat
             await asyncio.sleep(0.05)
     assert view.local.quorum == 3
     with ring.inside(1):
-        assert "Any 1 more" not in explain_view(read_cluster_view()).sentence
+        assert "Any 1 more" not in explain_view(read_cluster_view()).summary

@@ -46,7 +46,7 @@ async def root():
     reader, writer = await asyncio.open_unix_connection("/run/kvorum/store.sock")
     writer.write(stream.frame(stream.Hello()))
     welcome = stream.server_decoder.decode(await stream.read_frame(reader))
-    print(welcome.version, welcome.mark.hex())
+    print(welcome.version, welcome.checksum.hex())
     writer.close()
 asyncio.run(root())
 """

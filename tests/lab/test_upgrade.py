@@ -174,7 +174,7 @@ def check_all_reachable(world: World) -> None:
 def move(record: UpgradeRecord, source: str, target: str, watches: Watches) -> None:
     """Migrates the counting guest, whose disk is on the shared storage."""
     leg = record.counter.migrate(source, target, watches)
-    assert leg.good, leg
+    assert leg.succeeded, leg
 
 
 def move_disks(record: UpgradeRecord, source: str, target: str) -> None:

@@ -22,7 +22,7 @@ async def begin(world: World, storage: str = "shared", extra: str = "") -> None:
 
 
 def assert_still_at_source(world: World) -> None:
-    assert world.nodes["n1"].manager.need_running(100).status == "running"
+    assert world.nodes["n1"].manager.require_running(100).status == "running"
     assert world.nodes["n2"].manager.running(100) is None
     assert world.shared.read("nodes/n2/qemu-server/100.conf") is None
     file = world.shared.read("nodes/n1/qemu-server/100.conf")
@@ -35,7 +35,7 @@ async def assert_at_target(world: World) -> None:
     async with asyncio.timeout(20):
         await until_gone(world.nodes["n1"].manager, 100)
     assert world.nodes["n1"].manager.running(100) is None
-    guest = world.nodes["n2"].manager.need_running(100)
+    guest = world.nodes["n2"].manager.require_running(100)
     assert await guest.refresh() == "running"
     assert world.shared.read("nodes/n1/qemu-server/100.conf") is None
     file = world.shared.read("nodes/n2/qemu-server/100.conf")

@@ -128,7 +128,7 @@ class Replication:
         )
 
     async def write(self, byte: int, at_mib: int) -> None:
-        monitor = self.source.manager.need_running(100).monitor
+        monitor = self.source.manager.require_running(100).monitor
         for key in KEYS:
             command = f'qemu-io -d {key} "write -P {byte} {at_mib}M 1M"'
             assert not (await monitor.execute("human-monitor-command", {"command-line": command})).strip()

@@ -85,7 +85,7 @@ class Saved:
             self.node.manager, self.node.storages, self.node.unfinished, self.world.root / "scratch"
         )
         prepared = await restores.prepare(RestoreOptions(101, ""), str(archive))
-        await restores.make(prepared, who="root@pam", log=self.log)
+        await restores.restore(prepared, who="root@pam", log=self.log)
         return self.node.manager.registry.config(101)
 
     def read(self, config: GuestConfig, key: str, pattern: int, at: str = "1M 4M") -> None:

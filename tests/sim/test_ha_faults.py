@@ -72,7 +72,7 @@ def test_a_fence_agent_saves_the_wait_for_the_watchdog(monkeypatch: Patch) -> No
 def test_corosync_down_everywhere_fences_nobody(shape: Shape) -> None:
     world = healthy_world(shape)
     running = {name: set(other.running) for name, other in world.hosts.items()}
-    world.side.update(dict.fromkeys(world.side, -1))
+    world.partition.update(dict.fromkeys(world.partition, -1))
     world.reconnect()
     world.run(600)
     assert not world.counts["reset"]
@@ -82,7 +82,7 @@ def test_corosync_down_everywhere_fences_nobody(shape: Shape) -> None:
 def test_a_node_without_ha_guests_is_never_reset() -> None:
     world = healthy_world(Shape(nodes=3, guests=2))
     assert not world.hosts["n3"].running
-    world.side["n3"] = world.direct["n3"] = 1
+    world.partition["n3"] = world.direct_partition["n3"] = 1
     world.reconnect()
     world.run(60)
     assert not world.counts["reset"]
@@ -90,7 +90,7 @@ def test_a_node_without_ha_guests_is_never_reset() -> None:
 
 def test_a_node_without_quorum_keeps_its_watchdog_while_it_has_a_guest_to_start() -> None:
     world = healthy_world(THREE)
-    world.side["n3"] = world.direct["n3"] = 1
+    world.partition["n3"] = world.direct_partition["n3"] = 1
     world.reconnect()
     world.run(3)
     world.hosts["n3"].running.clear()
@@ -129,7 +129,7 @@ def pause_between_lease_check_and_watchdog_feed(seed: int) -> None:
     world = World(random.Random(seed), THREE)
     world.run(30)
     node = world.hosts["n3"]
-    world.side["n3"] = world.direct["n3"] = 1
+    world.partition["n3"] = world.direct_partition["n3"] = 1
     world.reconnect()
     assert node.liveness is not None
     while node.liveness.lease.until - node.clock() > 0.9:
@@ -160,14 +160,14 @@ def change_votes_while_one_node_is_away() -> None:
     Then partition the network so that n2 can reach only n3, which still knows the old votes.
     """
     world = healthy_world(THREE)
-    world.side["n3"] = 1
+    world.partition["n3"] = 1
     world.reconnect()
     world.run(5)
     world.ballot = Ballot(2, {"n1": 3, "n2": 1, "n3": 1})
     world.reconnect()
     world.run(5)
-    world.side.update(n2=2)
-    world.direct.update(n2=1, n3=1)
+    world.partition.update(n2=2)
+    world.direct_partition.update(n2=1, n3=1)
     world.reconnect()
     world.run(30)
 
@@ -199,7 +199,7 @@ def device_given_to_a_node_whose_lrm_was_paused(seed: int) -> None:
         "the device's vote is lost"
     )
     assert not world.counts["reset"]
-    world.side["n2"] = world.direct["n2"] = 1
+    world.partition["n2"] = world.direct_partition["n2"] = 1
     world.corosync._device_side, world.corosync._device_since = frozenset({"n1"}), world.now
     world.reconnect()
     paused.liveness = liveness
@@ -229,12 +229,12 @@ def takeover_delayed_by_a_partition(seed: int) -> None:
     world.run(30)
     world.power_off(world.hosts["n3"])
     world.run(11.5)
-    world.side["n1"] = 1
+    world.partition["n1"] = 1
     world.reconnect()
     world.run(3)
     world.power_on(world.hosts["n3"])
     world.run(30)
-    world.side["n1"] = 0
+    world.partition["n1"] = 0
     world.reconnect()
     world.run(30)
 
@@ -266,12 +266,12 @@ def lease_returned_before_the_store(seed: int) -> None:
     world.run(6)
     node.start_daemons()
     node.tick()
-    world.side["n3"] = world.direct["n3"] = 1
+    world.partition["n3"] = world.direct_partition["n3"] = 1
     world.reconnect()
     world.run(30)
     world.hosts["n1"].start_daemons()  # n1 forgets that n3 has been idle for a long time
     world.run(2)
-    world.direct["n3"] = 0
+    world.direct_partition["n3"] = 0
     world.run(10)
 
 

@@ -204,7 +204,7 @@ class Walk:
                 assert self.volumes.kept[volume, point.snapshot] == self.expected[point.id][key]
         if self.completed and replica.guest == self.guest.identity and replica.newest:
             assert replica.newest.id >= self.completed[-1]
-        assert set(self.volumes.blocks) <= set(replica.made)
+        assert set(self.volumes.blocks) <= set(replica.all_volumes)
 
 
 @pytest.fixture(autouse=True)

@@ -57,8 +57,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(GuestBackupJobs, JobsOfGuests(store))
     services.add(DefaultsFile, defaults)
     recovery = Recovery(store.watch_membership)
-    recovery.register("backups", holds.finish, holds.left)
-    recovery.register("restore tests", tests.finish, tests.left)
+    recovery.register("backups", holds.finish, holds.needs_recovery)
+    recovery.register("restore tests", tests.finish, tests.needs_recovery)
 
     async def start(job: Section) -> None:
         try:

@@ -48,7 +48,7 @@ class Admission:
     came from.
     """
     api_version: int | None = None
-    brought: str | None = None
+    guest_import: str | None = None
     """The guests and storages that the node brings into the cluster, as JSON (``GuestImport.text``)."""
     withdrawal: str | None = None
     """The secret with which the node can withdraw its join, that is, remove itself from the node list."""

@@ -98,7 +98,7 @@ class CorosyncConfiguration:
         """Returns an instance that uses the store, host and state directory of ``cluster``."""
 
         def is_changing() -> bool:
-            return cluster.changing.locked() or cluster.journal.has_unfinished()
+            return cluster.change_lock.locked() or cluster.journal.has_unfinished()
 
         journal = cluster.paths.state / "corosync-trial.json"
         return cls(cluster.store, cluster.host, journal, peers, log, is_changing, corosync)

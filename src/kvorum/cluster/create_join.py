@@ -69,11 +69,11 @@ class Cluster:
     withdrawals: Withdrawals
     on_database_replaced: Callable[[], None] = lambda: None
     """Called when a join or a leave replaces the store's database. ``store`` still has the old content."""
-    changing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    change_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """The lock that is held while this node runs or recovers a create, join, leave or rename."""
-    begun: asyncio.Event = field(default_factory=asyncio.Event)
+    change_started: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a create, join, leave or rename begins on this node."""
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    change_ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a create, join, leave or rename has ended, successfully or not.
 
     The event wakes a background task, which finishes any remaining work (``service.finish``).
@@ -100,7 +100,7 @@ def check_no_cluster_change(cluster: Cluster) -> None:
             f"a {unfinished[0]} of this node is still running or being undone; try again when it has ended "
             "('journalctl -u pvedaemon' shows the progress)"
         )
-    if cluster.changing.locked():
+    if cluster.change_lock.locked():
         raise Conflict("another cluster change is running on this node; try again when it has ended")
 
 
@@ -108,12 +108,12 @@ def check_no_cluster_change(cluster: Cluster) -> None:
 async def changing(cluster: Cluster) -> AsyncIterator[None]:
     """Hold the lock for a create, join, leave or rename. Raises ``Conflict`` if one is already running."""
     check_no_cluster_change(cluster)
-    async with cluster.changing:
-        cluster.begun.set()
+    async with cluster.change_lock:
+        cluster.change_started.set()
         try:
             yield
         finally:
-            cluster.ended.set()
+            cluster.change_ended.set()
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +244,7 @@ class Joining:
 
     async def renumber_back(self) -> None:
         await wait_quorate(self.cluster.store, QUORUM_WAIT_S, cluster=False)
-        await self._renumber(Renumbering.read(self.notes["renumbering"]).back)
+        await self._renumber(Renumbering.read(self.notes["renumbering"]).inverse)
 
     async def _renumber(self, renumbering: Renumbering) -> None:
         store = self.cluster.store

@@ -71,11 +71,11 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
     async def finish_changes() -> None:
         if await finish(cluster, renaming):
-            cluster.ended.set()
+            cluster.change_ended.set()
 
     recovery = Recovery(store.watch_membership)
     recovery.register(
-        "changes of the cluster", finish_changes, cluster.ended, interval_without_quorum_s=RETRY_S
+        "changes of the cluster", finish_changes, cluster.change_ended, interval_without_quorum_s=RETRY_S
     )
     work = [
         keep_running("apply corosync.conf", follower.follow),
@@ -88,7 +88,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         vote = CorosyncVote(lambda version: wait_until_applied(store, version))
         changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
         services.add(Changer, changer)
-        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.ended)
+        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.change_ended)
         relinker = Relinker(store, peers, lambda version: wait_until_applied(store, version))
         services.add(Relinker, relinker)
         work.append(keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)))
@@ -106,12 +106,12 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
     If an earlier join has failed, also ask the admitting node to remove this node from its node list.
     """
-    async with cluster.changing:
+    async with cluster.change_lock:
         try:
             await recover_leave(cluster, _warn)
             await recover(cluster, _warn)
             if renaming is not None and await recover_rename(renaming, _warn):
-                restart_daemon(0.0, cluster.changing)
+                restart_daemon(0.0, cluster.change_lock)
         except (KvorumError, OSError) as error:
             _logger.error("%s", error)
     withdrawals_pending = await _send_pending_withdrawals(cluster, _warn)
@@ -127,9 +127,9 @@ async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]
     Sending stops as soon as this node begins a create, join, leave or rename, because the withdrawal of an
     old join must not cancel a new one.
     """
-    cluster.begun.clear()
+    cluster.change_started.clear()
     sending = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))
-    change_begun = asyncio.ensure_future(cluster.begun.wait())
+    change_begun = asyncio.ensure_future(cluster.change_started.wait())
     try:
         await asyncio.wait([sending, change_begun], return_when=asyncio.FIRST_COMPLETED)
         return sending.result() if sending.done() else True

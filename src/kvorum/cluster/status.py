@@ -73,7 +73,7 @@ class ClusterView:
     members: tuple[StatusNode, ...]
     shape: Shape
     """All voters of the configuration, the QDevice, and votequorum's options."""
-    others: tuple[tuple[int, str], ...] = ()
+    other_nodes: tuple[tuple[int, str], ...] = ()
     """The ids and names of the other configured nodes."""
     links: tuple[int, ...] = ()
     """The link numbers (0, 1, …) for which any node has an address."""
@@ -93,13 +93,13 @@ def status_text() -> str:
         from kvorum.cluster.qdevice.guests import node_of_guest_at
 
         node = node_of_guest_at(shape.device.host, Paths.system().etc_pve, STORE_S)
-        shape = replace(shape, device=replace(shape.device, guest_on=node))
+        shape = replace(shape, device=replace(shape.device, guest_node=node))
     explanation = explain_view(replace(view, shape=shape), access)
     extra = [*refused_edits(refused), *warnings]
     if access.writable and (advice := _manual_edit_advice(int(view.config_version))):
         extra.append(advice)
     blocks = [status_block(view, time.time()), quorum_block(explanation, extra, local_fault=address_problem)]
-    if lines := link_lines(view.others, view.links):
+    if lines := link_lines(view.other_nodes, view.links):
         blocks.append("\n".join(lines) + "\n")
     return "\n".join(blocks)
 
@@ -173,7 +173,7 @@ def read_cluster_view() -> ClusterView:
             local=local,
             members=tuple(members),
             shape=Shape(voters, device, _rules(options), _expected(local, voters, device), len(links)),
-            others=tuple((n, names[n]) for n in sorted(names) if n != local.nodeid),
+            other_nodes=tuple((n, names[n]) for n in sorted(names) if n != local.nodeid),
             links=links,
         )
 

@@ -52,13 +52,13 @@ class Renumbering:
         return cls(dict(raw["vmids"]), dict(raw["volumes"]))
 
     @property
-    def back(self) -> Renumbering:
+    def inverse(self) -> Renumbering:
         """The reverse mapping."""
         return Renumbering(
             {new: old for old, new in self.vmids.items()}, {new: old for old, new in self.volumes.items()}
         )
 
-    def applied(self, configuration: str) -> str:
+    def apply_to(self, configuration: str) -> str:
         """Returns a guest's configuration, including its snapshots, with the new volume ids."""
 
         def replace_volume(match: re.Match[str]) -> str:
@@ -138,7 +138,7 @@ async def carry_out(
     """Rename the volumes, then move the configurations in one transaction. Can be repeated.
 
     Raises ``KvorumError`` if a step fails. Earlier steps are not undone; to undo them, call this function
-    with ``renumbering.back``.
+    with ``renumbering.inverse``.
     """
     for old, new in renumbering.volumes.items():
         id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))
@@ -152,7 +152,7 @@ async def carry_out(
         vmid = name.removesuffix(".conf")
         if file is None or not name.endswith(".conf"):
             continue
-        text, new_vmid = renumbering.applied(file.text), renumbering.vmids.get(vmid)
+        text, new_vmid = renumbering.apply_to(file.text), renumbering.vmids.get(vmid)
         if new_vmid is not None:
             operations += [Delete(file.path), Write.of(f"{folder}/{new_vmid}.conf", text)]
         elif text != file.text:

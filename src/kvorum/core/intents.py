@@ -147,7 +147,7 @@ class IntentLog(Generic[T]):
             self.end(intent)
 
     @property
-    def under_way(self) -> list[T]:
+    def in_progress(self) -> list[T]:
         """Returns the records of the operations that this daemon is running."""
         intents = list(self._under_way.values())  # a copy, because other threads may begin operations
         return [intent.record for intent in intents if intent.record is not None]

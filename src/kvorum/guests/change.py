@@ -104,7 +104,7 @@ class Changes:
             guest = self._manager.running(vmid)
             running = guest is not None
             if guest is not None:
-                _check_revert(config, options.revert & {*guest.record.leaving})
+                _check_revert(config, options.revert & {*guest.record.pending_unplugs})
             dropped_keys = options.delete & config.unused.keys()
             dropped_keys |= _cloudinit_drives(config, options.delete | options.changes.keys())
             if not running:
@@ -225,9 +225,9 @@ class Changes:
             if self._manager.running(guest.vmid) is not guest or guest.record.incoming:
                 return
             hotplug = Hotplug(self._manager.starter, guest)
-            for key in {*guest.record.leaving} - config.settings.keys() - {"memory", "vcpus"}:
-                await hotplug.clean(key)
-            released = await hotplug.lost(config)
+            for key in {*guest.record.pending_unplugs} - config.settings.keys() - {"memory", "vcpus"}:
+                await hotplug.remove_backend(key)
+            released = await hotplug.missing_devices(config)
             for key in sorted(released & _pending_or_unplugging(config, guest)):
                 self._manager.check_unlocked(config)
                 after = await self._apply_setting(guest, config, key, late=True)
@@ -239,11 +239,11 @@ class Changes:
     ) -> None:
         """Apply pending changes to the running QEMU, as far as possible."""
         errors: dict[str, str] = {}
-        guest = self._manager.need_running(config.vmid)
+        guest = self._manager.require_running(config.vmid)
         for key in sorted(keys):
             if (
                 not _is_pending(config, key)
-                or apply_mode(config, key, config.pending.changes.get(key)) is not ApplyMode.PLUG
+                or apply_mode(config, key, config.pending.changes.get(key)) is not ApplyMode.HOTPLUG
             ):
                 continue
             try:
@@ -299,7 +299,7 @@ def _is_pending(config: GuestConfig, key: str) -> bool:
 
 def _pending_or_unplugging(config: GuestConfig, guest: RunningGuest) -> set[str]:
     """Returns the keys of all settings that have a pending change or an open request to unplug a device."""
-    return {*config.pending.changes, *config.pending.delete, *guest.record.leaving}
+    return {*config.pending.changes, *config.pending.delete, *guest.record.pending_unplugs}
 
 
 def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
@@ -347,7 +347,7 @@ def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfi
     """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
     current = reverted(config, options.revert)
     pending = current.pending.stage(options.changes, options.delete)
-    base = current.with_pending(pending.left())
+    base = current.with_pending(pending.only_invalid())
     enables_protection = options.changes.get("protection") == "1"
     destroy = (frozenset() if enables_protection else current.to_destroy) | (
         options.delete if options.destroy else frozenset()
@@ -365,13 +365,13 @@ def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     immediate: dict[str, str] = {}
     deleted: set[str] = set()
     for key, value in options.changes.items():
-        if apply_mode(current, key, value) is ApplyMode.FREE:
+        if apply_mode(current, key, value) is ApplyMode.CONFIG_ONLY:
             immediate[key] = value
             pending = pending.revert({key})
         else:
             pending = pending.stage({key: value}, ())
     for key in options.delete:
-        if key not in current.settings or apply_mode(current, key, None) is ApplyMode.FREE:
+        if key not in current.settings or apply_mode(current, key, None) is ApplyMode.CONFIG_ONLY:
             deleted.add(key)
             pending = pending.revert({key})
         else:

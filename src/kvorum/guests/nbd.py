@@ -173,7 +173,7 @@ class NbdClient:
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
-        self._connections[0].ask(_WRITE, offset, len(data), data)
+        self._connections[0].request(_WRITE, offset, len(data), data)
 
     def write_behind(self, offset: int, data: bytes | memoryview) -> None:
         """Send a write without waiting for its answer. ``flush`` reports errors.
@@ -190,7 +190,7 @@ class NbdClient:
         """Fill a range with zeroes. The range takes up no space if the image supports holes."""
         max_length = 1 << 30
         for position in range(offset, offset + length, max_length):
-            self._connections[0].ask(_WRITE_ZEROES, position, min(max_length, offset + length - position))
+            self._connections[0].request(_WRITE_ZEROES, position, min(max_length, offset + length - position))
 
     def forget(self, offset: int, length: int) -> None:
         """Trim a range of a point-in-time export, to tell the server that the range will not be read again.
@@ -203,7 +203,7 @@ class NbdClient:
             return
         start, end = -(-offset // GRANULARITY) * GRANULARITY, (offset + length) // GRANULARITY * GRANULARITY
         for position in range(start, end, _MAX_TRIM_BYTES):
-            self._connections[0].ask(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
+            self._connections[0].request(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
 
     def finish(self) -> None:
         """Wait until the server has answered all writes. The data is not durable before ``flush``."""
@@ -213,7 +213,7 @@ class NbdClient:
     def flush(self) -> None:
         """Make all written data durable."""
         self.finish()
-        self._connections[0].ask(_FLUSH, 0, 0)
+        self._connections[0].request(_FLUSH, 0, 0)
 
     def _chunks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
         """Splits a range into chunks that each fit one request, and yields their offsets and lengths."""
@@ -225,7 +225,7 @@ class NbdClient:
 
     def _status(self, start: int, end: int) -> Iterator[Extent]:
         while start < end:
-            answer = self._connections[0].ask(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
+            answer = self._connections[0].request(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
             if not answer:
                 raise NbdError(
                     f"the NBD server did not report which blocks of disk '{self.export}' are in use"
@@ -293,7 +293,7 @@ class _Connection:
             pass  # the server is gone
         self._socket.close()
 
-    def ask(
+    def request(
         self, command: int, offset: int, length: int, data: bytes | memoryview = b""
     ) -> bytes | bytearray:
         """Send a request and return its answer. Raises ``NbdError``."""

@@ -30,7 +30,7 @@ def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> 
     """Check whether a guest can be started."""
     manager.check_known(vmid)
     manager.check_quorum()
-    if manager.held(vmid):
+    if manager.is_held(vmid):
         return
     manager.check_off(vmid)
     manager.check_lock(vmid, skiplock or manager.registry.lock(vmid) == SUSPENDED)
@@ -42,8 +42,8 @@ def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> 
 
 def check_running(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
     """Check that a guest is running and not locked. Skips both checks while another operation is active."""
-    if not manager.held(vmid):
-        manager.need_running(vmid)
+    if not manager.is_held(vmid):
+        manager.require_running(vmid)
         manager.check_lock(vmid, skiplock)
 
 

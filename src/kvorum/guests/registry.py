@@ -82,7 +82,7 @@ class Registry:
         """Returns whether this node has a guest's configuration, even one that can't be read."""
         return self.store.read(self.path(vmid)) is not None
 
-    def found(self, vmid: int) -> File | None:
+    def find_file(self, vmid: int) -> File | None:
         """Returns a guest's configuration file, whichever node has it. Returns ``None`` if no node does."""
         node = self.owner(vmid)
         return None if node is None else self.store.read(config_path(node, vmid))

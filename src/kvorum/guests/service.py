@@ -106,9 +106,11 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             # run into its leftovers.
             await _recover_operations(recoverers)
         recovery = Recovery(store.watch_membership)
-        recovery.register("interrupted volume operations", incomplete.remove_leftovers, incomplete.left)
+        recovery.register(
+            "interrupted volume operations", incomplete.remove_leftovers, incomplete.needs_recovery
+        )
         for recoverer in recoverers:
-            recovery.register(recoverer.label, recoverer.recover_interrupted, recoverer.left)
+            recovery.register(recoverer.label, recoverer.recover_interrupted, recoverer.needs_recovery)
         stack.push_async_callback(manager.detach)
         stack.push_async_callback(incoming.close)
 
@@ -123,7 +125,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             manager, services.get(TaskRunner), paths.run / "guests-at-boot", recover_at_boot, ha
         )
         services.add(HostGuests, host)
-        stack.callback(host.leave)
+        stack.callback(host.mark_exiting)
         attached = [guest for guest in manager.all_running() if not guest.record.incoming]
         recoveries = {
             f"VM {guest.vmid}": _recover_guest(manager, hibernator, points, guest) for guest in attached

@@ -2,7 +2,7 @@
 
     for outlook in admission(status, facts):
         for sid, shortage in outlook.shortages.items():
-            print(sid, shortage.sentence)       # "vm:100 No other node has enough memory left. …"
+            print(sid, shortage.message)       # "vm:100 No other node has enough memory left. …"
 
 The prediction uses the same placement code as a real failover (``placement.Board``).
 """
@@ -43,7 +43,7 @@ class Shortage(NamedTuple):
     """The reason why no other node can take a resource."""
 
     cause: Cause
-    sentence: str
+    message: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ def rebalance(round: Round) -> None:
 
 def _order(round: Round, best: _Candidate) -> None:
     for sid in _bundle(round, best.leader):
-        move_state = State.MIGRATE if round.resources[sid].live else State.RELOCATE
+        move_state = State.MIGRATE if round.resources[sid].can_migrate_live else State.RELOCATE
         round.amend(sid, order=Move(move_state, best.target))
         round.log_event("auto_rebalance", service=sid, target=best.target)
 
@@ -95,7 +95,7 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
         bundle, ranks = _bundle(round, leader), board.ranks(leader)
         if not bundle or not ranks:
             continue
-        needs = [board.need(sid, running=True) for sid in bundle]
+        needs = [board.demand(sid, running=True) for sid in bundle]
         need = Usage(sum(usage.cpus for usage in needs), sum(usage.memory for usage in needs))
         source_load = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
         disk_nodes = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]

@@ -144,7 +144,7 @@ class ManagedGuests(HighAvailability):
                 move = await ask_to_move(store, sid, Move(State.MIGRATE, request.target), who=who)
                 if move.blocking:
                     raise KvorumError(move.refusal)
-                for partner in move.along:
+                for partner in move.companions:
                     log.line(f"{partner} moves to {request.target} too, because a rule keeps them together.")
             case "stop":
                 await queue_order(store, ResourceOrder(sid, Stop(0)), who=who)

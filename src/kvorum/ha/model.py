@@ -139,7 +139,7 @@ class Resource:
     """
 
     @property
-    def live(self) -> bool:
+    def can_migrate_live(self) -> bool:
         """Whether the guest supports live migration."""
         return self.sid.startswith("vm:")
 
@@ -245,7 +245,7 @@ class Node:
     results: Mapping[str, Result] = field(default_factory=dict)
     """The results that the node's LRM reports, by the ``uid`` of each order."""
     capacity: Usage = NOTHING
-    others: Usage = NOTHING
+    unmanaged_usage: Usage = NOTHING
     """The CPUs and memory taken by guests on this node that are not under HA."""
 
 

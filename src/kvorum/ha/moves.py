@@ -19,7 +19,7 @@ class Affected:
     target: str
     blocking: tuple[str, ...]
     """The resources on the target node that block the move. A rule keeps them apart from ``sid``."""
-    along: tuple[str, ...]
+    companions: tuple[str, ...]
     """The resources that move too, because a rule keeps them together with ``sid``."""
 
     @property

@@ -2,7 +2,7 @@
 
     loss = node_loss("n1", outlook, running, facts)
     for guest in loss.guests:
-        print(guest.vmid, guest.target or guest.sentence)
+        print(guest.vmid, guest.target or guest.message)
 
 The module ``admission`` predicts where HA would restart the guests. This module adds the guests that HA would
 not restart.
@@ -64,7 +64,7 @@ class Consequence(NamedTuple):
 
     The value is a key of ``_STAYS_OFF`` or an ``admission.Cause``, and is empty if there is no problem.
     """
-    sentence: str = ""
+    message: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ def _fate(sid: str, node: str, outlook: Outlook | None, situation: Situation, qu
     target = outlook.moves.get(sid, "") if outlook is not None else ""
     shortage = outlook.shortages.get(sid) if outlook is not None else None
     if shortage is not None:
-        return Consequence(vmid, target, shortage.cause, shortage.sentence)
+        return Consequence(vmid, target, shortage.cause, shortage.message)
     return (
         Consequence(vmid, target)
         if target

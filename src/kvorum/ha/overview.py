@@ -34,7 +34,7 @@ class Facts:
     record: ManagerStatus = field(default_factory=ManagerStatus)
     master: str = ""
     """The node whose CRM last wrote the manager's record (empty if there is no record)."""
-    written: int = 0
+    written_at: int = 0
     """When the manager's record was last written, in Unix seconds."""
     crms: Mapping[str, CrmReport] = field(default_factory=dict)
     lrms: Mapping[str, LrmReport] = field(default_factory=dict)
@@ -70,7 +70,7 @@ def overview(facts: Facts) -> list[Row]:
 
 def _master(facts: Facts) -> Row:
     report = facts.crms.get(facts.master)
-    timestamp = report.timestamp if report else facts.written
+    timestamp = report.timestamp if report else facts.written_at
     state = "active" if report else "old timestamp - dead?"
     status = f"{facts.master} ({state}, {time.ctime(timestamp)})"
     if facts.record.disarm is not None:
@@ -106,8 +106,10 @@ def _lrm(node: str, facts: Facts) -> Row:
     watchdog = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
     state = _MODES.get(report.mode, report.state)
     status = f"{node} ({state}, watchdog {watchdog}, {time.ctime(report.timestamp)})"
-    if report.slow:
-        row["kvorum-trouble"] = f"{node} uses the normal times of HA, not the short ones. {report.slow}"
+    if report.slow_reason:
+        row["kvorum-trouble"] = (
+            f"{node} uses the normal times of HA, not the short ones. {report.slow_reason}"
+        )
     return {**row, "status": status, "timestamp": report.timestamp}
 
 
@@ -150,7 +152,7 @@ def _service(sid: str, facts: Facts) -> Row:
     if comment := facts.comments.get(sid):
         row["comment"] = comment
     if (shortage := facts.shortages.get(sid)) and "kvorum-waits" not in row:
-        row["kvorum-trouble"], row["kvorum-lacks"] = shortage.sentence, str(shortage.cause)
+        row["kvorum-trouble"], row["kvorum-lacks"] = shortage.message, str(shortage.cause)
     if record := facts.failovers.get(sid):
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
     return row
@@ -165,11 +167,11 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)
-    fencing = {} if lost is None else {"silent": max(0, int(now - lost.heard))}
+    fencing = {} if lost is None else {"silent": max(0, int(now - lost.last_heartbeat))}
     if not status.seen:
         fencing["unprotected"] = 1
-    elif lost is not None and lost.certain is not None:
-        fencing["left"] = max(0, int(lost.certain - now))
+    elif lost is not None and lost.stopped_by is not None:
+        fencing["left"] = max(0, int(lost.stopped_by - now))
     if fencing:
         row["kvorum-fencing"] = fencing
 

@@ -112,8 +112,8 @@ class Board:
         self._everywhere = (frozenset(self.nodes),)
         self._ranks: dict[str, tuple[frozenset[str], ...]] = {}
         self._counts = dict.fromkeys(self.nodes, 0)
-        self._cpus = {name: node.others.cpus for name, node in self.nodes.items()}
-        self._memory = {name: node.others.memory for name, node in self.nodes.items()}
+        self._cpus = {name: node.unmanaged_usage.cpus for name, node in self.nodes.items()}
+        self._memory = {name: node.unmanaged_usage.memory for name, node in self.nodes.items()}
         self._limits = {name: node.capacity.memory or math.inf for name, node in self.nodes.items()}
         self._per_unit = {name: _per_unit(node.capacity) for name, node in self.nodes.items()}
         self._locations: dict[str, tuple[str, ...]] = {}
@@ -136,7 +136,7 @@ class Board:
         A migrating resource counts on both its source and its target. A stopped resource, or one whose
         ``status`` is ``None``, counts on no node.
         """
-        locations, need = _locations(status), self.need(sid, running=status is not None and status.running)
+        locations, need = _locations(status), self.demand(sid, running=status is not None and status.running)
         before, old = self._locations.get(sid, ()), self._needs.get(sid, need)
         if locations == before and need == old:
             return
@@ -148,7 +148,7 @@ class Board:
                     self._memory[node] += sign * usage.memory
         self._locations[sid], self._needs[sid] = locations, need
 
-    def need(self, sid: str, *, running: bool) -> Usage:
+    def demand(self, sid: str, *, running: bool) -> Usage:
         """Returns the CPUs and memory to count for a resource.
 
         This is the measured usage if the guest runs and the scheduler uses measurements, and otherwise the
@@ -346,7 +346,7 @@ class Board:
         """Returns a function that computes a node's load as if the resource were added. Lower is better."""
         if not self.scheduler.by_load:
             return self._counts.__getitem__
-        cpus, memory = self.need(sid, running=False)
+        cpus, memory = self.demand(sid, running=False)
         all_cpus, all_memory, per_unit = self._cpus, self._memory, self._per_unit
 
         def score(node: str) -> float:

@@ -65,7 +65,7 @@ class Prospects:
         return {
             sid: Shortage(
                 shortage.cause,
-                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[shortage.cause]}. {shortage.sentence}",
+                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[shortage.cause]}. {shortage.message}",
             )
             for outlook in self.outlooks()
             for sid, shortage in outlook.shortages.items()
@@ -98,7 +98,7 @@ class Prospects:
                     member=member.online,
                     mode=report.mode,
                     capacity=report.capacity,
-                    others=report.others,
+                    unmanaged_usage=report.unmanaged_usage,
                 )
             nodes[member.name] = node
         return nodes

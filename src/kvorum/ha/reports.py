@@ -35,9 +35,9 @@ to the other nodes.
 class Lost(msgspec.Struct, frozen=True):
     """What the CRM knows about a lost node. All times are Unix seconds."""
 
-    heard: int
+    last_heartbeat: int = msgspec.field(name="heard")
     """When the last heartbeat from the lost node arrived at any other node."""
-    certain: int | None = None
+    stopped_by: int | None = msgspec.field(default=None, name="certain")
     """The time by which the lost node's guests are certain to have stopped, or ``None`` if not known yet."""
 
 
@@ -67,9 +67,9 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The result of each order, by its ``uid``."""
     capacity: Usage = NOTHING
     """The node's processors and memory."""
-    others: Usage = NOTHING
+    unmanaged_usage: Usage = msgspec.field(default=NOTHING, name="others")
     """The configured CPUs and memory of the running guests that HA does not manage."""
-    slow: str = ""
+    slow_reason: str = msgspec.field(default="", name="slow")
     """Why the node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
 
 

@@ -104,7 +104,7 @@ class Decisions:
     events: tuple[Event, ...] = ()
     waiting: Mapping[str, Wait] = field(default_factory=dict)
     """What each resource is waiting for."""
-    again_at: float | None = None
+    next_round_at: float | None = None
     """When the manager must decide again even if nothing has changed, in Unix seconds."""
 
 
@@ -127,7 +127,7 @@ class Round:
         self.waiting: dict[str, Wait] = {}
         self.confirmed_off = set[str]()
         """The lost nodes that an administrator has confirmed to be off."""
-        self.again_at: float | None = None
+        self.next_round_at: float | None = None
         self.changed = set[str]()
         """The resources whose record has changed in the current pass over the resources."""
         self.board = Board((), {}, facts.constraints, facts.scheduler)
@@ -226,7 +226,7 @@ class Round:
 
     def wait_until(self, at: float) -> None:
         """Request another round at this time."""
-        self.again_at = at if self.again_at is None else min(self.again_at, at)
+        self.next_round_at = at if self.next_round_at is None else min(self.next_round_at, at)
 
     def amend(self, sid: str, **values: object) -> Status:
         """Change fields of a resource's status without giving its LRM a new order. Return the new status."""
@@ -258,5 +258,5 @@ class Round:
             fence,
             tuple(self.events),
             self.waiting,
-            self.again_at,
+            self.next_round_at,
         )

@@ -127,7 +127,7 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
     maintenance_node = status.maintenance_node
     if node == maintenance_node:
         round.log_event("maintenance_return", service=sid, target=node)
-    move_state = State.MIGRATE if round.resources[sid].live else State.RELOCATE
+    move_state = State.MIGRATE if round.resources[sid].can_migrate_live else State.RELOCATE
     round.log_event("move_decided", service=sid, mode=str(move_state), target=node, cause="scheduler")
     leaves_for_maintenance = maintenance_node == status.node
     round.change(

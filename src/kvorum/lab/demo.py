@@ -51,11 +51,11 @@ class Report:
     disks_in_order: bool
 
     @property
-    def good(self) -> bool:
+    def succeeded(self) -> bool:
         """Whether every migration succeeded and nothing was lost."""
         return (
             bool(self.legs)
-            and all(leg.good for leg in self.legs)
+            and all(leg.succeeded for leg in self.legs)
             and not self.counts_lost
             and not self.counts_repeated
             and self.http_in_order
@@ -355,7 +355,7 @@ def show(report: Report) -> None:
     for leg in report.legs:
         downtime = "-" if leg.downtime_ms is None else f"{leg.downtime_ms:.0f} ms"
         cells = (f"{leg.duration_s:.2f} s", downtime, f"{leg.longest_gap_ms:.0f} ms", str(leg.counts_lost))
-        table.add_row(leg.source, leg.target, *cells, style="" if leg.good else "red")
+        table.add_row(leg.source, leg.target, *cells, style="" if leg.succeeded else "red")
     console = Console()
     console.print(table)
     console.print(
@@ -385,10 +385,10 @@ def main(argv: Sequence[str], lab: Lab | None = None) -> int:
         print(error, file=sys.stderr)
         return 1
     if options.json:
-        print(json.dumps({**asdict(report), "good": report.good}))
+        print(json.dumps({**asdict(report), "good": report.succeeded}))
     else:
         show(report)
-    return 0 if report.good else 1
+    return 0 if report.succeeded else 1
 
 
 if __name__ == "__main__":

@@ -60,7 +60,7 @@ class Leg:
     error: str = ""
 
     @property
-    def good(self) -> bool:
+    def succeeded(self) -> bool:
         """Whether the migration succeeded without loss."""
         return not self.error and not self.counts_lost and not self.counts_repeated
 

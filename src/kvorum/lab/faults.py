@@ -51,7 +51,7 @@ class Faults:
         """
         return Faults(self.partitions, loss if loss.percent else None)
 
-    def sentences(self) -> list[str]:
+    def describe(self) -> list[str]:
         """Returns each fault as a sentence for ``status``."""
         sentences = []
         for partition in self.partitions:

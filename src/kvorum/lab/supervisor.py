@@ -101,7 +101,7 @@ class Supervisor:
             }
             for m, runtime in ((r.machine, r) for r in self._machines.values())
         ]
-        return {"machines": machines, "faults": self._faults.sentences(), "lossy": self._lab.lossy}, []
+        return {"machines": machines, "faults": self._faults.describe(), "lossy": self._lab.lossy}, []
 
     async def _cut(self, request: dict[str, object]) -> Answer:
         machine = self._find_machine(request)
@@ -177,7 +177,7 @@ class Supervisor:
             new = change(self._faults)
             await run("nft", "-f", "-", text=[faults.ruleset(new, self._lab.machines)])
             self._faults = new
-        return {"faults": new.sentences()}, []
+        return {"faults": new.describe()}, []
 
     async def _clock(self, request: dict[str, object]) -> Answer:
         machine = self._find_machine(request)

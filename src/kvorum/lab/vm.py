@@ -143,7 +143,7 @@ class Vm:
         deadline = time.monotonic() + BOOT_S
         while self.is_running and time.monotonic() < deadline:
             try:
-                await self._agent.ask("guest-ping")
+                await self._agent.execute("guest-ping")
                 return
             except GuestError:
                 await asyncio.sleep(_POLL_S)  # QEMU does not listen yet
@@ -161,9 +161,9 @@ class Vm:
             "capture-output": True,
         }
         try:
-            started: Any = await self._agent.ask("guest-exec", program)
+            started: Any = await self._agent.execute("guest-exec", program)
             while time.monotonic() < deadline:  # the agent has no event for the end of a program
-                status: Any = await self._agent.ask("guest-exec-status", {"pid": started["pid"]})
+                status: Any = await self._agent.execute("guest-exec-status", {"pid": started["pid"]})
                 if status["exited"]:
                     code = status.get("exitcode", -status.get("signal", 0))
                     return CompletedProcess(

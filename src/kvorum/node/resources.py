@@ -132,7 +132,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
         lock=record.lock or UNSET,
         pool=note.pool,
         hastate=note.hastate,
-        trouble=record.trouble or UNSET,
+        trouble=record.problem or UNSET,
     )
 
 

@@ -26,7 +26,7 @@ class LostNodes:
     def __init__(self) -> None:
         self._since: dict[str, float] = {}
 
-    def look(self, membership: Membership, reported: Collection[str], now: float) -> set[str]:
+    def check(self, membership: Membership, reported: Collection[str], now: float) -> set[str]:
         """Returns the nodes that have been offline for at least ``LOST_AFTER_S``.
 
         ``reported`` contains the nodes that were already reported. They stay in the result for as long as
@@ -56,7 +56,7 @@ class LostQuorum:
         self._since: float | None = None
         self._reported = False
 
-    def look(self, membership: Membership, node: str, now: float) -> bool:
+    def should_report(self, membership: Membership, node: str, now: float) -> bool:
         """Returns whether this node should report the loss of quorum now.
 
         The result is true only once per loss, after the loss has lasted for ``LOST_AFTER_S``.

@@ -56,7 +56,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _watch_quorum(store: Store, notifier: Notifier) -> None:
     lost = cluster_state.LostQuorum()
     while True:
-        if lost.look(store.membership, store.node, time.time()):
+        if lost.should_report(store.membership, store.node, time.time()):
             await notifier.notify(cluster_state.quorum_lost(store.node, store.membership))
         # Poll, because no event signals that the quorum has been lost for long enough.
         await asyncio.sleep(INTERVAL_S)
@@ -74,7 +74,7 @@ async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
 
 def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNodes) -> None:
     async def nodes(reported: Collection[str], now: float) -> Collection[str]:
-        return lost.look(store.membership, reported, now)
+        return lost.check(store.membership, reported, now)
 
     async def storages(reported: Collection[str], now: float) -> Collection[str]:
         return cluster_state.full_storages(read_records(store), reported)

@@ -48,7 +48,7 @@ async def clone(
     with replicas.holding(job, point.id):
         async with (
             manager.exclusive(newid, f"clone of a restore point of {replica.vmid}"),
-            unfinished.operation(newid, "clone", created=True, log=log) as operation,
+            unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
         ):
             original = GuestConfig.parse(replica.vmid, point.config)
             new, warnings = cloned(original, newid, point.disks.keys(), manager.registry.path(newid), name)
@@ -61,7 +61,7 @@ async def clone(
                 kind, disk = storages.of(source), original.disks[key]
                 format = "raw" if key == "tpmstate0" else kind.format(source)
                 size = await kind.size(source)
-                volume = await kind.allocate(newid, size, format, on_reserve=operation.reserving)
+                volume = await kind.allocate(newid, size, format, on_reserve=operation.record_volume)
                 log.line(f"{key}: copying '{source}' to '{volume}'")
                 async with kind.reading(source, point.snapshot) as reading:
                     target = ("-n", "--target-is-zero", "-O", format, str(kind.path(volume)))

@@ -76,7 +76,7 @@ class ReplicaCopies(Copies):
             return None
 
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
-        uses, guest = self._points.uses(job.vmid), self._manager.running(job.vmid)
+        uses, guest = self._points.use_count(job.vmid), self._manager.running(job.vmid)
         written, point_time, copy = 0, 0.0, None
         for _ in range(RUNS):
             await self._run(job.id, log.line)
@@ -106,7 +106,9 @@ class ReplicaCopies(Copies):
 
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         if self._manager.running(vmid) is None:
-            current = self._points.uses(vmid) == copy.uses + 1  # the migration itself counts as one use
+            current = (
+                self._points.use_count(vmid) == copy.use_count + 1
+            )  # the migration itself counts as one use
         else:
             current = await self._points.dirty_bytes(vmid, copy.record, copy.volumes) is not None
         job = jobs(self._manager.store).get(copy.job)
@@ -138,7 +140,9 @@ class ReplicaCopies(Copies):
         if replica is not None:
             async with self._manager.exclusive(vmid, "remove restore points"):
                 config = self._manager.registry.config(vmid)
-                replica_disks = {key: disk for key, disk in config.disks.items() if disk.file in replica.made}
+                replica_disks = {
+                    key: disk for key, disk in config.disks.items() if disk.file in replica.all_volumes
+                }
                 snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
                 for point in replica.points:
                     point_disks = {

@@ -112,7 +112,9 @@ class LastStates(Keeper):
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
         if volumes:
             sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
-            replica = msgspec.structs.replace(replica, volumes=sized_volumes, made=tuple(volumes.values()))
+            replica = msgspec.structs.replace(
+                replica, volumes=sized_volumes, all_volumes=tuple(volumes.values())
+            )
             await asyncio.to_thread(replicas.register, replica)
 
     async def _reusable_disks(
@@ -151,12 +153,12 @@ class LastStates(Keeper):
         """Copy a disk to a volume that supports snapshots."""
         kind, replicas = self._storages.of(old), self._receiver.replicas
 
-        def reserving(volume: VolumeId | None) -> None:
+        def on_reserve(volume: VolumeId | None) -> None:
             made = (*volumes.values(), *([str(volume)] if volume is not None else []))
-            replicas.register(msgspec.structs.replace(replica, made=made))
+            replicas.register(msgspec.structs.replace(replica, all_volumes=made))
 
         format, name = snapshot_format(kind), f"vm-{replica.vmid}-{_name_suffix(new, replica.vmid)}"
-        made = await kind.allocate(replica.vmid, size, format, name, reserving)
+        made = await kind.allocate(replica.vmid, size, format, name, on_reserve)
         await convert(kind.path(old), kind.format(old), ("-n", "-O", format, str(kind.path(made))))
         await asyncio.to_thread(make_durable, kind.path(made))
         return str(made)
@@ -168,7 +170,7 @@ class LastStates(Keeper):
             return False
         return True
 
-    def renamed(self, old: str, new: str) -> None:
+    def record_rename(self, old: str, new: str) -> None:
         """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``.
 
         This call blocks.
@@ -180,7 +182,7 @@ class LastStates(Keeper):
 
     # For administrators
 
-    async def found(self) -> list[Leftover]:
+    async def find(self) -> list[Leftover]:
         """Returns the volumes that have a last-state snapshot, for the list of ``qm disk leftovers``."""
         return [
             Leftover(
@@ -217,7 +219,9 @@ class LastStates(Keeper):
             if disks := {key: disk for key, disk in guest_disks.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
                 await Disks(self._storages, state.vmid, guest).delete(disks, state.snapshot, log)
-            elif (file is not None and name in file.text) or (replica is not None and name in replica.made):
+            elif (file is not None and name in file.text) or (
+                replica is not None and name in replica.all_volumes
+            ):
                 await self._storages.of(volume).delete_snapshot(volume, state.snapshot)
             else:
                 await self._storages.of(volume).free(volume)

@@ -55,7 +55,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The volume of each disk, by the disk's key."""
     config: str = ""
     """The guest's configuration at the time of the restore point."""
-    sent: int = 0
+    sent_bytes: int = msgspec.field(default=0, name="sent")
     """The number of bytes that the source sent to bring the replica from the previous point to this one."""
 
     @property
@@ -79,7 +79,7 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The node from which the last run came."""
     volumes: Mapping[str, tuple[str, int]] = {}
     """Maps each disk's key to its volume id on the target and the volume's size in bytes."""
-    made: tuple[str, ...] = ()
+    all_volumes: tuple[str, ...] = msgspec.field(default=(), name="made")
     """The ids of all volumes of this replica.
 
     An id is recorded before its volume is created, so a listed volume may not exist.
@@ -156,7 +156,7 @@ def space(replica: Replica) -> dict[str, int]:
     number of bytes that the following run sent. The estimate for the newest point is 0, because it shares all
     data with the volumes.
     """
-    next_sent = [point.sent for point in replica.points[1:]]
+    next_sent = [point.sent_bytes for point in replica.points[1:]]
     return {point.id: size for point, size in zip(replica.points, [*next_sent, 0], strict=False)}
 
 
@@ -170,4 +170,4 @@ def unneeded(replica: Replica) -> list[str]:
     """Returns the replica's volumes that belong to neither a current disk nor a restore point."""
     used = {volume for point in replica.points for volume in point.disks.values()}
     used |= {volume for volume, _ in replica.volumes.values()}
-    return [volume for volume in replica.made if volume not in used]
+    return [volume for volume in replica.all_volumes if volume not in used]

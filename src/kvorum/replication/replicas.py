@@ -181,7 +181,7 @@ class Replicas:
 
             def reserve(volume: str) -> None:
                 nonlocal replica
-                replica = msgspec.structs.replace(replica, made=(*replica.made, volume))
+                replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
                 self._write_blocking(replica)
 
             volumes[key] = (
@@ -295,7 +295,7 @@ class Replicas:
 
         def reserve(volume: str) -> None:
             nonlocal replica
-            replica = msgspec.structs.replace(replica, made=(*replica.made, volume))
+            replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
             self._write_blocking(replica)
 
         adopted = {}
@@ -330,7 +330,7 @@ class Replicas:
         if replica is not None:
             # Empty the record first, so that no run can build on a half-removed replica.
             await self._write(msgspec.structs.replace(replica, points=(), volumes={}))
-            for volume in replica.made:
+            for volume in replica.all_volumes:
                 await self._volumes.free(volume)
             self._cache.pop(job, None)
             await durable.in_thread(self._record(job).remove)
@@ -341,7 +341,7 @@ class Replicas:
         If a removal fails, the next call tries again.
         """
         freed = []
-        for volume in replica.made:
+        for volume in replica.all_volumes:
             if volume in core.unneeded(replica):
                 await self._volumes.free(volume)
                 freed.append(volume)
@@ -349,8 +349,8 @@ class Replicas:
             for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
                 await self._volumes.delete_snapshot(volume, name)
         if freed:
-            remaining = tuple(volume for volume in replica.made if volume not in freed)
-            replica = msgspec.structs.replace(replica, made=remaining)
+            remaining = tuple(volume for volume in replica.all_volumes if volume not in freed)
+            replica = msgspec.structs.replace(replica, all_volumes=remaining)
             await self._write(replica)
         self._tidied.add(replica.job)
         return replica

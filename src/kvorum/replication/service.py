@@ -37,7 +37,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     folder = paths.run / "replication"
     manager = services.get(GuestManager)
     replicas = Replicas(StorageVolumes(storages, store), paths.state / "replicas")
-    receiver = Receiver(store, storages, replicas, folder, manager.held)
+    receiver = Receiver(store, storages, replicas, folder, manager.is_held)
     services.add(Receiver, receiver)
     services.add(GuestReplication, Requirements(store, storages))
     peers = services.find(Peers)
@@ -45,7 +45,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Failovers, failovers)
     last_states = LastStates(manager, storages, receiver, paths.state / "last-states")
     receiver.before_run = last_states.begin
-    receiver.on_renamed = last_states.renamed
+    receiver.on_renamed = last_states.record_rename
     services.get(Leftovers).keepers.append(last_states)
     if peers is None:
         yield  # this process can't call other nodes

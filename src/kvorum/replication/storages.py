@@ -35,12 +35,12 @@ class StorageVolumes(Volumes):
     ) -> str:
         kind = self._storages.get(storage)
 
-        def reserving(volume: VolumeId | None) -> None:
+        def on_reserve(volume: VolumeId | None) -> None:
             if volume is not None:
                 reserve(str(volume))
 
         format = snapshot_format(kind)
-        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", reserving))
+        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve))
 
     async def grow(self, volume: str, size_bytes: int) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)

@@ -114,7 +114,7 @@ async def raw_tpm_state(
     kind = storages.of(volume)
     if kind.format(volume) == "raw":
         return volume
-    new = await kind.allocate(vmid, await kind.size(volume), "raw", on_reserve=operation.reserving)
+    new = await kind.allocate(vmid, await kind.size(volume), "raw", on_reserve=operation.record_volume)
     await convert(kind.path(volume), kind.format(volume), ("-n", "-O", "raw", str(kind.path(new))))
     await asyncio.to_thread(make_durable, kind.path(new))
     return new

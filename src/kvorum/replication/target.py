@@ -216,7 +216,7 @@ class Receiver:
                     await self._open(job)
             await self._check_replica(job)
             configured = jobs(self._store).get(job)
-            new = Point(id=point, at=at, disks={}, config=config, sent=sent)
+            new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent)
             keep = configured.points if configured is not None else 1
             with self.replicas.holding(job, keep_point):
                 replica = await self.replicas.complete(job, new, keep, self._served.get(job))
@@ -311,7 +311,7 @@ class Receiver:
         """
         replica = await self.replicas.current(job)
         file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None
-        if replica and file and any(volume in file.text for volume in replica.made):
+        if replica and file and any(volume in file.text for volume in replica.all_volumes):
             raise ReplicationError(
                 f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
                 "replica is no longer updated"

@@ -93,7 +93,7 @@ class Certificates:
             cached = self._cache["client"] = (_cache_key(files), context)
         return cached[1]
 
-    def listening(self) -> ssl.SSLContext:
+    def listener(self) -> ssl.SSLContext:
         """Returns the listener's TLS context, which picks each connection's certificate by server name (SNI).
 
         Raises ``KvorumError`` if there is no certificate yet.

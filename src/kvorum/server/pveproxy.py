@@ -86,7 +86,7 @@ async def listening_context(store: Store, certificates: Certificates) -> ssl.SSL
                 change = asyncio.ensure_future(anext(changes))  # watch first, so no change is missed
                 await asyncio.sleep(0)
                 try:
-                    return certificates.listening()
+                    return certificates.listener()
                 except KvorumError as error:
                     log.info("waiting: %s", error)
                     await change
@@ -94,7 +94,7 @@ async def listening_context(store: Store, certificates: Certificates) -> ssl.SSL
                     change.cancel()
                     await asyncio.gather(change, return_exceptions=True)
     except TimeoutError:
-        return certificates.listening()
+        return certificates.listener()
 
 
 if __name__ == "__main__":

@@ -213,9 +213,9 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
     for word in words(entry.options.get("content", "")):
         if word not in CONTENT_TYPES:
             raise setting_error("content", f"'{word}' is not a content type", ", ".join(CONTENT_TYPES))
-        if kind is not None and word not in (*kind.holds, "none"):
+        if kind is not None and word not in (*kind.supported_content, "none"):
             raise setting_error(
-                "content", f"a {entry.type} storage can't store '{word}'", ", ".join(kind.holds)
+                "content", f"a {entry.type} storage can't store '{word}'", ", ".join(kind.supported_content)
             )
     for word in words(entry.options.get("nodes", "")):
         try:

@@ -72,7 +72,7 @@ class DirectoryStorage(DiskStorage):
 
     type = "dir"
     keys: ClassVar[tuple[str, ...]] = (*FOLDER_KEYS, "shared", "snapshot-as-volume-chain")
-    holds = ("images", "rootdir", *_FOLDERS)
+    supported_content = ("images", "rootdir", *_FOLDERS)
     boolean_keys: ClassVar[tuple[str, ...]] = ("mkdir", "create-base-path", "create-subdirs")
     number_keys = ("maxfiles", "max-protected-backups")
 
@@ -89,7 +89,7 @@ class DirectoryStorage(DiskStorage):
         try:
             _parse_content_dirs(entry)
         except ValueError as error:
-            allowed = f"for example iso=isos,backup=copies, for {', '.join(cls.holds)}"
+            allowed = f"for example iso=isos,backup=copies, for {', '.join(cls.supported_content)}"
             return InvalidSetting("content-dirs", str(error), allowed)
         return None
 
@@ -433,7 +433,7 @@ def _parse_content_dirs(entry: StorageEntry) -> Mapping[str, str]:
     text = entry.options.get("content-dirs", "")
     folders = property_string.parse(text) if text else {}
     for content, folder in folders.items():
-        if content not in DirectoryStorage.holds:
+        if content not in DirectoryStorage.supported_content:
             raise ValueError(f"'{content}' is not a content type")
         if folder.startswith("/") or ".." in folder.split("/"):
             raise ValueError(f"'{folder}' is not a directory below '{entry.path}'")

@@ -45,7 +45,7 @@ class IncompleteVolumes:
     def __init__(self, storages: Storages, directory: Path) -> None:
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.left = self._intents.needs_recovery
+        self.needs_recovery = self._intents.needs_recovery
         self.check_name: Callable[[VolumeId], None] = lambda volume: None
         """Raises ``StorageError`` if a new volume must not get this name. ``guests.service`` sets it."""
 
@@ -97,9 +97,9 @@ class IncompleteVolumes:
         self._intents.end(intent)
 
     @property
-    def under_way(self) -> list[Note]:
+    def in_progress(self) -> list[Note]:
         """The volumes and files that this daemon is creating now."""
-        return self._intents.under_way
+        return self._intents.in_progress
 
     async def list_leftovers(self) -> list[Note | str]:
         """Returns the records of the volumes and files that were left incomplete.

@@ -199,7 +199,7 @@ class StorageKind(ABC):
     """The name of the kind in storage.cfg."""
     keys: ClassVar[tuple[str, ...]]
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
-    holds: ClassVar[tuple[str, ...]]
+    supported_content: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
     default_content: ClassVar[str] = "images,rootdir"
     """The value of the setting ``content`` if storage.cfg has none."""

@@ -65,7 +65,7 @@ class ZfsPoolStorage(DiskStorage):
 
     type = "zfspool"
     keys = ("pool", "sparse", "blocksize", "mountpoint")
-    holds = ("images", "rootdir")
+    supported_content = ("images", "rootdir")
     boolean_keys = ("sparse",)
 
     @classmethod

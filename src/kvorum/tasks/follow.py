@@ -28,7 +28,7 @@ class LogProgress:
     """The progress of the task from 0 to 1, and its current step."""
 
     fraction: float
-    doing: str
+    activity: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class Follower:
             record, changed = self._state()
             events = self._read()
         if record.progress is not None and changed is not None:
-            progress = LogProgress(round(record.progress, 4), record.doing)
+            progress = LogProgress(round(record.progress, 4), record.activity)
             if progress != self._progress:
                 self._progress = progress
                 events.append(progress)

@@ -194,7 +194,7 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     """Read task status."""
     _require(ctx, p, "Sys.Audit")
     runner = ctx.service(TaskRunner)
-    runner.asked(p.upid, ctx.identity)
+    runner.notify_polled(p.upid, ctx.identity)
     record = runner.find(p.upid)
     task_row = row(record)
     status = TaskStatus(**{**task_row, "status": "stopped"})  # type: ignore[typeddict-item]
@@ -204,8 +204,8 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     status["status"] = "running"
     if record.progress is not None:
         status["progress"] = round(record.progress, 4)
-    if record.doing:
-        status["doing"] = record.doing
+    if record.activity:
+        status["doing"] = record.activity
     return status
 
 
@@ -221,7 +221,7 @@ async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[Non
     """Read task log."""
     _require(ctx, p, "Sys.Audit")
     archive, upid = ctx.service(Archive), Upid.parse(p.upid)
-    ctx.service(TaskRunner).asked(p.upid, ctx.identity)
+    ctx.service(TaskRunner).notify_polled(p.upid, ctx.identity)
     if p.download:
         if conflicts := {"start", "limit"} & p.model_fields_set:
             reason = "can't be used with 'download', which returns the whole log"

@@ -26,7 +26,7 @@ class TaskRecord:
     status: str = ""
     progress: float | None = None
     """The progress from 0 to 1, or ``None`` if the task has ended or reports no progress."""
-    doing: str = ""
+    activity: str = ""
 
     @property
     def succeeded(self) -> bool:
@@ -36,7 +36,7 @@ class TaskRecord:
     def ended(self, endtime: int, status: str) -> TaskRecord:
         """Returns a copy of this record that is marked as ended."""
         return replace(
-            self, endtime=endtime, status=first_line(status) or "unknown error", progress=None, doing=""
+            self, endtime=endtime, status=first_line(status) or "unknown error", progress=None, activity=""
         )
 
     def line(self) -> str:

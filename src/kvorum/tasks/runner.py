@@ -164,7 +164,7 @@ class TaskRunner:
             raise KvorumError(f"no such task '{upid}' on node '{self._node()}'")
         return TaskRecord(parsed).ended(parsed.starttime, "unknown")
 
-    def asked(self, upid: str, identity: Identity) -> None:
+    def notify_polled(self, upid: str, identity: Identity) -> None:
         """Tell a running task that the user ``identity`` has read the task's status or log.
 
         This calls the task's callback ``Work.on_polled``, if it has one.
@@ -306,7 +306,7 @@ class TaskRunner:
     def _progress(self, upid: Upid, fraction: float, text: str) -> None:
         running = self._running.get(upid)
         if running is not None:
-            running.record = replace(running.record, progress=fraction, doing=first_line(text))
+            running.record = replace(running.record, progress=fraction, activity=first_line(text))
             self._wake_followers(upid)
 
     def _wake_followers(self, upid: Upid) -> None:

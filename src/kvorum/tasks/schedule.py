@@ -21,7 +21,7 @@ MISSED_S = 600.0
 CLOCK_SET_BACK_S = 300.0
 """The tolerated difference between the nodes' clocks, in seconds.
 
-If ``JobState.until`` is more than this far in the future, the clock is assumed to have been set back.
+If ``JobState.handled_until`` is more than this far in the future, the clock is assumed to have been set back.
 """
 OFF = frozenset({"0", "no", "off", "false"})
 
@@ -29,14 +29,14 @@ OFF = frozenset({"0", "no", "off", "false"})
 class JobState(msgspec.Struct, frozen=True):
     """The recorded state of a job."""
 
-    until: float
+    handled_until: float = msgspec.field(name="until")
     """The time up to which all due runs were started or skipped, in Unix seconds."""
     schedule: str
     """The job's schedule when this state was recorded.
 
     If the schedule is edited, the new schedule applies only to times after the edit.
     """
-    ran: float = 0.0
+    last_run: float = msgspec.field(default=0.0, name="ran")
     """When the job was last started, in Unix seconds, or 0 if it has never run."""
 
 
@@ -64,15 +64,15 @@ def due(
             continue  # the API's job list reports the invalid schedule
         last = states.get(id, JobState(now, schedule))
         # A clock that was set back must not keep a job from running.
-        if last.schedule != schedule or last.until > now + CLOCK_SET_BACK_S:
-            last = JobState(now, schedule, last.ran)
-        due_at = next_run(event, last.until)
+        if last.schedule != schedule or last.handled_until > now + CLOCK_SET_BACK_S:
+            last = JobState(now, schedule, last.last_run)
+        due_at = next_run(event, last.handled_until)
         if due_at is not None and due_at <= now:
             repeats = repeat_missed or job.options.get("repeat-missed", "0") not in OFF
-            recent = next_run(event, max(last.until, now - MISSED_S))
+            recent = next_run(event, max(last.handled_until, now - MISSED_S))
             starts = repeats or (recent is not None and recent <= now)
             due_ids += [id] if starts else []
-            last = JobState(now, schedule, now if starts else last.ran)
+            last = JobState(now, schedule, now if starts else last.last_run)
             due_at = next_run(event, now)
         new_states[id] = last
         next_times += [due_at] if due_at is not None else []

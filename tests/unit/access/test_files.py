@@ -227,7 +227,7 @@ def test_an_option_of_a_realm_has_all_spellings_of_a_boolean(text: str, on: bool
     )
     realm = config.realms["home"]
     assert realm.default is on
-    assert realm.shown() == dict.fromkeys(names, on) | {"port": 636}
+    assert realm.api_options() == dict.fromkeys(names, on) | {"port": 636}
 
 
 def test_an_option_that_is_neither_true_nor_false_is_the_default() -> None:

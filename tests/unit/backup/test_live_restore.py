@@ -63,7 +63,7 @@ class Restored:
 
     async def restore(self, vmid: int = 101) -> None:
         prepared = await self.restores.prepare(RestoreOptions(vmid, "", live=True), str(self.archive))
-        await self.restores.make(prepared, who="root@pam", log=self.log)
+        await self.restores.restore(prepared, who="root@pam", log=self.log)
 
     def read(self, key: str, *commands: str) -> None:
         volume = self.node.manager.registry.config(101).disks[key].volume
@@ -121,7 +121,7 @@ async def test_a_vm_reads_and_writes_while_its_disks_are_restored(
     await restored.restore()
     manager = restored.node.manager
     assert manager.running(101) is not None and manager.registry.lock(101) == ""
-    await io(manager.need_running(101), "scsi0", "write -P 8 6M 64k")
+    await io(manager.require_running(101), "scsi0", "write -P 8 6M 64k")
     await manager.stop(101)
     restored.read("scsi0", "read -P 1 1M 1M", "read -P 9 2M 64k", "read -P 8 6M 64k", "read -P 0 7M 1M")
     restored.read("scsi1", "read -P 2 0 2M")

@@ -119,7 +119,7 @@ async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -
     await reporter.record_success(105, 200.0)
     file = store.read(overdue.FILE)
     assert file is not None
-    assert {vmid: record.good for vmid, record in overdue.decode(file.data).items()} == {
+    assert {vmid: record.last_success for vmid, record in overdue.decode(file.data).items()} == {
         104: 100.0,
         105: 200.0,
     }

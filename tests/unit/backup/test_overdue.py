@@ -42,24 +42,24 @@ def find(schedule: str, saved: BackupState, now: str, more: str = "") -> set[int
 def test_a_backup_is_overdue_when_a_run_has_missed_the_guest(
     schedule: str, good: str, now: str, is_overdue: bool
 ) -> None:
-    assert find(schedule, BackupState(good=at(good)), now) == ({104} if is_overdue else set())
+    assert find(schedule, BackupState(last_success=at(good)), now) == ({104} if is_overdue else set())
 
 
 def test_a_new_guest_has_time_until_its_first_run_and_a_disabled_job_is_never_overdue() -> None:
-    assert not find("21:00", BackupState(since=at("02 10:00")), "03 08:00")
-    assert find("21:00", BackupState(since=at("02 10:00")), "03 10:01")
-    assert not find("21:00", BackupState(since=at("02 10:00")), "30 10:01", "\tenabled 0\n")
+    assert not find("21:00", BackupState(covered_since=at("02 10:00")), "03 08:00")
+    assert find("21:00", BackupState(covered_since=at("02 10:00")), "03 10:01")
+    assert not find("21:00", BackupState(covered_since=at("02 10:00")), "30 10:01", "\tenabled 0\n")
 
 
 def test_the_record_follows_the_guests_and_jobs() -> None:
     first = updated_states({}, {104}, OWNERS, 100.0)
-    assert first == {104: BackupState(since=100.0)}
-    saved = decode(encode({**first, 105: BackupState(good=50.0), 106: BackupState(good=1.0)}))
+    assert first == {104: BackupState(covered_since=100.0)}
+    saved = decode(encode({**first, 105: BackupState(last_success=50.0), 106: BackupState(last_success=1.0)}))
     assert updated_states(saved, {104}, OWNERS, 200.0) == {
-        104: BackupState(since=100.0),
-        105: BackupState(good=50.0),
+        104: BackupState(covered_since=100.0),
+        105: BackupState(last_success=50.0),
     }
-    assert updated_states(saved, {105}, OWNERS, 200.0) == {105: BackupState(since=200.0, good=50.0)}, (
-        "covered anew"
-    )
+    assert updated_states(saved, {105}, OWNERS, 200.0) == {
+        105: BackupState(covered_since=200.0, last_success=50.0)
+    }, "covered anew"
     assert decode(b"{") == {}

@@ -40,7 +40,9 @@ class Vault(Saved):
 
     async def write(self, key, at, size, value):
         command = {"command-line": f'qemu-io -d {key} "write {f"-P {value}" if value else "-z"} {at} {size}"'}
-        output = await self.node.manager.need_running(100).monitor.execute("human-monitor-command", command)
+        output = await self.node.manager.require_running(100).monitor.execute(
+            "human-monitor-command", command
+        )
         assert not output.strip(), output
         self.disks[key] = self.disks[key][:at] + bytes([value]) * size + self.disks[key][at + size :]
 
@@ -68,7 +70,7 @@ class Vault(Saved):
         restores = Restores(node.manager, node.storages, node.unfinished, self.world.root / "scratch")
         snapshot = await self.kind.snapshot_of(VolumeId.parse(backup.volid))
         prepared = await restores.prepare(RestoreOptions(self.spare, "", live=live), snapshot)
-        await restores.make(prepared, who="root@pam", log=self.log)
+        await restores.restore(prepared, who="root@pam", log=self.log)
         if live:
             await node.manager.stop(self.spare)
         config, expected = node.manager.registry.config(self.spare), self.world.root / "expected"

@@ -41,10 +41,10 @@ def test_each_backup_of_a_random_history_equals_the_disk(seed):
 def test_one_cycle_of_backups_reads_each_unchanged_piece_back_once():
     disks, read = {"d": DiskState(400 * BLOCK, extents([1] * 400), [])}, []
     manifest = next_manifest(None, disks, {}, 0)
-    assert len(list(manifest.to_read_back())) == 100
+    assert len(list(manifest.pieces_to_verify())) == 100
     for _ in range(SCRUB_CYCLE):
         manifest = next_manifest(manifest, disks, {}, 0)
-        read += [piece.number for piece in manifest.to_read_back()]
+        read += [piece.number for piece in manifest.pieces_to_verify()]
     assert sorted(read) == list(range(100))
 
 

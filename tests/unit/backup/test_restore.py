@@ -79,7 +79,7 @@ class World(ImagesWorld):
     async def restore(self, **options: Any) -> None:
         restore_options = RestoreOptions(100, "", **{"storage": "other", **options})
         prepared = await self.restores.prepare(restore_options, str(self.root / "web.vma.zst"))
-        await self.restores.make(prepared, who="root@pam", log=self.log)
+        await self.restores.restore(prepared, who="root@pam", log=self.log)
 
     def read(self, key: str, pattern: int, at: str = "0", size: str = "64k") -> None:
         """Checks that a range of one of VM 100's disks is filled with this byte."""

@@ -109,7 +109,7 @@ async def test_a_running_guest_is_saved_as_it_was_and_runs_on(
         await manager.end(vmid, "the guest switches itself off")
 
     async def pack_while_it_writes(*arguments: Any) -> Any:
-        guest = manager.need_running(100)
+        guest = manager.require_running(100)
         assert await guest.refresh() == "running"
         command = {"command-line": 'qemu-io -d scsi0 "write -P 9 1M 4M"'}
         output = await guest.monitor.execute("human-monitor-command", command)
@@ -119,7 +119,7 @@ async def test_a_running_guest_is_saved_as_it_was_and_runs_on(
     monkeypatch.setattr(manager, "shutdown", switched_off)  # the guest has no OS that could shut down
     monkeypatch.setattr(client, "pack", pack_while_it_writes)
     await saved.back_up(mode=mode)
-    assert await manager.need_running(100).refresh() == "running"
+    assert await manager.require_running(100).refresh() == "running"
     assert f"INFO: backup mode: {mode}" in saved.log.lines
     assert any(line.startswith("INFO: resuming VM again") for line in saved.log.lines)
     saved.assert_free()
@@ -189,7 +189,7 @@ async def test_an_interrupted_backup_leaves_nothing_and_affects_neither_the_gues
         await backup
     assert any(message in line for line in saved.log.lines) and not saved.backups
     saved.assert_free()
-    assert await saved.node.manager.need_running(100).refresh() == "running"
+    assert await saved.node.manager.require_running(100).refresh() == "running"
     await saved.back_up()
     assert len(saved.backups) == 1
 
@@ -218,9 +218,9 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
         with pytest.raises(BackupError, match="job errors"):
             await saved.back_up(storage="nas")
     assert any("'nas' does not answer; check the server" in line for line in saved.log.lines)
-    assert await node.manager.need_running(100).refresh() == "running"
+    assert await node.manager.require_running(100).refresh() == "running"
     assert node.manager.registry.lock(100) == "" and not list(saved.dump.glob("*.vma.zst"))
-    assert list(saved.dump.glob("*.part")) and saved.holds.left.is_set(), "it is removed later"
+    assert list(saved.dump.glob("*.part")) and saved.holds.needs_recovery.is_set(), "it is removed later"
 
     server.answers = True
     await asyncio.to_thread(node.storages.get("nas").status_blocking)  # as the daemon does all the time

@@ -309,7 +309,7 @@ async def test_corosync_stays_off_while_this_node_leaves(
 
     class BeginsMeanwhile(Others):
         async def call(self, *words: Any, **more: Any) -> object:
-            await cluster.changing.acquire()
+            await cluster.change_lock.acquire()
             return await super().call(*words, **more)
 
     monkeypatch.setattr(cluster.host, "restart_corosync", restart)
@@ -317,14 +317,14 @@ async def test_corosync_stays_off_while_this_node_leaves(
     await store.write("corosync.conf", NEW.text)
     follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}))
     await follower.apply_and_publish()
-    async with cluster.changing:
+    async with cluster.change_lock:
         await follower.catching_up.catch_up()
     cluster.journal.save("leave", State(), {})
     await follower.catching_up.catch_up()
     cluster.journal.clear()
     await CorosyncConfiguration.of(cluster, BeginsMeanwhile({"n2": NEW.text})).catching_up.catch_up()
     assert not started
-    cluster.changing.release()
+    cluster.change_lock.release()
     await follower.catching_up.catch_up()
     assert started, "Corosync is started once no change is in progress"
 

@@ -119,7 +119,7 @@ def test_every_shape_is_explained_in_whole_sentences(shape: Shape, quorate: bool
     explanation = explain(
         shape, quorate=quorate, store=StoreAccess(writable, "" if writable else "n2 knows more")
     )
-    assert explanation.sentence == explanation.sentences[0]
+    assert explanation.summary == explanation.sentences[0]
     assert all(text and text == text.strip() and "  " not in text for text in explanation.sentences)
     assert explanation.writable is writable and explanation.quorate is quorate
 
@@ -155,7 +155,7 @@ def test_a_large_cluster_is_explained_without_counting_to_millions() -> None:
     ],
 )  # fmt: skip
 def test_the_summary_describes_the_clusters_state(shape: Shape, expected: str) -> None:
-    assert expected in explain(shape).sentence
+    assert expected in explain(shape).summary
 
 
 def test_losses_at_once_are_named() -> None:
@@ -169,10 +169,10 @@ def test_corosyncs_verdict_overrides_the_computed_sum() -> None:
     explanation = explain(nodes(1, 1, 1), quorate=False)
     assert not explanation.quorate
     assert (
-        "nodes are joining or leaving at this moment, or Corosync waits for all nodes" in explanation.sentence
+        "nodes are joining or leaving at this moment, or Corosync waits for all nodes" in explanation.summary
     )
     waiting = Shape(nodes(1, 1, 1, absent=(3,)), rules=Rules(wait_for_all=True))
-    assert "Start n3, or continue without them: pvecm expected 2" in explain(waiting, quorate=False).sentence
+    assert "Start n3, or continue without them: pvecm expected 2" in explain(waiting, quorate=False).summary
 
 
 def test_a_disagreement_between_corosync_and_the_store_reports_both() -> None:
@@ -202,7 +202,7 @@ def kinds(explanation: Explanation) -> list[str]:
         (Shape(nodes(2, 1, 1)), ["heavy-node", "even-split"]),
         (Shape(nodes(1, 1, 1, 1), rules=Rules(auto_tie_breaker=True)), []),
         (Shape(nodes(1, 1), Device(1, True)), []),
-        (Shape(nodes(1, 1), Device(1, True, guest_on="n1")), ["device-is-guest"]),
+        (Shape(nodes(1, 1), Device(1, True, guest_node="n1")), ["device-is-guest"]),
         (Shape(nodes(1, 1), Device(1, False)), ["device-away"]),
         (Shape(nodes(1, 1, 1), Device(1, True)), ["device-odd-nodes"]),
         (Shape(nodes(1, 1, 1), Device(2, True, "lms")), []),
@@ -216,7 +216,7 @@ def kinds(explanation: Explanation) -> list[str]:
 def test_misleading_layouts_get_a_warning(shape: Shape, expected: list[str]) -> None:
     explanation = explain(shape)
     assert kinds(explanation) == expected
-    assert [caution.sentence for caution in explanation.cautions] == list(
+    assert [caution.message for caution in explanation.cautions] == list(
         explanation.sentences[-len(expected) :] if expected else []
     )
 
@@ -228,7 +228,7 @@ def test_a_qdevice_is_called_heavy_if_all_nodes_together_have_no_quorum(
     count: int, device_votes: int, lowered: bool
 ) -> None:
     shape = Shape(nodes(*[1] * count), Device(device_votes, True, "lms"), expected=count if lowered else None)
-    by_kind = {caution.kind: caution.sentence for caution in explain(shape).cautions}
+    by_kind = {caution.kind: caution.message for caution in explain(shape).cautions}
     heavy = not has_quorum(shape, shape.present_nodes, device=False)
     assert ("device-heavy" in by_kind) is heavy
     if heavy:

@@ -102,7 +102,7 @@ async def test_a_guest_moves_with_its_disks_snapshots_and_unreferenced_volumes(n
     assert plan.vmids == {"100": "103"} and len(plan.volumes) == 4
     await carry_out(plan, node.store, node.storages)
     assert is_moved(node)
-    await carry_out(plan.back, node.store, node.storages)
+    await carry_out(plan.inverse, node.store, node.storages)
     assert is_as_before(node)
 
 
@@ -193,7 +193,7 @@ async def test_an_interrupted_remap_can_be_finished_or_undone(tmp_path: Path, un
         plan = await draft(node.storages, OWN, ("100", "102"))
         if not await _cut(node, plan, moment):
             break
-        await carry_out(plan.back if undo else plan, node.store, node.storages)
+        await carry_out(plan.inverse if undo else plan, node.store, node.storages)
         assert is_as_before(node) if undo else is_moved(node)
         moment += 1
     assert moment == 6  # before and after the transaction, and at each of four disks

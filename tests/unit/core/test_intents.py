@@ -42,7 +42,7 @@ def test_only_an_interrupted_operation_counts_as_unfinished(tmp_path: Path) -> N
     with copies.operation("a") as completed, copies.operation("b") as broken:
         completed.write(Copy("a"))
         broken.write(Copy("b"))
-        assert copies.unfinished() == [] and copies.under_way == [Copy("a"), Copy("b")]
+        assert copies.unfinished() == [] and copies.in_progress == [Copy("a"), Copy("b")]
         assert [record for _, record in log_in(tmp_path).unfinished()] == [Copy("a"), Copy("b")]
         completed.remove()
         assert not copies.needs_recovery.is_set()
@@ -69,7 +69,7 @@ def test_a_failed_write_keeps_the_previous_record(tmp_path: Path, monkeypatch: p
         for intent in (old, new):
             with pytest.raises(OSError, match="No space"):
                 intent.write(Copy("c"))
-        assert copies.under_way == [Copy("a")]
+        assert copies.in_progress == [Copy("a")]
         copies.end(new)
         assert not copies.needs_recovery.is_set(), "nothing was recorded, so nothing is unfinished"
     assert [record for _, record in copies.unfinished()] == [Copy("a")]

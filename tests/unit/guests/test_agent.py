@@ -95,13 +95,13 @@ async def fake_agent(
 
 async def test_an_agent_answers(tmp_path: Path) -> None:
     async with fake_agent(tmp_path / "qga", lambda name, _: {"asked": name}) as channel:
-        assert await channel.ask("guest-ping") == {"asked": "guest-ping"}
+        assert await channel.execute("guest-ping") == {"asked": "guest-ping"}
 
 
 async def test_stale_output_of_an_earlier_command_is_skipped(tmp_path: Path) -> None:
     stale = b'{"return": {"late": 1}}\n\xff{"return": 17}\n'
     async with fake_agent(tmp_path / "qga", lambda name, _: name, stale) as channel:
-        assert await channel.ask("guest-info") == "guest-info"
+        assert await channel.execute("guest-info") == "guest-info"
 
 
 async def test_a_refusal_has_the_agents_message(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ async def test_a_refusal_has_the_agents_message(tmp_path: Path) -> None:
 
     async with fake_agent(tmp_path / "qga", refuse) as channel:
         with pytest.raises(GuestError, match="refused 'guest-file-open': no such file"):
-            await channel.ask("guest-file-open")
+            await channel.execute("guest-file-open")
 
 
 async def test_a_late_agent_times_out_and_the_next_command_works(tmp_path: Path) -> None:
@@ -123,8 +123,8 @@ async def test_a_late_agent_times_out_and_the_next_command_works(tmp_path: Path)
 
     async with fake_agent(tmp_path / "qga", lambda name, _: name, during=wait) as channel:
         with pytest.raises(GuestError, match=r"did not answer 'guest-fstrim' within 0\.1 s"):
-            await channel.ask("guest-fstrim", deadline_s=0.1)
-        assert await channel.ask("guest-ping") == "guest-ping"
+            await channel.execute("guest-fstrim", deadline_s=0.1)
+        assert await channel.execute("guest-ping") == "guest-ping"
 
 
 @pytest.mark.parametrize("command", ["shutdown", "suspend-ram", "suspend-disk", "suspend-hybrid"])
@@ -207,7 +207,7 @@ async def test_a_freeze_that_fails_is_followed_by_a_thaw(tmp_path: Path) -> None
 
 async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(GuestError, match="QEMU guest agent is not running"):
-        await AgentChannel(tmp_path / "nobody").ask("guest-ping")
+        await AgentChannel(tmp_path / "nobody").execute("guest-ping")
     monkeypatch.setattr(agent, "SYNC_S", 0.1)
 
     async def silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -215,7 +215,7 @@ async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.M
 
     async with socket_server(tmp_path / "qga", silent) as channel:
         with pytest.raises(GuestError, match="QEMU guest agent is not running"):
-            await channel.ask("guest-ping")
+            await channel.execute("guest-ping")
 
 
 @pytest.mark.parametrize("answer", [b"nonsense\n", b'{"error": "x"}\n', b"[]\n", b""])
@@ -228,7 +228,7 @@ async def test_nonsense_from_the_guest_gives_an_error_message(tmp_path: Path, an
 
     async with socket_server(tmp_path / "qga", send_nonsense) as channel:
         with pytest.raises(GuestError, match="guest agent"):
-            await channel.ask("guest-ping")
+            await channel.execute("guest-ping")
 
 
 class Files:
@@ -268,7 +268,7 @@ class Files:
 
 
 def context(channel: AgentChannel, qemu: Qemu | None = None) -> Any:
-    manager = SimpleNamespace(agent=lambda vmid: channel, need_running=lambda vmid: qemu)
+    manager = SimpleNamespace(agent=lambda vmid: channel, require_running=lambda vmid: qemu)
     return SimpleNamespace(service=lambda kind: manager if kind is GuestManager else None)
 
 

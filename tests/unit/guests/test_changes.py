@@ -53,7 +53,7 @@ def config(node: Node) -> GuestConfig:
 
 
 async def devices(node: Node) -> set[str]:
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     children = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
     return {entry["name"] for entry in children if entry["type"].startswith("child<")}
 
@@ -70,7 +70,9 @@ async def test_disks_and_cards_are_plugged_while_the_guest_runs(node: Node) -> N
     assert {"virtioscsi0", "scsi1", "virtio0", "net1"} <= await devices(node)
     assert not config(node).pending
     assert {"scsi1", "virtio0", "net1"} <= config(node).settings.keys()
-    blocks = await node.manager.need_running(100).monitor.execute("query-named-block-nodes", {"flat": True})
+    blocks = await node.manager.require_running(100).monitor.execute(
+        "query-named-block-nodes", {"flat": True}
+    )
     assert {"drive-scsi1", "drive-virtio0"} <= {block["node-name"] for block in blocks}
 
 
@@ -131,7 +133,7 @@ async def test_a_failed_disk_hotplug_removes_its_controller_and_io_thread(
     refuse_command("device_add", "'virtio0'")
     with pytest.raises(ParameterError):
         await change(node, {"virtio0": "local:0.01,iothread=1"})
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     assert await monitor.execute("query-iothreads") == []
 
 
@@ -157,7 +159,7 @@ def stand_in(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 async def _fd_sets(node: Node) -> set[int]:
-    fd_sets = await node.manager.need_running(100).monitor.execute("query-fdsets")
+    fd_sets = await node.manager.require_running(100).monitor.execute("query-fdsets")
     return {fd_set["fdset-id"] for fd_set in fd_sets if fd_set["fds"]}
 
 
@@ -177,7 +179,7 @@ async def test_usb_devices_and_their_controller_are_plugged_as_on_a_new_command_
 
 
 async def _ports(node: Node) -> list[str]:
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     output = await monitor.execute("human-monitor-command", {"command-line": "info usb"})
     return sorted(
         line.partition("Port ")[2] for line in str(output).splitlines() if "xhci" in line or "usb" in line
@@ -224,7 +226,7 @@ async def _at_once(monitor: Monitor, device: str) -> None:
 
 
 async def _addresses(node: Node) -> dict[str, object]:
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     (bus,) = await monitor.execute("query-pci")
     return {device["qdev_id"]: device["slot"] for device in bus["devices"] if device["qdev_id"]}
 
@@ -234,7 +236,7 @@ async def test_a_cd_is_changed_while_the_guest_runs(node: Node) -> None:
     images.mkdir(parents=True)
     (images / "a.iso").write_bytes(bytes(2048))
     await node.manager.start(100)
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     for disk, inserted in (("local:iso/a.iso", True), ("none", False), ("local:iso/a.iso", True)):
         await change(node, {"ide2": f"{disk},media=cdrom"})
         (drive,) = [block for block in await monitor.execute("query-block") if block["qdev"] == "ide2"]
@@ -416,17 +418,17 @@ async def test_a_limit_holds_from_the_start_and_changes_while_the_guest_runs(nod
 
 
 async def _limit(node: Node, name: str) -> int:
-    blocks = await node.manager.need_running(100).monitor.execute("query-block")
+    blocks = await node.manager.require_running(100).monitor.execute("query-block")
     (block,) = [block for block in blocks if block["qdev"].endswith("scsi0")]
     return int(block["inserted"][name])
 
 
 async def cpus(node: Node) -> int:
-    return len(await node.manager.need_running(100).monitor.execute("query-cpus-fast"))
+    return len(await node.manager.require_running(100).monitor.execute("query-cpus-fast"))
 
 
 async def modules(node: Node) -> list[str]:
-    dimms = await node.manager.need_running(100).monitor.execute("query-memory-devices")
+    dimms = await node.manager.require_running(100).monitor.execute("query-memory-devices")
     return [device["data"]["id"] for device in dimms]
 
 
@@ -441,12 +443,12 @@ async def test_hot_plugged_cpus_and_memory_match_a_new_command_line(
     await change(node, {"vcpus": "3", "memory": "2048"})
     assert (await cpus(node), await modules(node)) == (3, ["dimm0", "dimm1"])
     assert not config(node).pending
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     positions = [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")]
     memory = [device["data"]["addr"] for device in await monitor.execute("query-memory-devices")]
     await node.manager.stop(100)
     await node.manager.start(100)
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     assert [cpu["props"] for cpu in await monitor.execute("query-cpus-fast")] == positions
     assert [d["data"]["addr"] for d in await monitor.execute("query-memory-devices")] == memory
 
@@ -477,7 +479,7 @@ async def test_memory_that_does_not_fit_the_modules_stays_pending(node: Node) ->
 
 async def test_affinity_and_limits_change_while_the_guest_runs(node: Node) -> None:
     await node.manager.start(100)
-    pid = node.manager.need_running(100).record.pid
+    pid = node.manager.require_running(100).record.pid
     await change(node, {"affinity": "0", "cpulimit": "0.5", "cpuunits": "50"})
     assert not config(node).pending
     assert os.sched_getaffinity(pid) == {0}
@@ -554,7 +556,7 @@ async def test_deleting_the_balloon_target_gives_the_guest_all_its_memory(
 ) -> None:
     await node.store.write("nodes/n1/qemu-server/100.conf", BASE + "balloon: 16\n")
     await node.manager.start(100)
-    monitor = node.manager.need_running(100).monitor
+    monitor = node.manager.require_running(100).monitor
     execute = AsyncMock(wraps=monitor.execute)
     monkeypatch.setattr(monitor, "execute", execute)
     await change(node, {}, "balloon")

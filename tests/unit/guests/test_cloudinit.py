@@ -247,7 +247,7 @@ async def test_the_drive_is_regenerated_while_the_guest_runs(node: Node) -> None
     assert 'password: "$6$salt$hash"\n' in on_disk(node)["/user-data"]
     assert all("pending" not in row for row in pending_rows(config(node)))
     assert next(r for r in pending_rows(config(node)) if r["key"] == "cipassword")["value"] == "**********"
-    blocks = await node.manager.need_running(100).monitor.execute("query-block")
+    blocks = await node.manager.require_running(100).monitor.execute("query-block")
     drive = next(block for block in blocks if block["qdev"] == "ide2")
     assert drive["inserted"]["file"].endswith("vm-100-cloudinit.raw")
 

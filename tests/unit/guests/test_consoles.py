@@ -71,7 +71,7 @@ def is_firmware_size(size: tuple[int, int]) -> bool:
 
 
 def start_relay(node: Node, client: Client, password: str = "12345678") -> asyncio.Task[str]:
-    guest = node.manager.need_running(100)
+    guest = node.manager.require_running(100)
     return asyncio.create_task(
         display.relay_vnc(client, node.manager, guest, password, password_required=True)
     )
@@ -119,13 +119,13 @@ async def test_a_killed_qemu_is_reported(node: Node) -> None:
     client = Client()
     relay = start_relay(node, client)
     await client.size("12345678")
-    node.manager.need_running(100).process.signal(signal.SIGKILL)
+    node.manager.require_running(100).process.signal(signal.SIGKILL)
     assert await relay == "VM 100: QEMU crashed; see its last output in the journal of node 'n1'"
 
 
 async def test_the_console_of_a_migrated_guest_names_the_new_node(node: Node) -> None:
     await start(node)
-    client, guest = Client(), node.manager.need_running(100)
+    client, guest = Client(), node.manager.require_running(100)
     relay = start_relay(node, client)
     await client.size("12345678")
     await node.store.write("nodes/n2/qemu-server/101.conf", "memory: 32\n")  # creates n2's folder
@@ -167,7 +167,7 @@ async def test_many_consoles_are_opened_at_once(node: Node) -> None:
 
 async def test_a_screenshot_is_a_png_that_only_root_can_read(node: Node) -> None:
     await start(node)
-    guest, path = node.manager.need_running(100), node.paths.guests_run / "100.png"
+    guest, path = node.manager.require_running(100), node.paths.guests_run / "100.png"
     await asyncio.gather(*(display.write_screenshot(guest, path) for _ in range(3)))
     assert path.read_bytes()[:8] == b"\x89PNG\r\n\x1a\n" and path.stat().st_mode & 0o777 == 0o600
     await node.manager.stop(100)
@@ -177,7 +177,7 @@ async def test_a_screenshot_is_a_png_that_only_root_can_read(node: Node) -> None
 async def test_a_guest_without_display_has_no_picture(node: Node) -> None:
     await start(node, "memory: 32\nvga: none\n")
     with pytest.raises(GuestError, match="no display for a screenshot"):
-        await display.write_screenshot(node.manager.need_running(100), node.paths.guests_run / "100.png")
+        await display.write_screenshot(node.manager.require_running(100), node.paths.guests_run / "100.png")
     assert not list(node.paths.guests_run.glob("*.png*"))
 
 
@@ -190,7 +190,7 @@ async def start_echo_guest(node: Node) -> None:
 
 async def connect_serial(node: Node, ports: SerialPorts) -> tuple[Client, asyncio.Task[str]]:
     """Connects a client to the port and waits until the guest echoes."""
-    client, guest = Client(), node.manager.need_running(100)
+    client, guest = Client(), node.manager.require_running(100)
     relay = asyncio.create_task(ports.relay(client, guest, "serial0"))
     answered = asyncio.create_task(client.until(b"x"))
     async with asyncio.timeout(30):
@@ -235,4 +235,4 @@ async def test_a_client_of_another_protocol_gets_an_error(node: Node) -> None:
     ports, client = SerialPorts(node.manager), Client()
     await client.put(b"GET / HTTP/1.1")
     with pytest.raises(KvorumError, match="does not use the terminal's protocol"):
-        await ports.relay(client, node.manager.need_running(100), "serial0")
+        await ports.relay(client, node.manager.require_running(100), "serial0")

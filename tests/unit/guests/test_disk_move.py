@@ -86,14 +86,14 @@ class Moves:
         return "verification failed" not in done.stdout
 
     async def file(self, key: str = "scsi0") -> str:
-        return await block_nodes.current_file(self.node.manager.need_running(100).monitor, key)
+        return await block_nodes.current_file(self.node.manager.require_running(100).monitor, key)
 
     async def assert_one_node(self, key: str = "scsi0") -> None:
         """Check that QEMU has no block job, and exactly one block node for the disk.
 
         The block node must use the volume that the configuration names.
         """
-        monitor = self.node.manager.need_running(100).monitor
+        monitor = self.node.manager.require_running(100).monitor
         assert await mirror.jobs(monitor) == {}
         block_nodes_now = await block_nodes.query_nodes(monitor)
         assert sum(name in block_nodes_now for name in block_nodes.names(key)) == 1
@@ -132,9 +132,9 @@ async def test_a_running_guests_disk_moves_to_another_storage_and_back(moves: Mo
     await moves.setup(bus=bus, hardware="virtio-scsi-single" if "+" in bus else "virtio-scsi-pci")
     await moves.start()
     bus, _, thread = bus.partition("+")
-    threads = await moves.node.manager.need_running(100).monitor.execute("query-iothreads")
+    threads = await moves.node.manager.require_running(100).monitor.execute("query-iothreads")
     assert len(threads) == bool(thread)
-    guest = moves.node.manager.need_running(100)
+    guest = moves.node.manager.require_running(100)
     for storage, format, delete in (("shared", "raw", False), ("local", "qcow2", True)):
         await moves.move(storage, bus, format=format, delete=delete)
         await moves.assert_one_node(bus)
@@ -197,7 +197,7 @@ async def test_the_copy_obeys_the_rate_and_a_cancellation_leaves_nothing(moves: 
             await task
         assert moves.images() == before and moves.config.document.render() == text
     await moves.assert_one_node()
-    assert moves.node.manager.need_running(100).status == "running"
+    assert moves.node.manager.require_running(100).status == "running"
     await moves.move()
     await moves.assert_one_node()
 
@@ -209,7 +209,7 @@ async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> N
     moves.log.wanted["transferred"] = transferring = asyncio.Event()
     task = asyncio.create_task(moves.move(rate_kib_s=64))
     await asyncio.wait_for(transferring.wait(), 20)
-    guest = moves.node.manager.need_running(100)
+    guest = moves.node.manager.require_running(100)
     await guest.process.kill()
     with pytest.raises(KvorumError):
         await task
@@ -273,7 +273,7 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
 
     await moves.setup()
     await moves.start()
-    monitor = moves.node.manager.need_running(100).monitor
+    monitor = moves.node.manager.require_running(100).monitor
     with monkeypatch.context() as patch:
         patch.setattr(mirror, "complete", failing_switch)
         real = mirror.jobs

@@ -314,7 +314,7 @@ async def test_a_real_qemu_accepts_the_generated_arguments(tmp_path: Path) -> No
         )
         await world.shared.write("nodes/n1/qemu-server/100.conf", "".join(f"{line}\n" for line in lines))
         await node.manager.start(100)
-        guest = node.manager.need_running(100)
+        guest = node.manager.require_running(100)
         blocks = await guest.monitor.execute("query-block")
         by_key = {key: block for block in blocks for key in ("scsi1", "virtio0") if key in block["qdev"]}
         assert by_key["virtio0"]["inserted"]["iops_rd_max_length"] == 5

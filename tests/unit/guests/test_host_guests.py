@@ -233,7 +233,7 @@ async def test_the_next_daemon_continues_an_interrupted_startup(world: World) ->
     world.quorum(False)
     upid = world.host.start_onboot_guests()
     await asyncio.sleep(0)
-    world.host.leave()
+    world.host.mark_exiting()
     await world.tasks.stop(upid, "root@pam")
     assert world.mark.exists()
     world.quorum(True)

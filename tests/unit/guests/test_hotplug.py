@@ -17,31 +17,31 @@ CONFIG = (
 @pytest.mark.parametrize(
     ("key", "value", "expected"),
     [
-        ("name", "db", ApplyMode.FREE),
-        ("cores", "1", ApplyMode.FREE),
-        ("cores", "2", ApplyMode.LATER),
-        ("scsi1", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.PLUG),
-        ("virtio0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.PLUG),
-        ("virtio7", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.LATER),
-        ("sata0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.LATER),
-        ("scsi0", None, ApplyMode.PLUG),
-        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,backup=0", ApplyMode.FREE),
-        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,cache=unsafe", ApplyMode.LATER),
-        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,mbps=10,backup=0", ApplyMode.PLUG),
-        ("scsi0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.PLUG),
-        ("ide2", "local:iso/debian.iso,media=cdrom", ApplyMode.PLUG),
-        ("ide2", None, ApplyMode.LATER),
-        ("net0", "virtio=BC:24:11:00:00:01,bridge=vmbr0,link_down=1", ApplyMode.PLUG),
-        ("net0", "e1000=BC:24:11:00:00:01,bridge=vmbr0", ApplyMode.PLUG),
-        ("net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0", ApplyMode.PLUG),
-        ("net7", "virtio=BC:24:11:00:00:02,bridge=vmbr0", ApplyMode.LATER),
-        ("balloon", "128", ApplyMode.PLUG),
-        ("usb0", None, ApplyMode.PLUG),
-        ("usb0", "host=1-2,usb3=1", ApplyMode.FREE),
-        ("usb0", "host=1-3", ApplyMode.PLUG),
-        ("usb1", "host=1050:0407", ApplyMode.PLUG),
-        ("usb1", "spice", ApplyMode.LATER),
-        ("balloon", "0", ApplyMode.LATER),
+        ("name", "db", ApplyMode.CONFIG_ONLY),
+        ("cores", "1", ApplyMode.CONFIG_ONLY),
+        ("cores", "2", ApplyMode.NEXT_START),
+        ("scsi1", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.HOTPLUG),
+        ("virtio0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.HOTPLUG),
+        ("virtio7", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.NEXT_START),
+        ("sata0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.NEXT_START),
+        ("scsi0", None, ApplyMode.HOTPLUG),
+        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,backup=0", ApplyMode.CONFIG_ONLY),
+        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,cache=unsafe", ApplyMode.NEXT_START),
+        ("scsi0", "local:100/vm-100-disk-0.qcow2,size=1G,mbps=10,backup=0", ApplyMode.HOTPLUG),
+        ("scsi0", "local:100/vm-100-disk-1.qcow2,size=1G", ApplyMode.HOTPLUG),
+        ("ide2", "local:iso/debian.iso,media=cdrom", ApplyMode.HOTPLUG),
+        ("ide2", None, ApplyMode.NEXT_START),
+        ("net0", "virtio=BC:24:11:00:00:01,bridge=vmbr0,link_down=1", ApplyMode.HOTPLUG),
+        ("net0", "e1000=BC:24:11:00:00:01,bridge=vmbr0", ApplyMode.HOTPLUG),
+        ("net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0", ApplyMode.HOTPLUG),
+        ("net7", "virtio=BC:24:11:00:00:02,bridge=vmbr0", ApplyMode.NEXT_START),
+        ("balloon", "128", ApplyMode.HOTPLUG),
+        ("usb0", None, ApplyMode.HOTPLUG),
+        ("usb0", "host=1-2,usb3=1", ApplyMode.CONFIG_ONLY),
+        ("usb0", "host=1-3", ApplyMode.HOTPLUG),
+        ("usb1", "host=1050:0407", ApplyMode.HOTPLUG),
+        ("usb1", "spice", ApplyMode.NEXT_START),
+        ("balloon", "0", ApplyMode.NEXT_START),
     ],
 )  # fmt: skip
 def test_a_change_takes_effect_when_qemu_can_take_it(
@@ -51,7 +51,8 @@ def test_a_change_takes_effect_when_qemu_can_take_it(
 
 
 @pytest.mark.parametrize(
-    ("hotplug", "expected"), [("0", ApplyMode.LATER), ("disk", ApplyMode.LATER), ("network", ApplyMode.PLUG)]
+    ("hotplug", "expected"),
+    [("0", ApplyMode.NEXT_START), ("disk", ApplyMode.NEXT_START), ("network", ApplyMode.HOTPLUG)],
 )
 def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, expected: ApplyMode) -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: {hotplug}\n")
@@ -60,16 +61,16 @@ def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, 
 
 def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
-    assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.LATER
+    assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.NEXT_START
 
 
 def test_a_controller_that_cannot_be_hot_plugged_stays_pending() -> None:
     single = GuestConfig.parse(100, "scsihw: virtio-scsi-single\n")
-    assert apply_mode(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER, (
+    assert apply_mode(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.NEXT_START, (
         "its bridge is missing"
     )
     old = GuestConfig.parse(100, "scsihw: lsi\n")
-    assert apply_mode(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.LATER
+    assert apply_mode(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.NEXT_START
 
 
 def test_limits_are_passed_in_bytes_and_operations() -> None:
@@ -95,7 +96,7 @@ def test_slots_for_cpus_and_memory_come_with_the_next_start() -> None:
     refuse the source's memory.
     """
     config = GuestConfig.parse(100, "hotplug: disk\n")
-    assert apply_mode(config, "hotplug", "disk,usb") is ApplyMode.FREE
-    assert apply_mode(config, "hotplug", "disk,memory") is ApplyMode.LATER
-    assert apply_mode(config, "hotplug", "disk,cpu") is ApplyMode.LATER
-    assert apply_mode(GuestConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.LATER
+    assert apply_mode(config, "hotplug", "disk,usb") is ApplyMode.CONFIG_ONLY
+    assert apply_mode(config, "hotplug", "disk,memory") is ApplyMode.NEXT_START
+    assert apply_mode(config, "hotplug", "disk,cpu") is ApplyMode.NEXT_START
+    assert apply_mode(GuestConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.NEXT_START

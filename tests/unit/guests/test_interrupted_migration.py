@@ -108,8 +108,8 @@ async def test_a_daemon_that_exits_during_the_commit_does_not_resume_the_guest(w
     with pytest.raises(asyncio.CancelledError):
         await migration.run()
     source = world.nodes["n1"].manager
-    assert await source.need_running(100).refresh() in ("finish-migrate", "postmigrate")  # both are paused
-    await recover_source(source, source.need_running(100))
+    assert await source.require_running(100).refresh() in ("finish-migrate", "postmigrate")  # both are paused
+    await recover_source(source, source.require_running(100))
     assert source.running(100) is None
 
 
@@ -138,7 +138,7 @@ async def test_a_target_that_loses_power_with_a_write_under_way_does_not_hold_th
     To the source, both look the same: the connections stay open, but nothing answers.
     """
     await begin(world, "local")
-    guest = world.nodes["n1"].manager.need_running(100)
+    guest = world.nodes["n1"].manager.require_running(100)
     migration = world.migration(with_local_disks=True, rate_kib_s=64)
     reached = asyncio.Event()
 
@@ -259,8 +259,8 @@ async def test_the_next_daemon_resumes_the_guest_at_the_source(world: World, mom
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
     await attach_all(node.manager)
-    await recover_source(node.manager, node.manager.need_running(100))
-    assert await node.manager.need_running(100).refresh() == "running"
+    await recover_source(node.manager, node.manager.require_running(100))
+    assert await node.manager.require_running(100).refresh() == "running"
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
     assert world.shared.read("nodes/n2/qemu-server/100.conf") is None
     may_end.set()
@@ -313,7 +313,7 @@ async def die_before_the_commit(world: World) -> Migration:
     node.manager = GuestManager(node.store, node.manager.starter)
     await attach_all(node.manager)
     async with asyncio.timeout(10):
-        while await node.manager.need_running(100).refresh() == "finish-migrate":
+        while await node.manager.require_running(100).refresh() == "finish-migrate":
             await asyncio.sleep(0.01)  # QEMU has no event for this change
     return migration
 
@@ -334,7 +334,7 @@ async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
 
     monkeypatch.setattr(recovery, step, overtaken)
     source = world.nodes["n1"].manager
-    await recover_source(source, source.need_running(100))
+    await recover_source(source, source.require_running(100))
     assert source.running(100) is None
 
 
@@ -352,7 +352,7 @@ async def test_the_next_daemon_resumes_the_guest_unless_it_was_paused_before(
     if not paused:
         await node.manager.resume(100)
     await die_before_the_commit(world)
-    guest = node.manager.need_running(100)
+    guest = node.manager.require_running(100)
     await recover_source(node.manager, guest)
     assert (await guest.refresh() != "running") == paused
     await node.manager.resume(100)
@@ -366,12 +366,12 @@ async def test_an_unfinished_operation_does_not_resume_a_guest_whose_memory_was_
     """The guest may already run on the target."""
     await begin(world)
     node = world.nodes["n1"]
-    guest = node.manager.need_running(100)
+    guest = node.manager.require_running(100)
     node.manager.starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=True))
     migration = await die_before_the_commit(world)
     if committed:
         await migration._commit()
-    guest = node.manager.need_running(100)
+    guest = node.manager.require_running(100)
     await resume_if_left_paused(node.manager, guest)
     assert await guest.refresh() == "postmigrate"
 

@@ -54,7 +54,7 @@ class Guest:
         await self.changes.make(100, change, who="root@pam")
 
     async def devices(self) -> set[str]:
-        monitor = self.node.manager.need_running(100).monitor
+        monitor = self.node.manager.require_running(100).monitor
         children = await monitor.execute("qom-list", {"path": "/machine/peripheral"})
         return {entry["name"] for entry in children if entry["type"].startswith("child<")}
 
@@ -75,7 +75,7 @@ class Guest:
     async def settled(self) -> None:
         """Waits until no change is pending."""
         async with asyncio.timeout(15):
-            while self.config.pending or self.node.manager.need_running(100).record.leaving:
+            while self.config.pending or self.node.manager.require_running(100).record.pending_unplugs:
                 await asyncio.sleep(0.02)
 
 
@@ -115,7 +115,7 @@ async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
     if when == "the daemon listens":
         await guest.node.manager.reset(100)
     else:
-        monitor = guest.node.manager.need_running(100).monitor
+        monitor = guest.node.manager.require_running(100).monitor
         async with monitor.listen("DEVICE_DELETED") as events:
             await guest.late_removals.close()
             await monitor.execute("system_reset")
@@ -125,7 +125,7 @@ async def test_a_pending_change_applies_when_the_guest_releases_the_device_late(
     await guest.settled()
     assert (key in guest.config.settings) == (key in await guest.devices()) == (wanted == "another")
     assert guest.config.settings.get(key) != former
-    monitor = guest.node.manager.need_running(100).monitor
+    monitor = guest.node.manager.require_running(100).monitor
     if key != "net0":
         assert bool(set(block_nodes.names(key)) & (await block_nodes.query_nodes(monitor)).keys()) == (
             wanted == "another"
@@ -161,7 +161,7 @@ async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
     await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")
-    monitor = guest.node.manager.need_running(100).monitor
+    monitor = guest.node.manager.require_running(100).monitor
     async with monitor.listen("DEVICE_DELETED") as events:
         await monitor.execute("system_reset")
         await events.next(10)
@@ -180,7 +180,7 @@ async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning
     await store.transact(
         [MakeDirectory("nodes/n2"), MakeDirectory("nodes/n2/qemu-server"), Rename(old_path, new_path)]
     )
-    running = guest.node.manager.need_running(100)
+    running = guest.node.manager.require_running(100)
     monitor = running.monitor
     async with monitor.listen("DEVICE_DELETED") as events:
         await monitor.execute("system_reset")

@@ -58,7 +58,7 @@ class World:
         return {path.name for path in self.root.glob("vz/images/*/*")}
 
     async def kinds(self) -> list[tuple[str, str]]:
-        return [(leftover.kind, leftover.volume) for leftover in await self.leftovers.found()]
+        return [(leftover.kind, leftover.volume) for leftover in await self.leftovers.find()]
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ async def world(tmp_path: Path) -> World:
 async def test_a_clean_node_lists_nothing_even_if_two_storages_share_a_directory(
     world: World,
 ) -> None:
-    assert await world.leftovers.found() == []
+    assert await world.leftovers.find() == []
     await Rescan(world.node.manager, world.node.storages).run([100], world.log, "root@pam")
     file = world.store.read(CONF)
     assert file is not None and "unused" not in file.text, "its disk under the other name is not another one"
@@ -107,10 +107,10 @@ async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
         world.node.unfinished.operation(100, "clone") as operation,
     ):
         volume = await world.node.storages.get("local").allocate(
-            100, 1 << 20, "raw", on_reserve=operation.reserving
+            100, 1 << 20, "raw", on_reserve=operation.record_volume
         )
         await world.store.write(CONF, "lock: clone\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
-        assert await world.leftovers.found() == []
+        assert await world.leftovers.find() == []
         assert VolumeId.parse(str(volume)).name in {f"100/{name}" for name in world.images}
 
 
@@ -128,7 +128,7 @@ async def test_a_hibernated_guest_is_not_a_leftover(world: World) -> None:
     memory = await world.node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-suspend.raw")
     settings = f"lock: suspended\nvmstate: {memory}\nrunningmachine: pc-i440fx-10.0\nrunningcpu: qemu64\n"
     await world.store.write(CONF, f"{settings}scsi0: same:100/vm-100-disk-0.raw,size=1M\n")
-    assert await world.leftovers.found() == []
+    assert await world.leftovers.find() == []
     await world.leftovers.clean(world.log, orphans=True)
     assert "vm-100-state-suspend.raw" in world.images
 
@@ -143,7 +143,7 @@ async def test_an_unfinished_hibernation_is_given_up_on_request(world: World) ->
 
 async def test_a_stale_lock_is_reported_with_the_way_to_remove_it(world: World) -> None:
     await world.store.write(CONF, "lock: backup\nscsi0: same:100/vm-100-disk-0.raw,size=1M\n")
-    (leftover,) = await world.leftovers.found()
+    (leftover,) = await world.leftovers.find()
     assert leftover.why == "VM 100 is locked (backup), but no operation is running; run 'qm unlock 100'"
 
 

@@ -85,7 +85,7 @@ async def test_a_later_daemon_reattaches_to_a_guest(node: Node) -> None:
     node.manager = GuestManager(node.store, node.manager.starter)
     await attach_all(node.manager)
     assert node.manager.record(100).pid == pid
-    assert await node.manager.need_running(100).refresh() == "running"
+    assert await node.manager.require_running(100).refresh() == "running"
 
 
 async def test_a_guest_whose_start_was_interrupted_is_ended_by_the_later_daemon(node: Node) -> None:
@@ -213,15 +213,15 @@ async def test_an_invalid_hookscript_is_reported(node: Node) -> None:
 async def test_a_guest_that_starts_frozen_waits_for_its_resume(node: Node) -> None:
     await configure(node, SMALL + "freeze: 1\n")
     await node.manager.start(100)
-    assert await node.manager.need_running(100).refresh() == "prelaunch"
+    assert await node.manager.require_running(100).refresh() == "prelaunch"
     await node.manager.resume(100)
-    assert await node.manager.need_running(100).refresh() == "running"
+    assert await node.manager.require_running(100).refresh() == "running"
 
 
 async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:
     await configure(node, SMALL + "affinity: 0\n")
     await node.manager.start(100)
-    pid = node.manager.need_running(100).record.pid
+    pid = node.manager.require_running(100).record.pid
     for task in Path(f"/proc/{pid}/task").iterdir():
         assert os.sched_getaffinity(int(task.name)) == {0}
     await node.manager.stop(100)
@@ -276,9 +276,9 @@ async def test_a_guest_is_suspended_resumed_and_queried(node: Node) -> None:
         await node.manager.suspend(100)
     await node.manager.start(100)
     await node.manager.suspend(100)
-    assert await node.manager.need_running(100).refresh() == "paused"
+    assert await node.manager.require_running(100).refresh() == "paused"
     await node.manager.resume(100)
-    assert await node.manager.need_running(100).refresh() == "running"
+    assert await node.manager.require_running(100).refresh() == "running"
     with pytest.raises(GuestError, match="No QEMU guest agent configured"):
         node.manager.agent(100)
 
@@ -331,12 +331,12 @@ async def test_a_later_daemon_keeps_a_guest_that_was_reset_while_paused(node: No
     await configure(node, SMALL)
     await node.manager.start(100)
     await node.manager.suspend(100)
-    async with node.manager.need_running(100).monitor.listen("RESET") as events:
+    async with node.manager.require_running(100).monitor.listen("RESET") as events:
         await node.manager.reset(100)
         await events.next(10)
     await node.manager.detach()
     node.manager = GuestManager(node.store, node.manager.starter)
     await attach_all(node.manager)
-    assert await node.manager.need_running(100).refresh() == "prelaunch"
+    assert await node.manager.require_running(100).refresh() == "prelaunch"
     await node.manager.resume(100)
-    assert await node.manager.need_running(100).refresh() == "running"
+    assert await node.manager.require_running(100).refresh() == "running"

@@ -49,11 +49,11 @@ async def test_a_running_guest_on_a_shared_storage_moves(world: World) -> None:
 
 async def test_a_guest_that_comes_back_at_once_waits_for_the_end_of_its_old_process(world: World) -> None:
     await begin(world)
-    old = world.nodes["n1"].manager.need_running(100)
+    old = world.nodes["n1"].manager.require_running(100)
     await world.migration().run()
     await world.migration(source="n2", target="n1").run()
     assert old.process.ended.is_set()
-    assert await world.nodes["n1"].manager.need_running(100).refresh() == "running"
+    assert await world.nodes["n1"].manager.require_running(100).refresh() == "running"
 
 
 @pytest.mark.parametrize("runs", [True, False])

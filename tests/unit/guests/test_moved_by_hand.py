@@ -76,7 +76,7 @@ async def test_the_guest_keeps_running_and_its_disk_when_the_migration_fails_the
     with pytest.raises(MigrationFailed):
         await migration.run()
     assert disk.exists()
-    guest = world.nodes["n1"].manager.need_running(100)
+    guest = world.nodes["n1"].manager.require_running(100)
     assert await guest.refresh() == "running"
     assert world.nodes["n2"].manager.running(100) is None
 
@@ -98,12 +98,12 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     await source.manager.detach()
     source.manager = type(source.manager)(source.store, source.manager.starter)
     await attach_all(source.manager)
-    await recover_source(source.manager, source.manager.need_running(100))
+    await recover_source(source.manager, source.manager.require_running(100))
     restarted = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
     await restarted.recover_interrupted()
     assert await restarted.interrupted() == []
     assert disk.exists()
-    assert await source.manager.need_running(100).refresh() == "running"
+    assert await source.manager.require_running(100).refresh() == "running"
     migration._carry_out = dead
     task.cancel()
     may_end.set()
@@ -116,7 +116,7 @@ async def test_a_half_migrated_guest_restarts_with_its_disk_once_its_source_is_o
     """The source loses power during the memory transfer. Its connections stay open but silent."""
     disk = await begin(world, "local")
     migration, is_sending = world.migration(with_local_disks=True), asyncio.Event()
-    source = world.nodes["n1"].manager.need_running(100)
+    source = world.nodes["n1"].manager.require_running(100)
     send = migration._send
 
     async def cut() -> None:

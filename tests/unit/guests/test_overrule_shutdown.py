@@ -29,7 +29,7 @@ async def start_hanging_shutdown(daemons: Daemons, action: str, identity: Identi
     await daemons.bulk("start", {"vms": "100,101"})
     upid = await daemons.post("n2", f"{VM}/{action}", {"timeout": "600"}, identity)
     async with asyncio.timeout(10):
-        while not daemons.world.nodes["n2"].manager.held(101):
+        while not daemons.world.nodes["n2"].manager.is_held(101):
             await asyncio.sleep(0.01)
     return upid
 

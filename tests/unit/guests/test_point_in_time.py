@@ -55,7 +55,7 @@ class PointGuest:
 
     async def write(self, byte: int, at_mib: int = 0, length_mib: int = 1) -> None:
         """Have the guest write to both disks."""
-        monitor = self.node.manager.need_running(100).monitor
+        monitor = self.node.manager.require_running(100).monitor
         for key in KEYS:
             device = f"/machine/peripheral/{key}/virtio-backend" if key.startswith("virtio") else key
             command = f'qemu-io -d {device} "write -P {byte} {at_mib}M {length_mib}M"'
@@ -74,7 +74,7 @@ class PointGuest:
         return await asyncio.to_thread(read)
 
     async def assert_nothing_left(self) -> None:
-        monitor = self.node.manager.need_running(100).monitor
+        monitor = self.node.manager.require_running(100).monitor
         nodes = await block_nodes.query_nodes(monitor)
         assert not [name for name in nodes if name.startswith("point-")]
         assert await monitor.execute("query-fdsets") == []
@@ -82,7 +82,7 @@ class PointGuest:
             assert await block_nodes.current(monitor, key) == f"drive-{key}"
         assert not list((self.world.root / "scratch").glob("*"))
         assert not self.node.manager.starter.files.path(100, "nbd").exists()
-        assert await self.node.manager.need_running(100).refresh() == "running"
+        assert await self.node.manager.require_running(100).refresh() == "running"
 
 
 @pytest.fixture
@@ -142,7 +142,7 @@ async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_cop
     async with point_guest.points.take(100, "backup", point_guest.log) as point:
         await point_guest.write(2)
         assert copied() == [1, 1]
-        nodes = await block_nodes.query_nodes(point_guest.node.manager.need_running(100).monitor)
+        nodes = await block_nodes.query_nodes(point_guest.node.manager.require_running(100).monitor)
         assert all(nodes[f"point-scratch-{key}"]["cache"]["no-flush"] for key in KEYS)
         for disk in point.disks.values():
             await asyncio.to_thread(forget, disk, 0, 2 * MIB)
@@ -184,13 +184,13 @@ async def test_the_changes_since_a_point_are_reported(point_guest: PointGuest) -
     # The second copy's reader failed, so the dirty bitmap still has all changes since the first copy.
     _, changed = await take()
     assert changed == {(2, 1, 7, 1)}
-    records = await running.dirty_bitmaps(point_guest.node.manager.need_running(100).monitor, KEYS)
+    records = await running.dirty_bitmaps(point_guest.node.manager.require_running(100).monitor, KEYS)
     assert all(len(names) == 2 for names in records.values())
     ids.append("unknown")
     _, changed = await take()
     assert changed == {(0, 4, 7, 1)}
     await point_guest.points.forget(100, "t")
-    assert await running.dirty_bitmaps(point_guest.node.manager.need_running(100).monitor, KEYS) == {
+    assert await running.dirty_bitmaps(point_guest.node.manager.require_running(100).monitor, KEYS) == {
         key: {} for key in KEYS
     }
 
@@ -250,7 +250,7 @@ async def test_a_killed_daemon_leaves_nothing_in_qemu(point_guest: PointGuest) -
     context = point_guest.points.take(100, "backup", point_guest.log)
     await context.__aenter__()
     restarted = point_guest.new_points()
-    await restarted.remove_stale_nodes(point_guest.node.manager.need_running(100))
+    await restarted.remove_stale_nodes(point_guest.node.manager.require_running(100))
     point_guest.node.manager.starter.files.path(100, "nbd").unlink(missing_ok=True)
     await point_guest.assert_nothing_left()
     with contextlib.suppress(GuestError):
@@ -269,14 +269,16 @@ async def test_a_point_ends_while_a_reader_is_still_connecting(
             assert await asyncio.to_thread(client_socket.recv, 8) == b"NBDMAGIC"
             asyncio.get_running_loop().call_later(0.2, client_socket.close)
             if daemon_was_killed:
-                await point_guest.new_points().remove_stale_nodes(point_guest.node.manager.need_running(100))
+                await point_guest.new_points().remove_stale_nodes(
+                    point_guest.node.manager.require_running(100)
+                )
     connected.close()
     await point_guest.assert_nothing_left()
 
 
 async def test_readers_learn_at_once_that_qemu_was_killed(point_guest: PointGuest) -> None:
     await point_guest.node.manager.start(100)
-    guest = point_guest.node.manager.need_running(100)
+    guest = point_guest.node.manager.require_running(100)
     with pytest.raises(GuestError):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             os.kill(guest.record.pid, signal.SIGKILL)
@@ -337,7 +339,7 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(point_guest: PointGu
         lines.append(f"{key}: {volume}" + (",version=v2.0" if key == "tpmstate0" else ""))
     await point_guest.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
     await point_guest.node.manager.start(100)
-    guest = point_guest.node.manager.need_running(100)
+    guest = point_guest.node.manager.require_running(100)
     for _ in range(2):
         async with point_guest.points.take(100, "backup", point_guest.log, tracker="t") as point:
             assert set(point.disks) == set(keys)
@@ -356,7 +358,7 @@ async def test_scattered_writes_and_new_holes_do_not_show_in_the_point(
 ) -> None:
     rng = random.Random(seed)
     await point_guest.node.manager.start(100)
-    monitor = point_guest.node.manager.need_running(100).monitor
+    monitor = point_guest.node.manager.require_running(100).monitor
     async with point_guest.points.take(100, "backup", point_guest.log) as point:
         for flags in ("-z", "-P 9") * 8:
             command = (

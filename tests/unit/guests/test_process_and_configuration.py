@@ -222,7 +222,7 @@ async def test_a_qemu_that_answers_again_is_a_running_guest_again(world: World) 
     await restart(node)
     assert (await listed_row(world) or {})["qmpstatus"] == "does not answer"
     os.kill(pid, signal.SIGCONT)
-    guest = node.manager.need_running(100)
+    guest = node.manager.require_running(100)
     assert await asyncio.wait_for(guest.wait_until_responsive(), 10)
     assert (await listed_row(world) or {})["qmpstatus"] == "running"
     await guest.pause()

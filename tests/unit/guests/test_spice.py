@@ -41,12 +41,14 @@ async def start(node: Node, text: str = SPICE_CONFIG) -> None:
 
 
 def start_relay(node: Node, client: Client, session: SpiceSession) -> asyncio.Task[str]:
-    return asyncio.create_task(relay_channel(client, node.manager, node.manager.need_running(100), session))
+    return asyncio.create_task(
+        relay_channel(client, node.manager, node.manager.require_running(100), session)
+    )
 
 
 async def test_one_password_opens_all_channels_and_qemu_listens_nowhere(node: Node) -> None:
     await start(node)
-    pid = node.manager.need_running(100).process.pid
+    pid = node.manager.require_running(100).process.pid
     assert not psutil.Process(pid).net_connections("inet")
     session = SpiceSession(100, ANNA)
     main, display = Client(), Client()
@@ -57,7 +59,7 @@ async def test_one_password_opens_all_channels_and_qemu_listens_nowhere(node: No
     assert await display.link(session.password, DISPLAY, number) == spice_link.OK
     assert len(session.channels) == 2
     picture = await display.picture()  # QEMU may block until the display's client has sent data
-    channels = (await node.manager.need_running(100).monitor.execute("query-spice"))["channels"]
+    channels = (await node.manager.require_running(100).monitor.execute("query-spice"))["channels"]
     assert {channel_info["channel-type"] for channel_info in channels} == {MAIN, DISPLAY}
     assert picture.width >= 640 and picture.height >= 400 and picture.colours > 1
     for client in (display, main):
@@ -147,7 +149,7 @@ async def test_a_session_is_a_task_from_its_first_channel_to_its_last(node: Node
     await start(node)
     sessions, log = SpiceSessions(), Lines()
     session = sessions.begin(100, ANNA)
-    task = asyncio.create_task(sessions.serve(session, node.manager, node.manager.need_running(100), log))
+    task = asyncio.create_task(sessions.serve(session, node.manager, node.manager.require_running(100), log))
     client = Client()
     relay = start_relay(node, client, sessions.find(session.id, 100))
     await client.link(session.password)
@@ -164,7 +166,7 @@ async def test_a_stopped_task_ends_the_channels(node: Node) -> None:
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
-    serve_task = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
+    serve_task = sessions.serve(session, node.manager, node.manager.require_running(100), Lines())
     task = asyncio.create_task(serve_task)
     client = Client()
     relay = start_relay(node, client, session)
@@ -215,7 +217,7 @@ async def test_a_session_without_a_client_ends(node: Node, monkeypatch: pytest.M
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
     with pytest.raises(KvorumError, match=r"no client connected within 0\.01 s"):
-        await sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
+        await sessions.serve(session, node.manager, node.manager.require_running(100), Lines())
     with pytest.raises(KvorumError, match="request a new connection file"), session.channel("main 0"):
         pass
 
@@ -224,7 +226,7 @@ async def test_a_guest_that_ends_before_its_client_comes_ends_the_session_with_i
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)
-    serve_task = sessions.serve(session, node.manager, node.manager.need_running(100), Lines())
+    serve_task = sessions.serve(session, node.manager, node.manager.require_running(100), Lines())
     task = asyncio.create_task(serve_task)
     await node.manager.stop(100)
     async with asyncio.timeout(30):

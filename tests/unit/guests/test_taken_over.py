@@ -73,7 +73,7 @@ async def test_variables_of_2_mib_are_replaced_by_the_suggested_command() -> Non
 async def test_a_guest_that_may_have_kvm_runs_where_there_is_none(world: World) -> None:
     await world.shared.write(CONF, f"{BASE}kvm: 1\n")
     await world.nodes["n1"].manager.start(100)
-    assert world.nodes["n1"].manager.need_running(100).record.accelerator == "tcg"
+    assert world.nodes["n1"].manager.require_running(100).record.accelerator == "tcg"
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def test_all_guests_of_a_node_are_published_completely(count: int, compressed: b
 def test_one_guest_never_blocks_the_others_records(compressed: bool) -> None:
     long = "".join(random.Random(2).choices("abcdefghijklmnopqrstuvwxyz;0123456789", k=400_000))
     records = guests(50)
-    records[7] = msgspec.structs.replace(records[7], tags=long, trouble=long)
+    records[7] = msgspec.structs.replace(records[7], tags=long, problem=long)
     decoded = decode_records(encode_records(records, compressed=compressed))
     assert [record.vmid for record in decoded] == [record.vmid for record in records]
     many = decode_records(encode_records(guests(5_000), compressed=compressed))

@@ -175,7 +175,9 @@ async def test_without_quorum_the_recovery_waits_and_then_completes(tmp_path: Pa
             await world.do(configuration.update, {"scsi7": "local:0.001"})
     assert len(world.images) == 3 and len(world.notes) == 1
     recovery = Recovery(world.store.watch_membership)
-    recovery.register("unfinished", world.node.unfinished.recover_interrupted, world.node.unfinished.left)
+    recovery.register(
+        "unfinished", world.node.unfinished.recover_interrupted, world.node.unfinished.needs_recovery
+    )
     recovery_task = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)
@@ -212,7 +214,7 @@ async def test_another_owners_volume_of_the_same_name_is_not_touched(tmp_path: P
     kind = world.node.storages.get("local")
     with pytest.raises(StorageError, match="exists"):
         async with world.node.unfinished.operation(100, "a test") as operation:
-            await kind.allocate(100, 1024, "raw", "vm-100-disk-7.raw", operation.reserving)
+            await kind.allocate(100, 1024, "raw", "vm-100-disk-7.raw", operation.record_volume)
     assert path.read_bytes() == b"somebody's"
 
 
@@ -222,7 +224,7 @@ async def test_a_name_that_is_taken_meanwhile_is_removed_from_the_record(tmp_pat
     async with world.node.unfinished.operation(100, "a test") as operation:
 
         def on_reserve(volume: VolumeId | None) -> None:
-            operation.reserving(volume)
+            operation.record_volume(volume)
             if volume is not None and "disk-2" in volume.name:
                 (world.root / "vz/images" / volume.name).write_bytes(b"somebody's")
 

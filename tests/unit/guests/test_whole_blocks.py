@@ -56,7 +56,7 @@ async def begin(world: World, key: str = "scsi0", size: int = ODD_SIZE) -> None:
 
 
 async def visible_size(world: World, node: str = "n1", key: str = "scsi0") -> int:
-    return await block_nodes.size(world.nodes[node].manager.need_running(100).monitor, key)
+    return await block_nodes.size(world.nodes[node].manager.require_running(100).monitor, key)
 
 
 def volume(world: World, node: str = "n1", vmid: int = 100, key: str = "scsi0") -> Path:

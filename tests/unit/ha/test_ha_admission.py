@@ -73,7 +73,7 @@ def test_guests_that_no_node_can_take_are_named_with_the_reason() -> None:
 )
 def test_a_rule_that_leaves_no_node_is_the_reason(rule: Rule, message: str) -> None:
     status, facts = cluster({"vm:1": ("n1", 1), "vm:2": ("n2", 1), "vm:3": ("n3", 1)}, rule)
-    assert message in outlook(status, facts, "n1").shortages["vm:1"].sentence
+    assert message in outlook(status, facts, "n1").shortages["vm:1"].message
 
 
 def test_a_guest_that_is_off_needs_no_memory_and_a_disabled_one_stays() -> None:

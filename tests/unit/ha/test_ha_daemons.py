@@ -415,7 +415,7 @@ async def test_a_guest_that_ha_ignores_counts_in_the_load_of_its_node(world: Wor
     await world.configure("vm: 100\n\tstate ignored\n")
     async with world.running():
         await until(lambda: "n1" in lrm_reports(world.store))
-        assert lrm_reports(world.store)["n1"].others.memory == 64 << 20
+        assert lrm_reports(world.store)["n1"].unmanaged_usage.memory == 64 << 20
 
 
 async def test_the_watchdog_stays_armed_until_the_store_confirms_that_ha_is_disarmed(

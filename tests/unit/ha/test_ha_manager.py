@@ -66,7 +66,7 @@ def test_a_move_that_fails_is_repeated_less_and_less_often() -> None:
         status = decided.status
         if status.resources["vm:1"].state is State.MIGRATE:
             moves.append(now)
-        now = decided.again_at or now
+        now = decided.next_round_at or now
     assert moves == [1000.0, 1010.0, 1030.0, 1070.0]
 
 

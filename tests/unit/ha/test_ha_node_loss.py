@@ -31,7 +31,7 @@ def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
     assert by_vmid[100] == Consequence(100, "n2")
     assert by_vmid[101] == Consequence(101, "n3", "memory", "No memory.")
     assert (by_vmid[200].target, by_vmid[200].cause) == ("", "unmanaged")
-    assert "until n1 is back" in by_vmid[200].sentence
+    assert "until n1 is back" in by_vmid[200].message
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
 def test_obstacles_to_an_ha_start_are_named(now: Situation, quorate: bool, cause: str) -> None:
     fate = fates(now, quorate=quorate)[100]
     assert (fate.target, fate.cause) == ("", cause)
-    assert fate.sentence
+    assert fate.message
 
 
 def test_a_guest_that_is_to_be_off_is_not_missed() -> None:

@@ -127,7 +127,7 @@ def test_balancing_moves_guests_that_stay_together_only_to_a_node_with_all_their
         "vm:2": Resource("vm:2", node="n1", size=size, copies={"n3": 1.0}),
     }
     nodes = {name: Node(name, capacity=Usage(8, 8)) for name in NODES}
-    nodes["n1"] = Node("n1", capacity=Usage(8, 8), others=Usage(4, 4))
+    nodes["n1"] = Node("n1", capacity=Usage(8, 8), unmanaged_usage=Usage(4, 4))
     status = ManagerStatus(dict.fromkeys(resources, Status(State.STARTED, "n1", seen=True, running=True)))
     rules = compile_rules((ResourceAffinity("r", frozenset(resources), together=True),), NODES)
     facts = Facts(nodes, resources, rules, Scheduler(by_load=True, auto_rebalance=True, hold=1))

@@ -67,7 +67,7 @@ def test_a_resource_whose_move_failed_waits_until_the_next_try() -> None:
         record, Facts({"n1": n1, "n2": Node("n2")}, {"vm:1": Resource("vm:1", node="n1")}, now=NOW)
     )
     assert decisions.waiting["vm:1"] == Wait(Cause.RETRY, "Its move failed, and HA will try again.", 1010)
-    assert decisions.again_at == 1010
+    assert decisions.next_round_at == 1010
 
 
 def test_the_report_of_a_node_lost_with_many_guests_can_be_published() -> None:

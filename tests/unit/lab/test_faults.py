@@ -99,7 +99,7 @@ def test_faults_are_described_in_sentences():
         .with_partitions(faults.parse_partition("n1>n2", NAMES, 1))
         .with_loss(faults.parse_loss(5))
     )
-    assert both.sentences() == ["nothing passes from n1 to n2 on link 1", "5 % of all frames are lost"]
+    assert both.describe() == ["nothing passes from n1 to n2 on link 1", "5 % of all frames are lost"]
 
 
 def test_total_loss_uses_no_random_rule_which_nft_would_refuse():

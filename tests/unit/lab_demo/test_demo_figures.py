@@ -91,8 +91,8 @@ def test_a_counter_that_goes_back_is_noticed() -> None:
 def test_any_loss_or_failure_makes_the_demonstration_fail(changes: dict[str, object]) -> None:
     from dataclasses import replace
 
-    assert GOOD.good
-    assert not replace(GOOD, **changes).good  # type: ignore[arg-type]
+    assert GOOD.succeeded
+    assert not replace(GOOD, **changes).succeeded  # type: ignore[arg-type]
 
 
 def test_the_table_shows_every_leg(capsys: pytest.CaptureFixture[str]) -> None:

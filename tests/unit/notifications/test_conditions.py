@@ -79,23 +79,26 @@ def test_the_lowest_online_node_notifies() -> None:
 
 def test_a_node_is_lost_after_some_minutes_until_it_answers() -> None:
     lost = LostNodes()
-    assert lost.look(cluster("n1", "n2"), (), 0) == set()
-    assert lost.look(cluster("n1", "n2"), (), LOST_AFTER_S) == {"n3"}
-    assert LostNodes().look(cluster("n1", "n2"), {"n3"}, 0) == {"n3"}, "another node has reported it"
-    assert lost.look(cluster("n1", "n2", "n3"), {"n3"}, LOST_AFTER_S + 1) == set()
+    assert lost.check(cluster("n1", "n2"), (), 0) == set()
+    assert lost.check(cluster("n1", "n2"), (), LOST_AFTER_S) == {"n3"}
+    assert LostNodes().check(cluster("n1", "n2"), {"n3"}, 0) == {"n3"}, "another node has reported it"
+    assert lost.check(cluster("n1", "n2", "n3"), {"n3"}, LOST_AFTER_S + 1) == set()
     assert node_lost(["n3"], cluster("n1", "n2")).data["online"] == 2
 
 
 def test_lost_quorum_is_reported_once_by_the_lowest_node_of_the_partition() -> None:
     single, both = cluster("n2", quorate=False), cluster("n1", "n2", quorate=False)
     lost = LostQuorum()
-    assert [lost.look(single, "n2", now) for now in (0, LOST_AFTER_S - 1, LOST_AFTER_S, 9e9)] == [
+    assert [lost.should_report(single, "n2", now) for now in (0, LOST_AFTER_S - 1, LOST_AFTER_S, 9e9)] == [
         False, False, True, False,
     ]  # fmt: skip
-    assert not lost.look(cluster("n1", "n2"), "n2", 9e9)
-    assert [lost.look(single, "n2", 9e9 + after) for after in (1, LOST_AFTER_S + 1)] == [False, True], "again"
+    assert not lost.should_report(cluster("n1", "n2"), "n2", 9e9)
+    assert [lost.should_report(single, "n2", 9e9 + after) for after in (1, LOST_AFTER_S + 1)] == [
+        False,
+        True,
+    ], "again"
     other = LostQuorum()
-    assert [other.look(both, "n2", now) for now in (0, 9e9)] == [False, False], "n1 reports it"
+    assert [other.should_report(both, "n2", now) for now in (0, 9e9)] == [False, False], "n1 reports it"
     event = quorum_lost("n2", single)
     assert event.data["missing"] == "n1, n3"
     assert "Not answering: n1, n3\n" in notification(event, 0, lambda name: None, {})[0].message

@@ -61,7 +61,7 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     observed = []
 
     async def observe(manager: GuestManager, vmid: int) -> str:
-        guest = manager.need_running(vmid)
+        guest = manager.require_running(vmid)
         observed.append((guest.config.name, dict(guest.config.nics)))
         if len(observed) > 1:
             raise KvorumError("the VM stopped by itself")

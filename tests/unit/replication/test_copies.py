@@ -109,7 +109,7 @@ async def test_only_the_difference_is_sent_in_both_directions(replication: BothW
     await replication.migrate(online=online)
     assert "only changes are sent" in replication.log.text
     if online:
-        await target.manager.need_running(100).monitor.execute("stop")
+        await target.manager.require_running(100).monitor.execute("stop")
     now = [1] * 4 + [0] * 5 + ([7, 8] if online else [0, 0]) + [0] * 5
     assert bytes_of(target, root) == [now, now]
     # The volumes left at the source become the reverse job's replica, except for raw volumes.
@@ -171,7 +171,7 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
     with pytest.raises(MigrationFailed, match="somebody else was first"):
         await replication.migrate(online=True)
     assert "only changes are sent" in replication.log.text
-    assert await replication.source.manager.need_running(100).refresh() == "running"
+    assert await replication.source.manager.require_running(100).refresh() == "running"
     newest = replication.replica().newest
     assert newest is not None and replication.holds() == [[1] * 4 + [0] * 12] * 2
     # Data that the target got after its restore point is sent again, as part of the next one.

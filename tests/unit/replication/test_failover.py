@@ -246,7 +246,7 @@ class ReverseJob:
         self.receiver = Receiver(old.store, old.storages, replicas, world.root / "r3")
         self.states = LastStates(old.manager, old.storages, self.receiver, old.paths.state / "last-states")
         self.receiver.before_run = self.states.begin
-        self.receiver.on_renamed = self.states.renamed
+        self.receiver.on_renamed = self.states.record_rename
         points = PointsInTime(new.manager, new.storages, world.root / "scratch2")
         peers = DirectPeers(self.receiver)
         self.sender = Sender(new.manager, new.storages, points, peers, world.root / "r4")
@@ -268,7 +268,7 @@ async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(los
     assert await reverse.run() <= 2 * MIB
     newest = reverse.receiver.replicas.read("100-0")
     assert newest is not None and newest.newest is not None
-    last_states = await reverse.states.found()
+    last_states = await reverse.states.find()
     assert [state.vmid for state in last_states] == [100]
     volume, snapshot = last_states[0].volume, last_states[0].why.split("snapshot '")[1].split("'")[0]
     kind = lost.replication.source.storages.get("local")
@@ -279,7 +279,7 @@ async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(los
     await reverse.receiver.remove("100-0")
     assert path.exists(), "only an administrator removes a last state"
     await reverse.states.remove(100, lost.replication.log)
-    assert not path.exists() and await reverse.states.found() == []
+    assert not path.exists() and await reverse.states.find() == []
     await reverse.sender.close()
     await reverse.receiver.close()
 
@@ -292,7 +292,7 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     reverse = ReverseJob(lost)
     await reverse.run()
     await reverse.sender.close()
-    [last_state] = await reverse.states.found()
+    [last_state] = await reverse.states.find()
     # The guest has migrated back to these volumes, and one of them is now unused.
     await lost.node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await lost.node.store.write(config_path("n1", 100), f"unused0: {last_state.volume}\n")
@@ -366,11 +366,11 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     reverse = ReverseJob(lost)
     await reverse.run()
     await reverse.sender.close()
-    [before] = await reverse.states.found()
+    [before] = await reverse.states.find()
     await reverse.receiver.remove("100-0")  # the guest has arrived
     await reverse.receiver.adopt("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)})  # and left
     replica = reverse.receiver.replicas.read("100-0")
-    [after] = await reverse.states.found()
+    [after] = await reverse.states.find()
     assert replica is not None and after.volume == replica.volumes["scsi0"][0]
     await reverse.states.remove(100, lost.replication.log)
     volume = VolumeId.parse(after.volume)

@@ -67,7 +67,7 @@ class Writer:
                 await asyncio.sleep(0.02)
 
     async def _write(self, key: str, number: int) -> None:
-        monitor = self.replication.source.manager.need_running(100).monitor
+        monitor = self.replication.source.manager.require_running(100).monitor
         write = f"write -P {byte(number)} {number % SLOTS}M {BLOCK}"
         for command in (write, "flush"):
             line = {"command-line": f'qemu-io -d {key} "{command}"'}
@@ -132,7 +132,7 @@ class Faults:
     async def source_loses_power(self) -> None:
         """Kills the guest's QEMU and the connection to the target."""
         self.kill(f"{self.replication.world.root}/r1/")
-        guest = self.replication.source.manager.need_running(100)
+        guest = self.replication.source.manager.require_running(100)
         os.kill(guest.record.pid, signal.SIGKILL)
         async with asyncio.timeout(60):
             while self.replication.source.manager.running(100) is not None:

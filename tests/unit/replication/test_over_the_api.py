@@ -103,7 +103,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         await store.transact([Write.of(path, f"lock: rollback\n{text}"), write])
         await NodeGuests(services).start(100, Lines())
         try:
-            disk = services.get(GuestManager).need_running(100).config.disks["scsi0"]
+            disk = services.get(GuestManager).require_running(100).config.disks["scsi0"]
             assert "replica" in str(disk.volume)
             assert jobs(store)["100-0"].target == "n2"
         finally:

@@ -25,7 +25,7 @@ JOB = "local: 100-0\n\ttarget n2\n\tpoints 3\n"
 
 
 def point(number: int, sent: int = 0) -> Point:
-    return Point(id=f"{number:016x}", at=number, disks={}, sent=sent)
+    return Point(id=f"{number:016x}", at=number, disks={}, sent_bytes=sent)
 
 
 def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> None:

@@ -72,7 +72,7 @@ async def test_a_target_that_dies_leaves_the_guest_and_the_last_restore_point(
     with pytest.raises(KvorumError, match="can't be reached"):
         await replication.run()
     assert replication.replica().newest == first
-    assert await replication.source.manager.need_running(100).refresh() == "running"
+    assert await replication.source.manager.require_running(100).refresh() == "running"
     await replication.write(6, at_mib=10)
     replication.peers.gone_at = ""
     await replication.run()
@@ -171,7 +171,7 @@ async def test_the_replica_gains_and_loses_disks_with_the_guest(replication: Rep
     newest = replication.replica().newest
     assert newest is not None and set(newest.disks) == {"scsi0", "scsi3"}
     await replication.settled()
-    assert set(replication.replica().made) == set(newest.disks.values())
+    assert set(replication.replica().all_volumes) == set(newest.disks.values())
     await replication.receiver.remove("100-0")
     assert not list(replication.world.root.glob("local/images/**/*replica*"))
 
@@ -212,7 +212,7 @@ async def test_a_guest_restarts_from_its_newest_restore_point_when_its_node_is_l
     await target.manager.start(100)
     await replication.receiver.remove("100-0")
     assert replication.replicas.read("100-0") is None
-    assert await target.manager.need_running(100).refresh() == "running"
+    assert await target.manager.require_running(100).refresh() == "running"
     assert len(list(replication.world.root.glob("local/images/**/*replica*"))) == len(KEYS)
 
 

@@ -70,7 +70,7 @@ async def test_without_a_certificate_the_tls_handshake_is_refused(
     store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A node briefly has no certificate during a join. A handshake at that time must not log a traceback."""
-    server = Certificates(store).listening()
+    server = Certificates(store).listener()
     await store.transact([Delete("nodes/n1/pve-ssl.pem")])
     client = ssl.create_default_context()
     with caplog.at_level(logging.INFO), pytest.raises(ssl.SSLError, match=r"(?i)unrecognized.name"):

@@ -42,7 +42,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", table=server.table, run=server.run)
 
 
-@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.holds))
+@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.supported_content))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
 
@@ -255,7 +255,7 @@ def test_a_storage_describes_itself(kind: StorageKind) -> None:
         and capabilities.snapshots <= set(capabilities.formats)
         and capabilities.clones <= set(capabilities.formats)
     )
-    assert "images" in kind.holds and not set(kind.keys) & {"content", "nodes", "disable"}
+    assert "images" in kind.supported_content and not set(kind.keys) & {"content", "nodes", "disable"}
 
 
 # Snapshots and clones, of kinds that have them

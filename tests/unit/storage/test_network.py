@@ -291,7 +291,7 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
 
     with pytest.raises(StorageError, match="does not answer"):
         await IncomingFile(path, half_made, access=kind.access).receive(sent(True))
-    assert list(path.parent.glob(".arriving-*")) and half_made.left.is_set()
+    assert list(path.parent.glob(".arriving-*")) and half_made.needs_recovery.is_set()
     server.answers = True
     kind.status_blocking()
     await half_made.remove_leftovers()

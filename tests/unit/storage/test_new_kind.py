@@ -79,7 +79,7 @@ def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
     required_keys = [key for keys in kind.secrets.values() for key in keys]
     assert {*kind.boolean_keys, *kind.number_keys, *kind.fixed_keys, *required_keys} <= set(kind.keys)
     assert set(kind.secrets) <= set(SECRETS)
-    assert set(kind.default_content.split(",")) <= set(kind.holds)
+    assert set(kind.default_content.split(",")) <= set(kind.supported_content)
 
 
 def test_an_unsupported_type_has_the_defaults() -> None:

@@ -364,7 +364,7 @@ async def test_a_directory_that_is_gone_since_opendir_is_listed_no_more(
     fs._attributes.of("d")  # the first lookup assigns its inode
     assert fs._attributes.of("d") is fs._attributes.of("d"), "cached, because the kernel asks often"
     await host.transact([Delete("d")], (), "", 5)
-    listed = {name: entry is not None for name, _, entry in fs._attributes.listed("", ["d", "stays"])}
+    listed = {name: entry is not None for name, _, entry in fs._attributes.of_entries("", ["d", "stays"])}
     assert listed == {b"d": False, b"stays": True}
 
 
@@ -471,7 +471,7 @@ async def test_a_file_that_may_be_written_through_mmap_is_invalidated(
     the kernel has dropped its cached copy.
     """
     fh = await created(fs, b"new")
-    assert await invalidated_at_close(fs, kernel, fh) == [fs._inodes.known("f")]
+    assert await invalidated_at_close(fs, kernel, fh) == [fs._inodes.find_number("f")]
 
 
 async def test_a_file_that_was_not_truncated_is_invalidated(

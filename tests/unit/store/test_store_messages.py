@@ -42,14 +42,14 @@ FIRST = {
 
 
 @pytest.mark.parametrize("kind", FIRST, ids=lambda kind: kind.__name__)
-def test_messages_grow_only_by_fields_that_an_older_package_may_leave_out(kind: type) -> None:
+def test_messages_grow_only_by_fields_that_an_older_package_may_leave_out(kind: type[msgspec.Struct]) -> None:
     tag, fields = FIRST[kind]
     first = tuple(fields.split())
     assert kind.__struct_config__.tag == tag
-    assert kind.__struct_fields__[: len(first)] == first
-    assert all(not field.required for field in msgspec.structs.fields(kind) if field.name not in first), (
-        "an older package leaves it out"
-    )
+    assert kind.__struct_encode_fields__[: len(first)] == first
+    assert all(
+        not field.required for field in msgspec.structs.fields(kind) if field.encode_name not in first
+    ), "an older package leaves it out"
 
 
 def test_a_client_that_asks_for_nothing_new_gets_no_new_messages() -> None:

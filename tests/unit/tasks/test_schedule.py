@@ -142,7 +142,7 @@ async def test_one_node_of_the_cluster_starts_a_shared_run_and_makes_up_for_a_mi
     for moment, runs in ((NIGHT - HOUR, 0), (NIGHT + 1, 1), (NIGHT + 2, 1), (NIGHT + 30 * HOUR, 2)):
         await asyncio.gather(*(scheduler.start_due(moment) for scheduler in nodes))
         assert len(started) == runs, moment
-    assert shared_runs(store)["a"].ran == NIGHT + 30 * HOUR
+    assert shared_runs(store)["a"].last_run == NIGHT + 30 * HOUR
 
 
 async def test_a_shared_run_waits_for_quorum() -> None:

@@ -115,7 +115,7 @@ async def test_a_stopped_task_cleans_up_and_logs_the_user_who_stopped_it(
     upid = runner.start(Work("x", "", sleeper.run), "root@pam")
     await asyncio.wait_for(sleeper.started.wait(), 5)
     record = runner.find(upid)
-    assert (record.progress, record.doing, record.endtime) == (0.25, "copying", None)
+    assert (record.progress, record.activity, record.endtime) == (0.25, "copying", None)
     with pytest.raises(DeadlineExceeded):
         await runner.wait(upid, 0.01)
     await runner.stop(upid, "joe@pve")

@@ -62,7 +62,7 @@ class RealmEntry:
         except ValueError:
             return default
 
-    def shown(self) -> dict[str, object]:
+    def api_options(self) -> dict[str, object]:
         """Returns the options as the API shows them, with the port as a number and the flags as booleans."""
         options: dict[str, object] = dict(self.options)
         options |= {name: self.flag(name) for name in FLAGS if name in options}

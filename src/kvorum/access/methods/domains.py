@@ -96,7 +96,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
         raise ParameterError(
             {"type": f"the realm '{p.type}' is built in; there can't be a second one of this type"}
         )
-    settings = p.given(p.type)
+    settings = p.realm_options(p.type)
     if p.username_claim is not None:
         if p.type != "openid":
             raise ParameterError({"username-claim": f"a realm of type '{p.type}' does not have this setting"})
@@ -143,7 +143,7 @@ async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
     """Get auth server configuration."""
     entry = read_realms(ctx.store).get(p.realm)
     file = ctx.store.read(domains_cfg.FILE)
-    result: dict[str, object] = {"type": entry.type, **entry.shown()}
+    result: dict[str, object] = {"type": entry.type, **entry.api_options()}
     for name in SECRETS:  # a hand-edited domains.cfg may contain secrets
         result.pop(name, None)
     return {**result, "digest": file.digest} if file is not None else result
@@ -161,7 +161,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     entry = read_realms(ctx.store).get(p.realm)
     if entry.type not in SETTINGS:
         raise KvorumError(f"realms of type '{entry.type}' are not supported; '{p.realm}' can only be removed")
-    deleted, settings = names.unique_values(p.delete), p.given(entry.type)
+    deleted, settings = names.unique_values(p.delete), p.realm_options(entry.type)
     for name in deleted:
         if name not in SETTINGS[entry.type] and name not in SECRETS:
             raise ParameterError({"delete": f"a realm of type '{entry.type}' has no setting '{name}'"})
@@ -235,7 +235,7 @@ class Sync(RealmPath):
     )
     scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
 
-    def given(self) -> dict[str, str]:
+    def sync_options(self) -> dict[str, str]:
         """Returns the given options as strings, in the format of 'sync-defaults-options'."""
         values = self.model_dump(by_alias=True, exclude_none=True, exclude={"realm", "dry_run"})
         return {key: str(int(value)) if isinstance(value, bool) else value for key, value in values.items()}
@@ -258,7 +258,7 @@ async def sync(ctx: Context, p: Sync) -> Work:
     """Sync the users and groups of an LDAP or AD realm into user.cfg. Groups are named NAME-REALM."""
     realm = directory_realm(ctx.store, p.realm)
     defaults = read_realms(ctx.store).get(p.realm).options.get("sync-defaults-options", "")
-    options = SyncOptions.of(p.given(), defaults)
+    options = SyncOptions.of(p.sync_options(), defaults)
 
     async def work(log: TaskLog) -> None:
         entries = await realm.read()

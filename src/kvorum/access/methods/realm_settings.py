@@ -184,7 +184,7 @@ class RealmSettings(RealmPath):
         """The realm's secret: ``password`` for LDAP and AD, ``client-key`` for OpenID Connect."""
         return self.password or self.client_key
 
-    def given(self, realm_type: str) -> dict[str, str]:
+    def realm_options(self, realm_type: str) -> dict[str, str]:
         """Returns the settings in this request, in the format of domains.cfg and without secrets.
 
         Raises ``ParameterError`` for settings that a realm of type ``realm_type`` does not support.

@@ -39,7 +39,7 @@ class NewToken(TokenPath):
         ),
     )
 
-    def given(self) -> dict[str, object]:
+    def attributes(self) -> dict[str, object]:
         """Returns the token attributes that the request sets, by name."""
         attributes = {name: getattr(self, name) for name in ("comment", "expire", "privsep")}
         return {name: value for name, value in attributes.items() if value is not None}
@@ -85,7 +85,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     def edit(draft: Draft) -> Token:
         if p.tokenid in edits.require_user(draft.users, p.userid).tokens:
             raise Conflict(f"token '{p.tokenid}' of user '{p.userid}' already exists")
-        token = replace(Token(), **p.given())  # type: ignore[arg-type]  # the keys are Token's fields
+        token = replace(Token(), **p.attributes())  # type: ignore[arg-type]  # the keys are Token's fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, token)
         draft.tokens = draft.tokens.put(name, hashed(secret))
         return token
@@ -105,7 +105,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     """Update API token for a specific user."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
-    deleted, attributes = names.unique_values(p.delete), p.given()
+    deleted, attributes = names.unique_values(p.delete), p.attributes()
     for name in deleted:
         if name not in ("comment", "expire", "privsep"):
             raise ParameterError({"delete": f"a token has no setting '{name}'"})

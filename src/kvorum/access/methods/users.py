@@ -72,7 +72,7 @@ class UserSettings(UserPath):
     )
     lastname: Text | None = Field(None, max_length=1024, description="Last name.")
 
-    def given(self) -> dict[str, object]:
+    def attributes(self) -> dict[str, object]:
         """Returns the user attributes that the request sets, by name."""
         attributes = ("comment", "email", "enable", "expire", "firstname", "keys", "lastname")
         return {name: value for name in attributes if (value := getattr(self, name)) is not None}
@@ -199,7 +199,7 @@ async def create_user(ctx: Context, p: NewUser) -> None:
     password_hash = await asyncio.to_thread(hash_password, p.password) if p.password is not None else None
 
     def edit(draft: Draft) -> None:
-        user = replace(User(), **p.given())  # type: ignore[arg-type]  # the keys are User's fields
+        user = replace(User(), **p.attributes())  # type: ignore[arg-type]  # the keys are User's fields
         draft.users = edits.add_user(draft.users, p.userid, user, names.unique_values(p.groups))
         if password_hash is not None:
             draft.passwords = draft.passwords.put(name, password_hash)
@@ -234,7 +234,7 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
         raise ParameterError({"append": "needs 'groups'"})
 
     def edit(draft: Draft) -> None:
-        users = edits.update_user(draft.users, p.userid, p.given())
+        users = edits.update_user(draft.users, p.userid, p.attributes())
         if p.groups is not None:
             unmanaged = [group for group in users.groups_of(p.userid) if not _manages(ctx, group)]
             users = edits.set_groups(

@@ -34,11 +34,11 @@ _RUNS_COMPARED = 8
 
 
 class BackupState(msgspec.Struct, frozen=True):
-    """The recorded state of a guest's backups. This is a stored format, so never rename or remove a field."""
+    """The recorded state of a guest's backups. Never change or remove a stored field name."""
 
-    since: float = 0.0
+    covered_since: float = msgspec.field(default=0.0, name="since")
     """The time at which a job began to cover the guest, in Unix seconds, or 0 if no job covers it."""
-    good: float = 0.0
+    last_success: float = msgspec.field(default=0.0, name="good")
     """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
 
 
@@ -61,13 +61,13 @@ def updated_states(
     """Returns a copy of ``states`` that is updated to the current guests and jobs.
 
     ``existing`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
-    longer exist are dropped. A guest's ``since`` is set to ``now`` if the guest is newly covered, and to 0 if
-    no job covers it.
+    longer exist are dropped. A guest's ``covered_since`` is set to ``now`` if the guest is newly covered, and
+    to 0 if no job covers it.
     """
     updated = {}
     for vmid in existing:
         before = states.get(vmid, BackupState())
-        state = BackupState((before.since or now) if vmid in covered else 0.0, before.good)
+        state = BackupState((before.covered_since or now) if vmid in covered else 0.0, before.last_success)
         if state != BackupState():
             updated[vmid] = state
     return updated
@@ -97,7 +97,7 @@ def overdue(
 
 
 def _is_overdue(event: CalendarEvent, state: BackupState, now: float) -> bool:
-    reference = max(state.good, state.since)
+    reference = max(state.last_success, state.covered_since)
     run = event.next_after(datetime.datetime.fromtimestamp(reference))
     next_run = event.next_after(run) if run is not None else None
     if run is None or next_run is None:

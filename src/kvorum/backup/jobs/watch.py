@@ -58,7 +58,7 @@ def _event(store: Store, vmids: Sequence[str]) -> Event:
     names = {guest.vmid: guest.name for guests in read_records(store).values() for guest in guests}
     guests = []
     for vmid in map(int, vmids):
-        last_good = states.get(vmid, BackupState()).good
+        last_good = states.get(vmid, BackupState()).last_success
         last = time.strftime("%Y-%m-%d %H:%M", time.localtime(last_good)) if last_good else ""
         guests.append({"vmid": vmid, "name": names.get(vmid) or "", "node": owner_of.get(vmid), "last": last})
     return Event("backup-overdue", "warning", {}, {"guests": guests})

@@ -60,7 +60,7 @@ class JobParameters(BackupParameters):
 
         The old options ``starttime`` and ``dow`` are converted to ``schedule``.
         """
-        options = self.given()
+        options = self.explicit_options()
         start, days = options.pop("starttime", None), options.pop("dow", None)
         options.pop("id", None)
         if days and start is None:

@@ -130,6 +130,6 @@ class BackupParameters(Parameters):
         None, alias="pbs-change-detection-mode", description=CONTAINERS
     )
 
-    def given(self) -> dict[str, object]:
+    def explicit_options(self) -> dict[str, object]:
         """Returns the options that the caller has set, keyed by their names in the API."""
         return self.model_dump(by_alias=True, exclude_none=True)

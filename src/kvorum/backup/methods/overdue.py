@@ -23,7 +23,7 @@ async def backups(ctx: Context, p: NoParameters) -> list[Row]:
             continue
         row: Row = {"vmid": vmid, "node": node, "overdue": vmid in overdue}
         row |= {"name": names[vmid]} if names.get(vmid) else {}
-        if vmid in states and states[vmid].good:
-            row["last"] = int(states[vmid].good)
+        if vmid in states and states[vmid].last_success:
+            row["last"] = int(states[vmid].last_success)
         rows.append(row)
     return rows

@@ -78,7 +78,7 @@ class RestoreWork(Restoring):
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
 
         async def run(log: TaskLog) -> None:
-            await self._restores.make(
+            await self._restores.restore(
                 prepared, rate_kib_s=rate, who=ctx.identity.name, log=log, ha=high_availability(ctx)
             )
 

@@ -85,7 +85,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     """Create a backup of virtual machines. Returns 'OK' when none of them is on this node."""
     if p.stop:
         return await _stop(ctx)
-    requested = p.given()
+    requested = p.explicit_options()
     _check_options(ctx, requested)
     merged = await merged_options(ctx, requested)
     options = BackupOptions.of(merged, os.cpu_count() or 1)

@@ -98,7 +98,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
                 if generation != EMPTY
             )
 
-    def to_read_back(self) -> Iterator[Piece]:
+    def pieces_to_verify(self) -> Iterator[Piece]:
         """Yields the pieces to verify after the backup: all new ones, and some of the unchanged ones.
 
         Unchanged pieces may have been damaged since they were written, so successive backups take turns

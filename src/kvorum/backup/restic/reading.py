@@ -85,7 +85,7 @@ class MountedBackup:
         """Returns the content of a piece."""
         data = bytes(piece.size) if piece.generation == EMPTY else self._read_file(piece.path, piece.size + 1)
         if len(data) != piece.size:
-            raise self.damaged(piece.path, "it has a wrong size")
+            raise self.damage_error(piece.path, "it has a wrong size")
         return data
 
     def read_all(self, pieces: Iterable[Piece]) -> Iterator[tuple[Piece, bytes]]:
@@ -98,7 +98,7 @@ class MountedBackup:
                     yield pending.popleft().result()
             yield from (future.result() for future in pending)
 
-    def damaged(self, path: str, cause: str) -> DamagedArchive:
+    def damage_error(self, path: str, cause: str) -> DamagedArchive:
         """Returns the error to raise if a file of the backup is unreadable or has the wrong content."""
         return DamagedArchive(
             f"can't read '{path}' of '{self._snapshot}': {cause}; examine the repository with "
@@ -110,11 +110,11 @@ class MountedBackup:
         try:
             # Follow no symbolic links, because somebody else may have written the snapshot.
             if file.resolve() != file:
-                raise self.damaged(path, "it is a link")
+                raise self.damage_error(path, "it is a link")
             with file.open("rb") as content:
                 return content.read(max_bytes)
         except OSError as error:
-            raise self.damaged(path, str(error.strerror)) from None
+            raise self.damage_error(path, str(error.strerror)) from None
 
 
 @contextlib.contextmanager

@@ -202,12 +202,12 @@ async def _outputs(
 def _read_back(job: Save, summary: _Summary, source: _Source, report: SendReport) -> None:
     snapshot = Snapshot(repository=job.repository, id=summary.snapshot_id, volume=job.volume)
     manifest = source.manifest
-    pieces = manifest.pieces if summary.warned else manifest.to_read_back
+    pieces = manifest.pieces if summary.warned else manifest.pieces_to_verify
     size = sum(piece.size for piece in pieces())
     report(Notice(text=f"reading {size >> 20} MiB back from the repository"))
     with reading.opened(snapshot, report) as backup:
         if backup.manifest != manifest:
-            raise backup.damaged(FILE, "it differs from what was written")
+            raise backup.damage_error(FILE, "it differs from what was written")
         for piece, data in backup.read_all(pieces()):
             if piece.generation == manifest.generation and not source.matches_checksum(piece, data):
-                raise backup.damaged(piece.path, "it differs from the disk")
+                raise backup.damage_error(piece.path, "it differs from the disk")

@@ -86,7 +86,7 @@ class Restores:
         )  # fmt: skip
         return Prepared(options, archive, plan, self._targets(options, plan))
 
-    async def make(
+    async def restore(
         self,
         prepared: Prepared,
         *,
@@ -108,7 +108,7 @@ class Restores:
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
             async with self._unfinished.operation(
-                vmid, "restore", volumes=old_volumes, created=existing is None, log=log
+                vmid, "restore", volumes=old_volumes, creates_guest=existing is None, log=log
             ) as operation:
                 before = existing
                 if before is None:
@@ -210,14 +210,14 @@ class Restores:
         for archived in prepared.plan.disks:
             kind, format = prepared.targets[archived.key]
             volume = await kind.allocate(
-                prepared.options.vmid, archived.size_bytes, format, on_reserve=operation.reserving
+                prepared.options.vmid, archived.size_bytes, format, on_reserve=operation.record_volume
             )
             log.line(f"new volume ID is '{volume}'")
             new_disks[archived.key] = _disk(archived, volume)
         for key, disk in prepared.plan.cloudinit.items():
             storage = _cloudinit_storage(prepared.options, disk)
             drive = await CloudInit(self._storages).allocate(
-                prepared.options.vmid, storage, operation.reserving
+                prepared.options.vmid, storage, operation.record_volume
             )
             new_disks[key] = Disk(str(drive), disk.options)
         return new_disks

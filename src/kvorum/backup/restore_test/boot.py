@@ -58,7 +58,7 @@ class TestVms:
         self._manager = manager
         self._removal = removal
         self._intents = IntentLog(folder, Record)
-        self.left = self._intents.needs_recovery
+        self.needs_recovery = self._intents.needs_recovery
 
     async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
         """Create a VM by calling ``create``, start the VM, and wait until it has booted.
@@ -94,7 +94,7 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
     Raises ``BackupError`` if the VM does not boot.
     """
     started_at = time.monotonic()
-    if manager.need_running(vmid).config.agent.enabled:
+    if manager.require_running(vmid).config.agent.enabled:
         while not await _agent_answers(manager, vmid):
             if await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
                 _check_reads(manager, vmid, started_at)
@@ -146,7 +146,7 @@ def _check_running(manager: GuestManager, vmid: int, started_at: float) -> float
 
 async def _agent_answers(manager: GuestManager, vmid: int) -> bool:
     try:
-        await manager.agent(vmid).ask("guest-ping")
+        await manager.agent(vmid).execute("guest-ping")
     except GuestError:
         return False
     return True

@@ -42,7 +42,7 @@ class RestoreTests:
         self._free_memory = free_memory
         self._lock = asyncio.Lock()
         self._vms = boot.TestVms(manager, removal, directory)
-        self.left = self._vms.left
+        self.needs_recovery = self._vms.needs_recovery
 
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
         """Read a backup, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
@@ -94,7 +94,7 @@ class RestoreTests:
 
         async def create() -> None:
             try:
-                await self._restores.make(prepared, rate_kib_s=rate_kib_s, who=who, log=log)
+                await self._restores.restore(prepared, rate_kib_s=rate_kib_s, who=who, log=log)
             except GuestError as error:
                 # The node or the target disk has failed. A fault in the backup raises ``BackupError``.
                 raise KvorumError(

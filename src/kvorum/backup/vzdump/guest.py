@@ -53,7 +53,7 @@ class GuestBackups:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
         return await target_of(self._storages, vmid, options)
 
-    async def make(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
+    async def back_up(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
         """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""
         options = target.options
         running = self._manager.running(vmid) is not None

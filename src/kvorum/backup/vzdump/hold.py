@@ -34,7 +34,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The path of the partial archive (``.part``), or empty if the backup is not written to a file."""
     storage: str = ""
     """The storage that the backup goes to; empty for a backup to ``dumpdir``."""
-    start: bool = False
+    needs_start: bool = msgspec.field(default=False, name="start")
     """Whether the guest was shut down for the backup, and has to be started again."""
 
 
@@ -48,7 +48,7 @@ class Hold:
         """Record whether the guest has to be started again."""
         record = self._intent.record
         assert record is not None, "the record is written before the guest is locked"
-        await durable.in_thread(self._intent.write, msgspec.structs.replace(record, start=start))
+        await durable.in_thread(self._intent.write, msgspec.structs.replace(record, needs_start=start))
 
 
 class Holds:
@@ -61,7 +61,7 @@ class Holds:
         self._manager = manager
         self._storages = storages
         self._intents = IntentLog(directory, Record)
-        self.left = self._intents.needs_recovery
+        self.needs_recovery = self._intents.needs_recovery
 
     @contextlib.asynccontextmanager
     async def hold(self, vmid: int, file: str, storage: str, who: str) -> AsyncIterator[Hold]:
@@ -82,9 +82,9 @@ class Holds:
             finally:
                 await asyncio.shield(self._end(intent))
 
-    def held(self, vmid: int) -> bool:
+    def is_held(self, vmid: int) -> bool:
         """Returns whether this daemon is backing up a guest now."""
-        return any(record.vmid == vmid for record in self._intents.under_way)
+        return any(record.vmid == vmid for record in self._intents.in_progress)
 
     async def finish(self) -> None:
         """Clean up after earlier backups, if the daemon crashed during them or their clean-up failed."""
@@ -96,7 +96,7 @@ class Holds:
 
     async def _finish(self, record: Record) -> None:
         await self._unlock(record.vmid)
-        if record.start and self._manager.registry.exists(record.vmid):
+        if record.needs_start and self._manager.registry.exists(record.vmid):
             if self._manager.running(record.vmid) is None:
                 await self._manager.start(record.vmid)
             else:

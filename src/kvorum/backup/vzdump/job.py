@@ -137,7 +137,7 @@ class BackupJobs:
             hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **environment})
             await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
-            size = await self._backups.make(vmid, target, hook, log, who)
+            size = await self._backups.back_up(vmid, target, hook, log, who)
             if self._reporter is not None:
                 # The backup is good, even if a later step fails.
                 await self._reporter.record_success(vmid, start_time)

@@ -39,7 +39,7 @@ class BackupReporter:
         def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
             file = self._store.read(FILE)
             states = decode(file.data) if file is not None else {}
-            states[vmid] = replace(states.get(vmid, BackupState()), good=start_time)
+            states[vmid] = replace(states.get(vmid, BackupState()), last_success=start_time)
             return [Write(FILE, encode(states))], [Expect.as_read(FILE, file)], None
 
         try:

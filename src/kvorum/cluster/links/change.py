@@ -39,12 +39,12 @@ class Change:
     after_options: Mapping[str, str] = field(default_factory=dict)
 
     @property
-    def back(self) -> Change:
+    def inverse(self) -> Change:
         """The change that undoes this one."""
         return Change(self.link, self.after, self.before, self.after_options, self.before_options)
 
     @property
-    def moved(self) -> Set[str]:
+    def moved_nodes(self) -> Set[str]:
         """The nodes whose address on the link is new or changes."""
         return {node for node, address in self.after.items() if self.before.get(node) != address}
 
@@ -56,7 +56,7 @@ class Change:
         """
         return ""
 
-    def reached(self, config: Configuration) -> bool:
+    def is_applied(self, config: Configuration) -> bool:
         """Returns whether the link in ``config`` already has the wanted addresses and options."""
         addresses_match = addresses_of(config, self.link) == dict(self.after)
         return addresses_match and config.link_options(self.link) == dict(self.after_options)
@@ -67,7 +67,7 @@ class Change:
         Raises ``ValueError`` if nodes have joined or left since the change was planned, so that the link
         can't be added with the planned addresses.
         """
-        if self.reached(config):
+        if self.is_applied(config):
             return None
         if addresses_of(config, self.link):
             return config.without_link(self.link).bumped()
@@ -105,10 +105,10 @@ def recovery_change(config: Configuration, change: Change) -> Change:
     """Returns the link change to carry out after ``change`` was interrupted.
 
     If corosync.conf (``config``) already has the wanted addresses and options, the result is ``change``
-    itself, which only has to be finished. If not, the result is ``change.back``, which restores the link's
+    itself, which only has to be finished. If not, the result is ``change.inverse``, which restores the link's
     old state.
     """
-    return change if change.reached(config) else change.back
+    return change if change.is_applied(config) else change.inverse
 
 
 def added(config: Configuration, link: int, addresses: Mapping[str, str], priority: int | None) -> Change:

@@ -122,11 +122,11 @@ class Relinker:
         """
 
         async def ask(node: str) -> list[str]:
-            moved = node in change.moved
+            moved = node in change.moved_nodes
             others = {
                 name: address
                 for name, address in change.after.items()
-                if name != node and name in online | already_moved and (moved or name in change.moved)
+                if name != node and name in online | already_moved and (moved or name in change.moved_nodes)
             }
             pairs = ",".join(f"{name}={address}" for name, address in others.items())
             try:
@@ -185,7 +185,7 @@ class Relinker:
         if pending is None or pending.node != self._store.node or pending.change != change:
             return  # the first version was not written
         log(f"{str(error) or 'stopped by the user'}; reverting the change")
-        await self._apply_versions(change.back, who, log, recovering=True)
+        await self._apply_versions(change.inverse, who, log, recovering=True)
         await self._delete_record(who)
 
     async def run_recovery(self, log: Log) -> None:
@@ -328,7 +328,7 @@ class Relinker:
         deadline = loop.time() + timeout_s
         while True:
             _, config = self._read_config()
-            if not change.reached(config):
+            if not change.is_applied(config):
                 raise KvorumError(
                     f"somebody else changed link {change.link} in corosync.conf in the meantime"
                 )

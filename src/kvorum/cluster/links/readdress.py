@@ -43,7 +43,7 @@ class Readdress(Change):
         return cls(LINK, before, {**before, node.name: address}, options, options, node)
 
     @property
-    def back(self) -> Readdress:
+    def inverse(self) -> Readdress:
         """The change that undoes this one."""
         return replace(self, before=self.after, after=self.before)
 
@@ -52,7 +52,7 @@ class Readdress(Change):
         """The node that leaves the configuration during the change."""
         return self.listed.name
 
-    def reached(self, config: Configuration) -> bool:
+    def is_applied(self, config: Configuration) -> bool:
         """Returns whether the node is listed with the new address."""
         node = config.node(self.removed_node)
         return node is not None and node.addresses.get(LINK) == self.after.get(self.removed_node)
@@ -63,7 +63,7 @@ class Readdress(Change):
         The change has two steps: one version removes the node, and the next adds it again with the new
         address. Raises ``DocumentError`` if another node uses that address.
         """
-        if self.reached(config):
+        if self.is_applied(config):
             return None
         if config.node(self.removed_node) is not None:
             return config.without_node(self.removed_node).bumped()

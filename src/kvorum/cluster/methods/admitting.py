@@ -116,7 +116,7 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
     Raises ``Conflict`` if a guest or storage clashes with one that the cluster already has.
     """
     try:
-        imported = read_import(request.brought)
+        imported = read_import(request.guest_import)
     except ValueError as error:
         raise ParameterError({"brought": str(error)}) from None
     if not imported.guests and not imported.storages:

@@ -109,7 +109,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         raise Conflict(format_refusals(conflicts))
     if p.keep_guests or p.renumber:
         renumbered = {
-            renumbering.vmids.get(vmid, vmid): renumbering.applied(text) for vmid, text in guests.items()
+            renumbering.vmids.get(vmid, vmid): renumbering.apply_to(text) for vmid, text in guests.items()
         }
         form["brought"] = GuestImport(renumbered, storages).text()
     if secret is None:

@@ -126,7 +126,7 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     access = StoreAccess(membership.quorate, membership.reason)
     if shape.device is not None:
         guest = await guest_at(ctx.store, shape.device.host)
-        shape = replace(shape, device=replace(shape.device, guest_on=guest.node if guest else ""))
+        shape = replace(shape, device=replace(shape.device, guest_node=guest.node if guest else ""))
     explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=access)
     row, refused = quorum_row(explanation), _refusal_reasons(ctx.store)
     row["sentences"] += [*refused_edits(refused), *_warnings(ctx.store)]
@@ -168,13 +168,13 @@ def quorum_row(explanation: Explanation) -> QuorumRow:
         losses=_sets(explanation.losses),
         returns=_sets(explanation.returns),
         cautions=[_caution(caution) for caution in explanation.cautions],
-        sentence=explanation.sentence,
+        sentence=explanation.summary,
         sentences=list(explanation.sentences),
     )
 
 
 def _caution(caution: Caution) -> CautionRow:
-    row = CautionRow(kind=caution.kind, sentence=caution.sentence)
+    row = CautionRow(kind=caution.kind, sentence=caution.message)
     return {**row, "node": caution.node} if caution.node else row
 
 
@@ -188,7 +188,7 @@ def _refusal_reasons(store: Store) -> dict[str, str]:
 
 def _warnings(store: Store) -> list[str]:
     """Returns the warnings about links and clocks."""
-    return [warning.sentence for warning in report.warnings(report.decode(store.published(report.KEY)))]
+    return [warning.message for warning in report.warnings(report.decode(store.published(report.KEY)))]
 
 
 def _has_ha(store: Store) -> bool:

@@ -92,12 +92,14 @@ async def link_status(ctx: Context, p: NoParameters) -> LinksRow:
             for row in node_report.links
         ],
         clocks=[
-            ClockStatusRow(node=node, to=r.to, ahead_ms=r.ahead_ms, unsure_ms=r.unsure_ms, asked=r.asked)
+            ClockStatusRow(
+                node=node, to=r.to, ahead_ms=r.ahead_ms, unsure_ms=r.uncertainty_ms, asked=r.measured_at
+            )
             for node, node_report in reports.items()
             for r in node_report.clocks
         ],
         warnings=[
-            WarningRow(kind=w.kind, nodes=list(w.nodes), link=w.link, sentence=w.sentence)
+            WarningRow(kind=w.kind, nodes=list(w.nodes), link=w.link, sentence=w.message)
             for w in report.warnings(reports)
         ],
         silent=[name for name in online if len(online) > 1 and name not in reports],

@@ -214,7 +214,7 @@ async def set_up(ctx: Context, p: Setup) -> Work:
     _, configuration = configured(ctx.store)
     if not ctx.store.membership.quorate:
         raise NoQuorum(f"no quorum, so no QDevice can be set up: {ctx.store.membership.reason}")
-    warnings = check_setup(configuration, p.address, changer.present(), force=p.force)
+    warnings = check_setup(configuration, p.address, changer.online_nodes(), force=p.force)
     if p.manual:
         request = Request.make(configuration.cluster_name)
         keep_request(request_file, p.address, request)
@@ -286,7 +286,7 @@ async def check_node(ctx: Context, p: CheckNode) -> Checked:
     device = ctx.service(LocalDevice)
     return Checked(
         installed=device.installed(),
-        way=await device.reach(p.address, QNETD_PORT),
+        way=await device.connection_problem(p.address, QNETD_PORT),
         command=cannot_run(p.heuristics),
     )
 

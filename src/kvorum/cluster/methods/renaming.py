@@ -75,7 +75,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         await rename_node(renaming, p.name, who, log.line)
         log.line(f"node '{old}' is now '{p.name}'; its daemons restart")
         log.line(f"note: add '{p.name}' to /etc/hosts of the other nodes if '{old}' is listed there")
-        restart_daemon(LINGER_S, cluster.changing)
+        restart_daemon(LINGER_S, cluster.change_lock)
 
     return Work(TASK, p.name, run)
 

@@ -120,7 +120,7 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
         f"{old.quorum}"
     )
     for caution in cautions(_shape(store, old)):
-        log.line(f"note: {caution.sentence}")  # a warning would end the task with the status WARNINGS
+        log.line(f"note: {caution.message}")  # a warning would end the task with the status WARNINGS
 
 
 @method(

@@ -79,9 +79,9 @@ class Changer:
     peers: Peers
     journal: Journal
     vote: Vote
-    changing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    change_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a setup or removal is carried out, finished or undone."""
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    change_ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a setup or removal has ended, successfully or not.
 
     This triggers ``recover``, which finishes or undoes any steps that are left.
@@ -90,13 +90,13 @@ class Changer:
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:
         """Allow only one setup or removal on this node at a time."""
-        async with self.changing:
+        async with self.change_lock:
             try:
                 yield
             finally:
-                self.ended.set()
+                self.change_ended.set()
 
-    def present(self) -> list[str]:
+    def online_nodes(self) -> list[str]:
         """Returns the nodes that are online."""
         return sorted(self.store.membership.online)
 
@@ -127,7 +127,7 @@ class Changer:
             except KvorumError as error:
                 raise KvorumError(f"{node}: {error}") from error
 
-        nodes = self.present()
+        nodes = self.online_nodes()
         answers = await asyncio.gather(*(call_node(node) for node in nodes), return_exceptions=True)
         for answer in answers:
             if isinstance(answer, BaseException):
@@ -175,7 +175,7 @@ async def recover(changer: Changer, log: Log) -> None:
 
     The cause of the interruption may be a failed step or a stop of pvedaemon.
     """
-    async with changer.changing:
+    async with changer.change_lock:
         unfinished = changer.journal.load()
         if unfinished is None:
             return
@@ -363,7 +363,7 @@ class _Removal:
     async def remove_from_config(self) -> None:
         def remove_device(old: Configuration) -> Configuration:
             new = without_device(old)
-            online_ids = {node.nodeid for node in old.nodes if node.name in self.changer.present()}
+            online_ids = {node.nodeid for node in old.nodes if node.name in self.changer.online_nodes()}
             verdict = judge(old, new.text, online_ids) if new is not old else None
             if verdict and verdict.errors and not self.notes["force"]:
                 raise Conflict("; ".join(verdict.errors))

@@ -87,12 +87,12 @@ class DeviceFollower:
 
     async def _apply(self) -> DeviceState:
         bundle, config = bundle_in(self._store), self._config_with_device()
-        is_managed = bool(self._device.imported()) or self._device.replaced()
+        is_managed = bool(self._device.imported_digest()) or self._device.has_replaced_database()
         if bundle is None and not is_managed:
             return DeviceState(certificate=False, active=False)
         new_certificate = False
         if bundle is not None and (
-            bundle.digest != self._device.imported() or not self._device.is_database_complete()
+            bundle.digest != self._device.imported_digest() or not self._device.is_database_complete()
         ):
             await self._device.import_bundle(bundle)
             new_certificate = True

@@ -52,7 +52,7 @@ class LocalDevice:
             pass  # A package source can't be reached. The cached package lists may be enough.
         await _run([*apt, "--yes", "--no-install-recommends", "install", "corosync-qdevice"], INSTALL_S)
 
-    async def reach(self, address: str, port: int) -> str:
+    async def connection_problem(self, address: str, port: int) -> str:
         """Returns why this node can't reach QNetd, or "" if it can."""
         try:
             async with asyncio.timeout(REACH_S):
@@ -64,7 +64,7 @@ class LocalDevice:
         writer.close()
         return ""
 
-    def imported(self) -> str:
+    def imported_digest(self) -> str:
         """Returns the digest of the imported bundle, or an empty text if none was imported completely."""
         try:
             return (self.database / _DIGEST_FILE).read_text()
@@ -113,7 +113,7 @@ class LocalDevice:
             await _run([str(self._certutil), "-m", "-c", str(pair)], TOOL_S)
         (self.database / _DIGEST_FILE).write_text(bundle.digest)
 
-    def replaced(self) -> bool:
+    def has_replaced_database(self) -> bool:
         """Returns whether ``import_bundle`` has set aside a certificate database that Kvorum did not create.
 
         After a call of ``forget``, the result is false again.
@@ -122,7 +122,7 @@ class LocalDevice:
 
     def _former_database(self) -> Path | None:
         """Returns the path of the certificate database that ``import_bundle`` has set aside, or ``None``."""
-        name = self._backup_record.read_text() if self.replaced() else ""
+        name = self._backup_record.read_text() if self.has_replaced_database() else ""
         return self._folder / name if name and (self._folder / name).is_dir() else None
 
     def restore(self) -> None:
@@ -143,7 +143,7 @@ class LocalDevice:
         durable.remove(self._backup_record)
 
     def _remove_imported(self) -> None:
-        if self.imported():
+        if self.imported_digest():
             shutil.rmtree(self.database)
 
     async def active(self) -> bool:

@@ -16,7 +16,7 @@ class Caution:
     """One warning about the cluster's setup. The web interface looks up the translation by ``kind``."""
 
     kind: str
-    sentence: str
+    message: str
     node: str = ""
     """The node that the warning is about, or "" if it is about the whole cluster."""
 
@@ -87,10 +87,10 @@ def _device_cautions(shape: Shape) -> Iterator[Caution]:
             f"The QDevice does not vote{f' ({device.host})' if device.host else ''}: see "
             "'corosync-qdevice-tool -s' on this node and corosync-qnetd on the other machine.",
         )
-    if device.guest_on:
+    if device.guest_node:
         yield Caution(
             "device-is-guest",
-            f"The QDevice runs as a guest on {device.guest_on}: if that node fails, both votes are lost. "
+            f"The QDevice runs as a guest on {device.guest_node}: if that node fails, both votes are lost. "
             "Run it on a machine outside this cluster.",
         )
     node_votes = sum(node.votes for node in shape.nodes)

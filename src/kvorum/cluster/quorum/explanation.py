@@ -53,10 +53,10 @@ class Explanation:
     returns: Sets
     """The smallest sets of voters whose return restores quorum."""
     cautions: tuple[Caution, ...]
-    sentence: str
+    summary: str
     """The state in one or two sentences."""
     sentences: tuple[str, ...]
-    """The full explanation, starting with ``sentence``."""
+    """The full explanation, starting with ``summary``."""
 
 
 def explain(
@@ -86,7 +86,7 @@ def explain(
     sentences = [summary, *_disagreement(is_quorate, store)]
     if is_quorate and len(shape.nodes) > 1 and max(sizes, default=0) > 1:
         sentences.append(f"Quorum is lost if these fail together: {_format_sets(loss_sets, 'or')}.")
-    sentences += [caution.sentence for caution in warnings]
+    sentences += [caution.message for caution in warnings]
     return Explanation(
         is_quorate,
         writable,

@@ -29,7 +29,7 @@ class Device:
     present: bool
     algorithm: str = "ffsplit"
     host: str = ""
-    guest_on: str = ""
+    guest_node: str = ""
     """If the QDevice runs in a guest of this cluster, the name of that guest's node. Otherwise ""."""
 
 

@@ -14,16 +14,16 @@ _logger = logging.getLogger(__name__)
 _restart_tasks: set[asyncio.Task[None]] = set()
 
 
-def restart_daemon(after_s: float, changing: asyncio.Lock) -> None:
+def restart_daemon(after_s: float, change_lock: asyncio.Lock) -> None:
     """Restart this daemon through systemd after a delay.
 
-    The lock ``changing`` is held while this node creates, joins or leaves a cluster, or is renamed. The
+    The lock ``change_lock`` is held while this node creates, joins or leaves a cluster, or is renamed. The
     restart waits for the end of such a change, and then holds the lock so that no new change can begin.
     """
 
     async def restart() -> None:
         await asyncio.sleep(after_s)
-        async with changing:
+        async with change_lock:
             async with Systemd() as systemd:
                 await systemd.enqueue_restart(UNIT)
             await asyncio.sleep(END_S)

@@ -25,8 +25,8 @@ class ClockRow(msgspec.Struct, frozen=True, array_like=True):
 
     to: str
     ahead_ms: float
-    unsure_ms: float
-    asked: int
+    uncertainty_ms: float = msgspec.field(name="unsure_ms")
+    measured_at: int = msgspec.field(name="asked")
     """When the peer's clock was read, in Unix seconds."""
 
 
@@ -37,7 +37,7 @@ class Warning(msgspec.Struct, frozen=True, array_like=True):
     nodes: tuple[str, ...]
     """The nodes that the warning is about, sorted. For a link, there are two."""
     link: int | None
-    sentence: str
+    message: str = msgspec.field(name="sentence")
 
 
 class Report(msgspec.Struct, frozen=True, array_like=True):

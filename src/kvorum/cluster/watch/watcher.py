@@ -96,7 +96,7 @@ class Watcher:
         self._log_changes(report)
         await self._store.publish(KEY, encode(report), ttl=4 * EVERY_S)
         own_warnings = [
-            warning.sentence for warning in report.warnings if warning.nodes[0] == self._store.node
+            warning.message for warning in report.warnings if warning.nodes[0] == self._store.node
         ]
         if own_warnings or self._store.published(WARNINGS_KEY).get(self._store.node):
             await self._store.publish(WARNINGS_KEY, "\n".join(own_warnings).encode(), ttl=4 * EVERY_S)
@@ -141,7 +141,7 @@ class Watcher:
         nodes, such as a broken link, it is the node whose name sorts first.
         """
         current = {
-            (warning.kind, warning.nodes, warning.link): warning.sentence for warning in report.warnings
+            (warning.kind, warning.nodes, warning.link): warning.message for warning in report.warnings
         }
         for key in sorted(current.keys() - self._logged_faults, key=str):
             _logger.warning("%s", current[key])

@@ -94,7 +94,7 @@ class Clones:
         async with (
             self._manager.exclusive(options.newid, f"clone of {options.vmid}"),
             self._hold_original(options),
-            self._unfinished.operation(options.newid, "clone", created=True, log=log) as operation,
+            self._unfinished.operation(options.newid, "clone", creates_guest=True, log=log) as operation,
         ):
             config, copies = self.check(options)
             clone = plan.clone_of(config, options, self._registry.path(options.newid))
@@ -185,7 +185,7 @@ class Clones:
         for copy in copies:
             assert copy.disk.volume is not None
             volume = await copy.source.clone(
-                copy.disk.volume, options.snapshot or None, options.newid, operation.reserving
+                copy.disk.volume, options.snapshot or None, options.newid, operation.record_volume
             )
             log.line(f"{copy.key}: linked clone '{volume}'")
             disks[copy.key] = Disk(str(volume), copy.disk.options)
@@ -199,7 +199,7 @@ class Clones:
         for key, disk in plan.cloudinit_drives(config, options.snapshot).items():
             assert disk.volume is not None
             storage = options.storage or disk.volume.storage
-            volume = await CloudInit(self._storages).allocate(options.newid, storage, operation.reserving)
+            volume = await CloudInit(self._storages).allocate(options.newid, storage, operation.record_volume)
             disks[key] = Disk(str(volume), disk.options)
         return disks
 
@@ -221,7 +221,9 @@ class Clones:
             async with asyncio.timeout(SIZE_DEADLINE_S):
                 size = await copy.source.size(copy.disk.volume)
         size = guest_visible_bytes(copy.key, size)
-        volume = await copy.target.allocate(options.newid, size, copy.format, on_reserve=operation.reserving)
+        volume = await copy.target.allocate(
+            options.newid, size, copy.format, on_reserve=operation.record_volume
+        )
         return copy.disk.with_volume(volume, size), size
 
     async def _copy_offline(
@@ -260,7 +262,7 @@ class Clones:
         self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
-        guest, resources = self._manager.need_running(options.vmid), self._manager.starter.resources
+        guest, resources = self._manager.require_running(options.vmid), self._manager.starter.resources
         new, targets, paths = {}, {}, []
         for copy in copies:
             if not copy.target.capabilities.owners:

@@ -77,7 +77,7 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
     if not snapshot:
         return config.settings
     section = tree.snapshot(config, snapshot)
-    return {key: value for key, value in section.settings.items() if key not in section.left_out}
+    return {key: value for key, value in section.settings.items() if key not in section.excluded_disks}
 
 
 def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:

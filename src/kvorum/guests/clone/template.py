@@ -96,7 +96,7 @@ class Templates(Recoverer):
                 await self._registry.replace(config, locked, who=who)
                 await self._convert(locked, disk, log)
             except BaseException:
-                self.left.set()
+                self.needs_recovery.set()
                 raise
             await self._record_disk(vmid, "")
 
@@ -143,7 +143,7 @@ class Templates(Recoverer):
             next_step = "the node tries again every minute" if will_retry else f"run '{command}' to finish"
             log.warn(f"VM {vmid} is only partly converted to a template: {error}; {next_step}")
             if will_retry:
-                self.left.set()
+                self.needs_recovery.set()
 
     async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog) -> None:
         """Convert the disks to base images, then save their new names and unlock the guest.

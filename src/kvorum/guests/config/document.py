@@ -47,7 +47,7 @@ class Part:
 
     name: str
     """The section's name; empty for the main part."""
-    first: int
+    first_line: int
     """The index of the part's first line in the file, counted from 0."""
     lines: tuple[str, ...]
 
@@ -55,7 +55,7 @@ class Part:
     def entries(self) -> tuple[tuple[int, str, str], ...]:
         """The line number (from 1), key and value of each ``key: value`` line. A value may be empty."""
         entries = []
-        for number, line in enumerate(self.lines, start=self.first + 1):
+        for number, line in enumerate(self.lines, start=self.first_line + 1):
             if entry := _entry(line):
                 entries.append((number, *entry))
         return tuple(entries)
@@ -75,7 +75,7 @@ class Part:
     def unparsed_lines(self) -> Iterator[tuple[int, str]]:
         """Returns the numbers and texts of the lines that are not a setting, a comment or a section title."""
         settings = {number for number, _, _ in self.entries}
-        for number, line in enumerate(self.lines, start=self.first + 1):
+        for number, line in enumerate(self.lines, start=self.first_line + 1):
             if number in settings:
                 continue
             content = plain_text.stripped(line)
@@ -91,7 +91,7 @@ class Document:
     """The file's lines with their line ends, decoded like the store's ``File.text``."""
     file: str = ""
     """The file's name for error messages."""
-    mark: str = ""
+    bom: str = ""
     """The byte-order mark at the start of the file; empty if there is none."""
 
     @classmethod
@@ -103,9 +103,9 @@ class Document:
 
     def render(self) -> str:
         """Returns the file's text."""
-        return self.mark + "".join(self.lines)
+        return self.bom + "".join(self.lines)
 
-    def where(self, line: int) -> str:
+    def location(self, line: int) -> str:
         """Returns a line's location for an error message, such as ``100.conf line 3``."""
         return f"{self.file} line {line}" if self.file else f"line {line}"
 
@@ -174,7 +174,7 @@ class Document:
             if not self._set(lines, key, value):
                 self._insert(lines, position, f"{key}: {value}")
             position = 1 + max(index for index, line in enumerate(lines) if _key(line) == key)
-        first = parts[0].first
+        first = parts[0].first_line
         return replace(self, lines=(*self.lines[:first], *lines, *self.lines[first + len(parts[0].lines) :]))
 
     @cached_property
@@ -189,7 +189,7 @@ class Document:
 
     def _with_new_section(self, name: str, settings: Mapping[str, str], description: str) -> Document:
         lines = list(self.lines)
-        later_sections = [part.first for part in self.parts[1:] if _rank(part.name) > _rank(name)]
+        later_sections = [part.first_line for part in self.parts[1:] if _rank(part.name) > _rank(name)]
         position = later_sections[0] if later_sections else len(lines)
         text = [
             f"[{name}]",

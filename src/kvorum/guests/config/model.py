@@ -135,7 +135,7 @@ class GuestConfig:
         The volumes of deleted drives become ``unused``, even those that are marked for destruction.
         """
         pending = self.pending
-        return self.with_pending(pending.left()).changed(pending.changes, frozenset(pending.delete))
+        return self.with_pending(pending.only_invalid()).changed(pending.changes, frozenset(pending.delete))
 
     @property
     def to_destroy(self) -> frozenset[str]:

@@ -67,7 +67,7 @@ class Pending:
             self._without(touched).ignored,
         )
 
-    def left(self) -> Pending:
+    def only_invalid(self) -> Pending:
         """Returns only the invalid changes, which stay pending after the valid ones have been applied."""
         return Pending(ignored=self.ignored)
 

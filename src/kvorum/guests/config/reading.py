@@ -46,13 +46,13 @@ class Fault:
 
     key: str
     """The setting's key; empty if the line is not a setting."""
-    where: str
+    location: str
     cause: str
     essential: bool = False
     """Whether this fault prevents the guest from starting."""
 
     def __str__(self) -> str:
-        return f"{self.where}: {self.cause}"
+        return f"{self.location}: {self.cause}"
 
     def remedy(self, vmid: int) -> str:
         """Returns the part of an error message that says how to correct the fault."""
@@ -85,7 +85,7 @@ def read(document: Document, section: str = "") -> Reading:
         try:
             value = options.normalize(key, setting.value)
         except ValueError as error:
-            faults.append(Fault(key, document.where(setting.line), str(error), _is_essential(key)))
+            faults.append(Fault(key, document.location(setting.line), str(error), _is_essential(key)))
             value = _fallback_value(key, setting.value)
         if value:
             settings[key] = value
@@ -133,7 +133,7 @@ def _line_faults(document: Document, section: str) -> Iterator[Fault]:
         for number, line in part.unparsed_lines():
             word = _WORD.match(line)
             cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
-            yield Fault("", document.where(number), cause, word is not None and _is_essential(word[0]))
+            yield Fault("", document.location(number), cause, word is not None and _is_essential(word[0]))
         yield from _overridden(document, part)
 
 
@@ -143,4 +143,4 @@ def _overridden(document: Document, part: Part) -> Iterator[Fault]:
         if value and effective is not None and effective.line != number:
             cause = f"key '{key}' is set again in line {effective.line}, which takes precedence"
             device = is_disk_key(key) or _CARD.fullmatch(key) is not None
-            yield Fault(key, document.where(number), cause, device and value != effective.value)
+            yield Fault(key, document.location(number), cause, device and value != effective.value)

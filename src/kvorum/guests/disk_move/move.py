@@ -86,7 +86,7 @@ class Mover:
                 )
                 size = guest_visible_bytes(key, size)
                 format = self._format(options, source.format(old))
-                new = await target.allocate(vmid, size, format, on_reserve=operation.reserving)
+                new = await target.allocate(vmid, size, format, on_reserve=operation.record_volume)
                 log.line(f"moving {key} from '{old}' to '{new}'")
                 after = moved(config, options, new, await target.size(new))
                 if guest and attached:

@@ -123,7 +123,7 @@ class Reassigner:
             await self._check_renamed(move, volume)
             new = await self._free_name(self._storages.of(volume), volume, move.target_vmid)
             async with self._unfinished.operation(
-                move.target_vmid, "reassign disk", handed=[(volume, new)], log=log
+                move.target_vmid, "reassign disk", reassigned=[(volume, new)], log=log
             ):
                 await self._write(move, new)
         log.line(f"{move.key} of VM {move.vmid} is now {move.target_key} of VM {move.target_vmid}: '{new}'")
@@ -131,7 +131,7 @@ class Reassigner:
     async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
         """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""
         for _, note in await self._unfinished.interrupted():
-            if not isinstance(note, str) and any(new == str(volume) for _, new in note.handed):
+            if not isinstance(note, str) and any(new == str(volume) for _, new in note.reassigned):
                 raise GuestError(
                     f"{move.key} was reassigned earlier, and its volume has not been renamed yet to "
                     f"'{volume}'; the node retries that every minute, so try again later"

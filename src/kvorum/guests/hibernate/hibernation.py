@@ -49,7 +49,7 @@ class Hibernator(Recoverer):
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config, skiplock)
-        self._manager.need_running(vmid)
+        self._manager.require_running(vmid)
         if storage:
             self._storages.get(storage)
         return config
@@ -66,7 +66,7 @@ class Hibernator(Recoverer):
             self._unfinished.operation(vmid, "suspend to disk", log=log) as operation,
         ):
             config = self.check(vmid, storage, skiplock=skiplock)
-            guest = self._manager.need_running(vmid)
+            guest = self._manager.require_running(vmid)
             locked = state.begun(config)
             try:
                 await self._registry.replace(config, locked, who=who)
@@ -91,7 +91,7 @@ class Hibernator(Recoverer):
         """
         name = time.strftime("suspend-%Y-%m-%d")
         volume, path = await make_state(
-            self._manager, self._storages, config, name, operation.reserving, log, storage
+            self._manager, self._storages, config, name, operation.record_volume, log, storage
         )
         started_at = time.monotonic()
         async with saving(guest, log) as saver:
@@ -194,19 +194,19 @@ class Hibernator(Recoverer):
             status = None if guest is None else await guest.refresh()
             needs_resume = guest is not None and guest.record.needs_resume
             match state.cleanup_action(config.lock, status, needs_resume):
-                case CleanupAction.END:
+                case CleanupAction.END_QEMU:
                     await self._manager.end(vmid, "it is suspended to disk")
-                case CleanupAction.FORGET:
+                case CleanupAction.DISCARD_MEMORY:
                     log.warn(
                         f"VM {vmid} runs although it was suspended to disk; the saved memory is discarded"
                     )
                     await self.forget(vmid, "root@pam")
-                case CleanupAction.GIVE_UP:
+                case CleanupAction.ABORT:
                     if guest is not None:
                         await resume_if_left_paused(self._manager, guest)
                     await self._registry.replace(config, state.unlocked(config), who="root@pam")
                     log.line(f"VM {vmid} was not suspended to disk; the incomplete files were removed")
-                case CleanupAction.GO_ON if guest is not None:
+                case CleanupAction.RESUME if guest is not None:
                     guest.config = config
                     await resume_if_left_paused(self._manager, guest)
         except (KvorumError, TimeoutError) as error:
@@ -214,4 +214,4 @@ class Hibernator(Recoverer):
                 f"VM {vmid}: can't clean up after the interrupted suspend: {error}; the node tries again "
                 "every minute"
             )
-            self.left.set()
+            self.needs_recovery.set()

@@ -26,13 +26,13 @@ class CleanupAction(Enum):
     """The clean-up action that a guest needs after a hibernation has completed or was interrupted."""
 
     NOTHING = auto()
-    END = auto()
+    END_QEMU = auto()
     """The guest is hibernated. End its QEMU."""
-    FORGET = auto()
+    DISCARD_MEMORY = auto()
     """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
-    GIVE_UP = auto()
+    ABORT = auto()
     """The hibernation was not committed. Remove the lock, and resume the guest if its QEMU still exists."""
-    GO_ON = auto()
+    RESUME = auto()
     """An interrupted operation has left the guest paused. Resume it."""
 
 
@@ -46,10 +46,10 @@ def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> 
     if lock == SUSPENDED:
         if status is None:
             return CleanupAction.NOTHING
-        return CleanupAction.FORGET if status == "running" else CleanupAction.END
+        return CleanupAction.DISCARD_MEMORY if status == "running" else CleanupAction.END_QEMU
     if lock == SUSPENDING:
-        return CleanupAction.GIVE_UP
-    return CleanupAction.GO_ON if needs_resume and status is not None else CleanupAction.NOTHING
+        return CleanupAction.ABORT
+    return CleanupAction.RESUME if needs_resume and status is not None else CleanupAction.NOTHING
 
 
 def may_be_committed(lock: str | None, status: str) -> bool:

@@ -32,7 +32,7 @@ async def stop_if_half_started(manager: GuestManager, guest: RunningGuest) -> bo
     Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
     this only after QEMU has answered, so that ``guest.status`` is valid.
     """
-    may_wait = guest.record.may_wait or guest.config.flag("freeze")
+    may_wait = guest.record.prelaunch_allowed or guest.config.flag("freeze")
     half_started = guest.status == "inmigrate" or (guest.status == "prelaunch" and not may_wait)
     if guest.record.incoming or not half_started:
         return False
@@ -61,6 +61,6 @@ def _config(registry: Registry, vmid: int) -> GuestConfig:
     If the configuration is missing or unreadable, returns an empty one.
     """
     with contextlib.suppress(KvorumError):
-        if (file := registry.found(vmid)) is not None:
+        if (file := registry.find_file(vmid)) is not None:
             return GuestConfig.parse(vmid, file.text, file.path)
     return GuestConfig.parse(vmid, "")

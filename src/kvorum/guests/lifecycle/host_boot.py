@@ -68,7 +68,7 @@ class HostGuests:
             log.info("continuing to start the guests that start at boot")
             self.start_onboot_guests()
 
-    def leave(self) -> None:
+    def mark_exiting(self) -> None:
         """Record that the daemon is exiting.
 
         If the task that starts the guests is still running, it then leaves its marker file in place. The

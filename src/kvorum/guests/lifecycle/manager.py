@@ -101,7 +101,7 @@ class GuestManager:
         """Returns every QEMU on this node, including those that wait for an incoming migration."""
         return list(self._running.values())
 
-    def need_running(self, vmid: int) -> RunningGuest:
+    def require_running(self, vmid: int) -> RunningGuest:
         """Returns the guest's QEMU. Raises ``GuestError`` if the guest is not running."""
         guest = self._running.get(vmid)
         if guest is None or guest.record.incoming:
@@ -110,7 +110,7 @@ class GuestManager:
 
     def agent(self, vmid: int) -> AgentChannel:
         """Returns the channel to a running guest's agent. Raises ``GuestError`` if it has none."""
-        guest = self.need_running(vmid)
+        guest = self.require_running(vmid)
         if not guest.config.agent.enabled:
             raise GuestError(
                 f"No QEMU guest agent configured; run 'qm set {vmid} --agent 1', then stop and start VM "
@@ -127,7 +127,7 @@ class GuestManager:
         if guest is None or not guest.config.agent.trims:
             return
         try:
-            await self.agent(vmid).ask("guest-fstrim", deadline_s=TRIM_S)
+            await self.agent(vmid).execute("guest-fstrim", deadline_s=TRIM_S)
             log_line(f"VM {vmid}: trimmed the guest's file systems")
         except GuestError as error:
             log_line(f"VM {vmid}: the guest's file systems could not be trimmed: {error}")
@@ -148,7 +148,7 @@ class GuestManager:
         """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if it stays busy for 10 s."""
         return self._mutexes.exclusive(vmid, purpose)
 
-    def held(self, vmid: int) -> bool:
+    def is_held(self, vmid: int) -> bool:
         """Returns whether an operation currently holds the guest's mutex (see ``exclusive``)."""
         return bool(self._mutexes.purpose(vmid))
 
@@ -184,7 +184,7 @@ class GuestManager:
     def check_unused(self, vmid: int) -> None:
         """Raise ``GuestError`` if a guest with this id runs on any node, even if it has no configuration."""
         if vmid in self._running:
-            raise GuestError(self._records.of(vmid).trouble or f"VM {vmid} is running on this node")
+            raise GuestError(self._records.of(vmid).problem or f"VM {vmid} is running on this node")
         if node := self._strays.node_of(vmid):
             raise GuestError(stray_qemus.runs_there(vmid, node))
 
@@ -293,7 +293,7 @@ class GuestManager:
             if not (host_shutdown or without_quorum):
                 self.check_quorum_to_end(vmid, "shutdown")
                 self.check_lock(vmid, skiplock)
-            guest = self.need_running(vmid)
+            guest = self.require_running(vmid)
             timeout_s = SHUTDOWN_TIMEOUT_S if timeout is None else timeout
             await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, log_line)
             if not guest.responsive.is_set():
@@ -317,22 +317,22 @@ class GuestManager:
         """Reset the guest, as if its reset button had been pressed."""
         async with self.exclusive(vmid, "reset"):
             self.check_lock(vmid, skiplock)
-            guest = self.need_running(vmid)
-            self.starter.update_record(guest, msgspec.structs.replace(guest.record, may_wait=True))
+            guest = self.require_running(vmid)
+            self.starter.update_record(guest, msgspec.structs.replace(guest.record, prelaunch_allowed=True))
             await guest.monitor.execute("system_reset")
 
     async def suspend(self, vmid: int, *, skiplock: bool = False) -> None:
         """Pause the guest and keep its memory. Does nothing if it is paused."""
         async with self.exclusive(vmid, "suspend"):
             self.check_lock(vmid, skiplock)
-            await self.need_running(vmid).pause()
+            await self.require_running(vmid).pause()
             self.notify_change()
 
     async def resume(self, vmid: int, *, skiplock: bool = False) -> None:
         """Resume a paused guest. Does nothing if it is running."""
         async with self.exclusive(vmid, "resume"):
             self.check_lock(vmid, skiplock)
-            guest = self.need_running(vmid)
+            guest = self.require_running(vmid)
             if await guest.refresh() == "suspended":
                 await guest.monitor.execute("system_wakeup")  # the guest has suspended to RAM
             else:

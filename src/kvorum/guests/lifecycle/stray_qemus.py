@@ -49,7 +49,7 @@ class StrayReporter:
         Each guest is reported only once. ``strays`` must list all guests that currently run without a
         configuration.
         """
-        now, messages = time.monotonic(), {record.vmid: record.trouble for record in strays}
+        now, messages = time.monotonic(), {record.vmid: record.problem for record in strays}
         self._since = {vmid: self._since.get(vmid, now) for vmid in messages}
         due = [vmid for vmid, since in self._since.items() if now - since >= STRAY_AFTER_S]
         self._since.update(dict.fromkeys(due, math.inf))

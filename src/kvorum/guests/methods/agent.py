@@ -118,20 +118,20 @@ async def _ask(
     agent = ctx.service(GuestManager).agent(vmid)
     deadline_s = _FREEZE_S if command in ("fsfreeze-freeze", "fsfreeze-thaw", "fstrim") else 10.0
     try:
-        return await agent.ask(f"guest-{command}", arguments, deadline_s=deadline_s)
+        return await agent.execute(f"guest-{command}", arguments, deadline_s=deadline_s)
     except AgentAbsent:
         raise
     except GuestError:
         if command == "fsfreeze-freeze":  # the freeze may have partly succeeded, or may still complete
             with contextlib.suppress(GuestError):
-                await agent.ask("guest-fsfreeze-thaw")
+                await agent.execute("guest-fsfreeze-thaw")
         raise
 
 
 async def _run_command(ctx: Context, vmid: int, command: str) -> Answer:
     if command in _WITHOUT_ANSWER:
         manager = ctx.service(GuestManager)
-        await _send_power_command(manager.agent(vmid), manager.need_running(vmid), f"guest-{command}")
+        await _send_power_command(manager.agent(vmid), manager.require_running(vmid), f"guest-{command}")
         return {"result": {}}
     return {"result": await _ask(ctx, vmid, command)}
 
@@ -144,7 +144,10 @@ async def _send_power_command(agent: AgentChannel, guest: RunningGuest, command:
     reachable or refuses the command.
     """
     async with guest.monitor.listen(*_POWER_EVENTS) as events:
-        sending, power_event = asyncio.create_task(agent.tell(command)), asyncio.create_task(events.next())
+        sending, power_event = (
+            asyncio.create_task(agent.execute_without_reply(command)),
+            asyncio.create_task(events.next()),
+        )
         if sending in await until_first(sending, power_event):
             sending.result()
 

@@ -122,7 +122,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         empty = GuestConfig.parse(p.vmid, "", manager.registry.path(p.vmid))
         async with (
             manager.exclusive(p.vmid, "create"),
-            unfinished.operation(p.vmid, "create", created=True, log=log) as operation,
+            unfinished.operation(p.vmid, "create", creates_guest=True, log=log) as operation,
         ):
             await manager.registry.create(empty.edit({"lock": CREATE_LOCK}), who)
             with_volumes = await VolumeCreator(storages, p.vmid, operation, log.line, rates).create_volumes(
@@ -211,7 +211,7 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
     change = _options(ctx, p)
     change.check()
     manager.check_quorum()
-    manager.check_unlocked(manager.registry.config(p.vmid), p.skiplock or manager.held(p.vmid))
+    manager.check_unlocked(manager.registry.config(p.vmid), p.skiplock or manager.is_held(p.vmid))
     await check_drives(ctx.service(Storages), change.changes)
 
     async def run(log: TaskLog) -> None:

@@ -96,7 +96,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     from kvorum.guests.console import display, rfb
 
     manager = ctx.service(GuestManager)
-    guest = manager.need_running(p.vmid)
+    guest = manager.require_running(p.vmid)
     vga_type = guest.config.vga.type
     if vga_type.startswith("serial"):
         raise GuestError(f"VM {p.vmid}: its display is {vga_type}; use 'termproxy'")
@@ -124,7 +124,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
         commands=(Command("qm terminal", "vmid", output="console"),))  # fmt: skip
 async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     """Creates a proxy connection to a serial port of the virtual machine."""
-    guest, ports = ctx.service(GuestManager).need_running(p.vmid), ctx.service(SerialPorts)
+    guest, ports = ctx.service(GuestManager).require_running(p.vmid), ctx.service(SerialPorts)
     sockets = sorted(key for key, value in guest.config.serials.items() if value == "socket")
     if not sockets:
         raise GuestError(
@@ -149,7 +149,7 @@ async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
     from kvorum.guests.console import display
 
     manager = ctx.service(GuestManager)
-    guest = manager.need_running(p.vmid)
+    guest = manager.require_running(p.vmid)
     file = manager.starter.files.path(p.vmid, "png")
     await display.write_screenshot(guest, file)
     return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
@@ -160,7 +160,7 @@ async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
 async def sendkey(ctx: Context, p: KeyParameters) -> None:
     """Send a key event to the virtual machine, such as ``ctrl-alt-delete``."""
     keys = [{"type": "qcode", "data": name} for name in p.key.split("-") if name]
-    await ctx.service(GuestManager).need_running(p.vmid).monitor.execute("send-key", {"keys": keys})
+    await ctx.service(GuestManager).require_running(p.vmid).monitor.execute("send-key", {"keys": keys})
 
 
 @method("POST", f"{_BASE}/monitor", where=Where.NODE, protected=True,
@@ -170,7 +170,7 @@ async def monitor(ctx: Context, p: MonitorParameters) -> str:
     word = p.command.split()[:1]
     if word not in (["info"], ["help"]):
         ctx.require(f"/vms/{p.vmid}", "Sys.Modify")
-    guest = ctx.service(GuestManager).need_running(p.vmid)
+    guest = ctx.service(GuestManager).require_running(p.vmid)
     return str(await guest.monitor.execute("human-monitor-command", {"command-line": p.command}))
 
 

@@ -228,7 +228,7 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
     """Grow a disk to the given size, or by an amount such as +10G. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
-    is_busy = ctx.service(GuestManager).held(p.vmid)
+    is_busy = ctx.service(GuestManager).is_held(p.vmid)
     check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)
     await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock or is_busy)
 
@@ -272,7 +272,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             unfinished.operation(p.vmid, "import disk", log=log) as operation,
         ):
             volume = await kind.import_disk(
-                p.vmid, Path(p.source), p.format, log.progress, operation.reserving, rate * 1024
+                p.vmid, Path(p.source), p.format, log.progress, operation.record_volume, rate * 1024
             )
             config = manager.registry.config(p.vmid)
             running = manager.running(p.vmid) is not None

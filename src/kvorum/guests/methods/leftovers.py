@@ -48,7 +48,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
     """List the volumes, files and locks that interrupted operations or former guests left on this node."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
-    return [msgspec.to_builtins(leftover) for leftover in await ctx.service(Leftovers).found()]
+    return [msgspec.to_builtins(leftover) for leftover in await ctx.service(Leftovers).find()]
 
 
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,

@@ -116,7 +116,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     manager, ha, start = ctx.service(GuestManager), high_availability(ctx), HaRequest("start", p.vmid, who)
     _, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
-    if snapshot.wakes and manager.running(p.vmid) is None and ha.work(start) is not None:
+    if snapshot.resumes_guest and manager.running(p.vmid) is None and ha.work(start) is not None:
         raise Conflict(
             f"snapshot '{p.snapname}' includes memory, so a rollback would start VM {p.vmid}, which HA "
             f"manages; start it first (qm start {p.vmid}), or set its HA state to 'ignored'"
@@ -124,7 +124,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
 
     async def run(log: TaskLog) -> None:
         await snapshots.roll_back(p.vmid, p.snapname, who=who, log=log)
-        if not p.start or snapshot.wakes:
+        if not p.start or snapshot.resumes_guest:
             return
         if (request := ha.work(start)) is not None:
             await request.run(log)

@@ -53,7 +53,7 @@ async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
     connect within 40 s.
     """
     manager = ctx.service(GuestManager)
-    guest = manager.need_running(p.vmid)
+    guest = manager.require_running(p.vmid)
     if not guest.config.vga.screens:
         raise GuestError(
             f"VM {p.vmid}: its display is '{guest.config.vga.type}', but SPICE needs 'vga: qxl'; set it, "
@@ -91,7 +91,7 @@ async def channel(ctx: Context, p: SpiceSocketParameters) -> WebSocketHandler:
     manager, session = ctx.service(GuestManager), ctx.service(SpiceSessions).find(ticket.session, p.vmid)
     if not ctx.authority.allowed(session.identity, f"/vms/{p.vmid}", "VM.Console"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Console)")
-    guest = manager.need_running(p.vmid)
+    guest = manager.require_running(p.vmid)
 
     async def relay(socket: WebSocket) -> None:
         if reason := await relay_channel(socket, manager, guest, session):

@@ -247,8 +247,8 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     request = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
     if not p.without_quorum and (work := high_availability(ctx).work(request)) is not None:
         return work
-    if not manager.held(p.vmid):
-        manager.need_running(p.vmid)
+    if not manager.is_held(p.vmid):
+        manager.require_running(p.vmid)
 
     async def run(log: TaskLog) -> None:
         await manager.shutdown(
@@ -347,7 +347,7 @@ def _check_can_end(
     manager.check_known(p.vmid)
     if not p.without_quorum:
         manager.check_quorum_to_end(p.vmid, command)
-        manager.check_lock(p.vmid, p.skiplock or manager.held(p.vmid))
+        manager.check_lock(p.vmid, p.skiplock or manager.is_held(p.vmid))
     elif not ctx.identity.is_local_root:
         raise PermissionDenied(
             f"only root on node '{manager.store.node}' can stop a VM without quorum; run there: 'qm "

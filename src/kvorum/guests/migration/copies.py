@@ -25,7 +25,7 @@ class Copy:
     """Maps the key of each replicated disk to the id of its volume on the target."""
     record: str
     """The name of the dirty bitmap that records the guest's writes since the replica was last updated."""
-    uses: int
+    use_count: int
     """The number of operations that had used the guest's disks by the time the replica was last updated.
 
     For a stopped guest, ``Copies.is_current`` compares this number with the current count. Any further use,

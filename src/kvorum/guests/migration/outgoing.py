@@ -59,7 +59,7 @@ class Outgoing:
         with_snapshots = [
             ref.volume
             for ref in volume_references(config)
-            if ref.snapshot and ref.own and self._is_copied(ref)
+            if ref.snapshot and ref.is_owned and self._is_copied(ref)
         ]
         if with_snapshots and self._storages.of(with_snapshots[0]).capabilities.shared:
             raise GuestError(
@@ -154,7 +154,7 @@ class Outgoing:
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
         disks = []
-        discs = [(ref.key, ref.disk) for ref in volume_references(config) if ref.pending and ref.disc]
+        discs = [(ref.key, ref.disk) for ref in volume_references(config) if ref.pending and ref.is_cd]
         for key, disk in (*config.disks.items(), *config.unused.items(), *discs):
             volume = disk.volume
             if volume is None:
@@ -197,7 +197,7 @@ class Outgoing:
         volumes = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
         return [volume for volume in volumes if owner(volume) == self._options.vmid]
 
-    async def measured(self, request: Request) -> Request:
+    async def with_actual_sizes(self, request: Request) -> Request:
         """Returns the request with the actual size of each disk that will be copied.
 
         The sizes in the configuration may be out of date.

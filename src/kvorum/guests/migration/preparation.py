@@ -95,26 +95,26 @@ class Preparation:
                 session.volumes[disk.key] = await self._allocate(session, disk)
 
     async def _allocate(self, session: Session, disk: DiskRequest) -> VolumeId:
-        def reserving(volume: VolumeId | None) -> None:
+        def on_reserve(volume: VolumeId | None) -> None:
             if volume is None:
                 del session.volumes[disk.key]
             else:
                 session.volumes[disk.key] = volume
-            session.remember()
+            session.save()
 
         vmid = session.request.vmid
         volume = VolumeId.parse(disk.volid)
         if is_cloudinit(Disk(disk.volid, {})):  # this drive is generated, so an old one can be replaced
-            return await CloudInit(self._storages).allocate(vmid, disk.storage, reserving, volume)
+            return await CloudInit(self._storages).allocate(vmid, disk.storage, on_reserve, volume)
         kind = self._storages.get(disk.storage)
         name = volume.name.rpartition("/")[2]
         format = disk.format if disk.format in kind.capabilities.formats else None
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
             same_name = name if format == disk.format and not name.startswith("base-") else None
-            return await kind.allocate(vmid, disk.size, format, same_name, reserving)
+            return await kind.allocate(vmid, disk.size, format, same_name, on_reserve)
         except StorageError:
-            return await kind.allocate(vmid, disk.size, format, on_reserve=reserving)
+            return await kind.allocate(vmid, disk.size, format, on_reserve=on_reserve)
 
     async def listen(self, session: Session) -> Answer:
         """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""
@@ -129,7 +129,7 @@ class Preparation:
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages).write(config, key)
-        saving = asyncio.create_task(asyncio.to_thread(session.remember))
+        saving = asyncio.create_task(asyncio.to_thread(session.save))
         try:
             guest = await starter.start(
                 config,

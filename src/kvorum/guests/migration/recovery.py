@@ -83,7 +83,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     was not, ``handover.settle`` blocks a late commit, and the guest is resumed on this node.
     """
     vmid, registry = guest.vmid, manager.registry
-    owner, file = registry.owner(vmid), registry.found(vmid)
+    owner, file = registry.owner(vmid), registry.find_file(vmid)
     is_local = owner == manager.store.node
     lock = lock_of(file.text) if file is not None else ""
     if not is_local and file is not None and lock != "migrate" and await guest.refresh() == "postmigrate":

@@ -68,7 +68,7 @@ def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     """
     known_files = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
     for ref in volume_references(config):
-        if ref.pending and not ref.disc and ref.disk.file not in known_files:
+        if ref.pending and not ref.is_cd and ref.disk.file not in known_files:
             config = config.with_unused(ref.disk)
             known_files.add(ref.disk.file)
     return config

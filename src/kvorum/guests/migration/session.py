@@ -39,7 +39,7 @@ class Session:
     """Whether this node has ended the QEMU that waited for the guest, because the source did not answer."""
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    def remember(self) -> None:
+    def save(self) -> None:
         """Save the session on disk, so that its volumes can be removed even after a reboot.
 
         This call blocks.

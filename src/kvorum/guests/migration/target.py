@@ -194,7 +194,9 @@ class Incoming:
             await guest.resume()
         self._manager.starter.update_record(
             guest,
-            msgspec.structs.replace(guest.record, incoming=False, running_since=time.time(), may_wait=True),
+            msgspec.structs.replace(
+                guest.record, incoming=False, running_since=time.time(), prelaunch_allowed=True
+            ),
         )
 
     async def _close(self, session: Session) -> None:

@@ -98,7 +98,7 @@ class PointInTime:
     config: GuestConfig
     """The guest's configuration at that instant."""
     disks: dict[str, PointDisk] = field(default_factory=dict)
-    lost: str = ""
+    lost_reason: str = ""
     """Why the disks can't be read any more; empty while they can."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     scratch_bytes: int = 0
@@ -122,7 +122,7 @@ class _ActivePoint:
         """
         async with self._closing:
             if not self.point.ended.is_set():
-                self.point.lost = reason
+                self.point.lost_reason = reason
                 self.point.ended.set()
                 await self.cleanup.aclose()
 
@@ -140,11 +140,11 @@ class PointsInTime:
         self._uses: Counter[int] = Counter()
         manager.on_hold(self._release_disks)
 
-    def reading(self, vmid: int) -> str:
+    def read_purpose(self, vmid: int) -> str:
         """Returns the purpose for which a guest's disks are being read; empty if they are not."""
         return self._active[vmid].point.purpose if vmid in self._active else ""
 
-    def uses(self, vmid: int) -> int:
+    def use_count(self, vmid: int) -> int:
         """Returns how many operations have needed a guest's disks since the daemon started.
 
         Starting the guest counts as a use, but taking a point in time does not.
@@ -193,14 +193,14 @@ class PointsInTime:
         try:
             yield point
         except NbdError as error:
-            if not point.lost and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
+            if not point.lost_reason and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
                 raise  # the error comes from another NBD server, such as the one that receives the copy
             raise GuestError(f"VM {vmid}: {await self._failure_reason(active, error)}") from error
         finally:
             watcher.cancel()
             await asyncio.shield(self._close(active))
-        if point.lost:
-            raise GuestError(f"VM {vmid}: {point.lost}")
+        if point.lost_reason:
+            raise GuestError(f"VM {vmid}: {point.lost_reason}")
 
     async def forget(self, vmid: int, tracker: str) -> None:
         """Remove the dirty bitmaps of ``tracker``. Raises ``GuestError``."""
@@ -219,7 +219,7 @@ class PointsInTime:
         async with self._manager.exclusive(vmid, f"{_BEGIN_PREFIX}{purpose}"):
             if vmid in self._active:
                 raise GuestLocked(
-                    f"VM {vmid}: another operation is already reading its disks ({self.reading(vmid)})"
+                    f"VM {vmid}: another operation is already reading its disks ({self.read_purpose(vmid)})"
                 )
             if purpose != BACKUP and self._manager.registry.lock(vmid) == BACKUP:
                 raise GuestLocked(locked(vmid, BACKUP))
@@ -361,8 +361,8 @@ class PointsInTime:
 
     async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
         """Returns the reason why a disk can't be read any more."""
-        if active.point.lost:
-            return active.point.lost
+        if active.point.lost_reason:
+            return active.point.lost_reason
         if active.guest is None:
             return str(error)
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):

@@ -80,13 +80,13 @@ async def begin(
         }
         await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", filter_node))
     await quiesce.freeze()
-    commands: list[Command] = [("stop", None)] if quiesce.runs else []
+    commands: list[Command] = [("stop", None)] if quiesce.was_running else []
     commands += [("qom-set", _set_drive_arguments(key, FILTER + key)) for key in keys]
     if bitmap_name:
         bitmap = {"name": bitmap_name, "granularity": GRANULARITY_BYTES}
         actions = [{"type": "block-dirty-bitmap-add", "data": {"node": nodes[key], **bitmap}} for key in keys]
         commands.append(("transaction", {"actions": actions}))
-    if quiesce.runs and tpm is None:
+    if quiesce.was_running and tpm is None:
         commands.append(("cont", None))
     await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:

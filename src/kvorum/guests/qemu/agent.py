@@ -33,7 +33,7 @@ class AgentChannel:
         self._path = path
         self._lock = asyncio.Lock()
 
-    async def ask(
+    async def execute(
         self, command: str, arguments: Mapping[str, object] | None = None, *, deadline_s: float = DEADLINE_S
     ) -> object:
         """Run a command and return its answer.
@@ -42,7 +42,7 @@ class AgentChannel:
         """
         return await self._session(command, arguments, deadline_s, expects_answer=True)
 
-    async def tell(
+    async def execute_without_reply(
         self,
         command: str,
         arguments: Mapping[str, object] | None = None,

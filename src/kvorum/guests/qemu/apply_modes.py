@@ -27,11 +27,11 @@ _FREE_NIC = frozenset({"link_down", "firewall"})
 class ApplyMode(Enum):
     """When a change takes effect."""
 
-    FREE = auto()
+    CONFIG_ONLY = auto()
     """At once; QEMU is not involved."""
-    PLUG = auto()
+    HOTPLUG = auto()
     """At once; the running QEMU is changed."""
-    LATER = auto()
+    NEXT_START = auto()
     """At the guest's next start."""
 
 
@@ -44,9 +44,13 @@ def apply_mode(before: GuestConfig, key: str, value: str | None) -> ApplyMode:
         after = before.edit(
             {key: value} if value is not None else {}, frozenset({key} if value is None else ())
         )
-        return ApplyMode.LATER if (before.hotplug ^ after.hotplug) & {"cpu", "memory"} else ApplyMode.FREE
+        return (
+            ApplyMode.NEXT_START
+            if (before.hotplug ^ after.hotplug) & {"cpu", "memory"}
+            else ApplyMode.CONFIG_ONLY
+        )
     if key in FREE or key.startswith(("unused", "ipconfig")) or before.settings.get(key) == value:
-        return ApplyMode.FREE
+        return ApplyMode.CONFIG_ONLY
     after = before.edit({key: value}) if value is not None else before.edit({}, frozenset({key}))
     if key in before.disks or key in after.disks:
         return _disk_apply_mode(before, after, key)
@@ -55,45 +59,51 @@ def apply_mode(before: GuestConfig, key: str, value: str | None) -> ApplyMode:
     if key in before.usbs or key in after.usbs:
         return _usb_apply_mode(before, before.usbs.get(key), after.usbs.get(key))
     if key in LIMITS or (key == "affinity" and value is not None):
-        return ApplyMode.PLUG
+        return ApplyMode.HOTPLUG
     if key == "vcpus" and "cpu" in before.hotplug:
-        return ApplyMode.PLUG
+        return ApplyMode.HOTPLUG
     if key == "memory" and "memory" in before.hotplug:
-        return ApplyMode.PLUG if min(before.memory_mib, after.memory_mib) >= STATIC_MIB else ApplyMode.LATER
+        return (
+            ApplyMode.HOTPLUG
+            if min(before.memory_mib, after.memory_mib) >= STATIC_MIB
+            else ApplyMode.NEXT_START
+        )
     if key == "balloon" and before.number("balloon", 1) and after.number("balloon", 1):
-        return ApplyMode.PLUG
-    return ApplyMode.LATER
+        return ApplyMode.HOTPLUG
+    return ApplyMode.NEXT_START
 
 
 def _disk_apply_mode(before: GuestConfig, after: GuestConfig, key: str) -> ApplyMode:
     old, new = before.disks.get(key), after.disks.get(key)
     if old and new and old.is_cdrom and new.is_cdrom:
-        return ApplyMode.PLUG
+        return ApplyMode.HOTPLUG
     if old and new and old.file == new.file:
         changed = {name for name, _ in old.options.items() ^ new.options.items()}
         if changed <= _FREE_DISK:
-            return ApplyMode.FREE
-        return ApplyMode.PLUG if changed <= _FREE_DISK | THROTTLES else ApplyMode.LATER
+            return ApplyMode.CONFIG_ONLY
+        return ApplyMode.HOTPLUG if changed <= _FREE_DISK | THROTTLES else ApplyMode.NEXT_START
     pluggable = key.startswith("virtio") or (
         key.startswith("scsi") and before.text("scsihw").startswith("virtio-scsi")
     )
     same_buses = list(buses(before)) == list(buses(after))
-    return ApplyMode.PLUG if pluggable and same_buses and "disk" in before.hotplug else ApplyMode.LATER
+    return (
+        ApplyMode.HOTPLUG if pluggable and same_buses and "disk" in before.hotplug else ApplyMode.NEXT_START
+    )
 
 
 def _nic_apply_mode(before: GuestConfig, after: GuestConfig, key: str) -> ApplyMode:
     old, new = before.nics.get(key), after.nics.get(key)
     if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
-        return ApplyMode.PLUG
+        return ApplyMode.HOTPLUG
     same_buses = list(buses(before)) == list(buses(after))
-    return ApplyMode.PLUG if same_buses and "network" in before.hotplug else ApplyMode.LATER
+    return ApplyMode.HOTPLUG if same_buses and "network" in before.hotplug else ApplyMode.NEXT_START
 
 
 def _usb_apply_mode(before: GuestConfig, old: Usb | None, new: Usb | None) -> ApplyMode:
     if old == new:
-        return ApplyMode.FREE
+        return ApplyMode.CONFIG_ONLY
     redirected = any(usb and usb.spice for usb in (old, new))
-    return ApplyMode.PLUG if "usb" in before.hotplug and not redirected else ApplyMode.LATER
+    return ApplyMode.HOTPLUG if "usb" in before.hotplug and not redirected else ApplyMode.NEXT_START
 
 
 def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:

@@ -81,7 +81,7 @@ class Hotplug:
         """Apply a change of the setting ``key`` to the running QEMU.
 
         ``before`` is the old configuration, and ``after`` is the new one. Call this only if ``apply_mode``
-        returns ``PLUG`` for the change.
+        returns ``HOTPLUG`` for the change.
         """
         if key in LIMITS:
             await self._starter.resources.limit(after)
@@ -103,7 +103,7 @@ class Hotplug:
         else:
             await self._change_disk(before, after, key)
 
-    async def lost(self, config: GuestConfig) -> set[str]:
+    async def missing_devices(self, config: GuestConfig) -> set[str]:
         """Returns the keys of configured devices that are missing from QEMU because the guest released them.
 
         The result includes ``memory`` if a DIMM is missing, and ``vcpus`` if a CPU is missing.
@@ -117,7 +117,7 @@ class Hotplug:
             missing.add("vcpus")
         return missing
 
-    async def clean(self, key: str) -> None:
+    async def remove_backend(self, key: str) -> None:
         """Remove the leftover back end of a device that is no longer in the configuration.
 
         Does nothing if the guest has not released the device yet.
@@ -163,7 +163,7 @@ class Hotplug:
 
     @contextlib.contextmanager
     def _awaiting_release(self, key: str) -> Iterator[None]:
-        """List a device in ``RunRecord.leaving`` while the ``with`` block asks the guest to release it.
+        """List a device in ``RunRecord.pending_unplugs`` while the block asks the guest to release it.
 
         The entry stays if the block raises ``RemovalRequested``, because the guest may still release the
         device later.
@@ -180,9 +180,9 @@ class Hotplug:
         if key == self._catching_up and not leaving:
             return
         record = self._guest.record
-        keys = {*record.leaving, key} if leaving else {*record.leaving} - {key}
-        if keys != {*record.leaving}:
-            updated = msgspec.structs.replace(record, leaving=tuple(sorted(keys)))
+        keys = {*record.pending_unplugs, key} if leaving else {*record.pending_unplugs} - {key}
+        if keys != {*record.pending_unplugs}:
+            updated = msgspec.structs.replace(record, pending_unplugs=tuple(sorted(keys)))
             self._starter.update_record(self._guest, updated)
 
     @contextlib.asynccontextmanager

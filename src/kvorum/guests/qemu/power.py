@@ -28,7 +28,7 @@ async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s:
     deadline, agent_deadline = loop.time() + timeout_s, loop.time() + timeout_s * AGENT_SHARE
     if agent is not None:
         try:
-            await agent.tell("guest-shutdown", deadline_s=agent_deadline - loop.time())
+            await agent.execute_without_reply("guest-shutdown", deadline_s=agent_deadline - loop.time())
             if await guest.process.wait(max(END_S, agent_deadline - loop.time())):
                 return True
             reason = "the guest is still running after its agent was asked to shut it down"

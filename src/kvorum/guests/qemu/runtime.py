@@ -59,9 +59,9 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the guest must still be resumed, because an operation such as a snapshot may have paused it."""
     needs_thaw: bool = False
     """Whether the guest's file systems must still be thawed, because an operation may have frozen them."""
-    leaving: tuple[str, ...] = ()
+    pending_unplugs: tuple[str, ...] = msgspec.field(default=(), name="leaving")
     """The keys of devices that the guest was asked to release and has not released yet, such as ``net0``."""
-    may_wait: bool = False
+    prelaunch_allowed: bool = msgspec.field(default=False, name="may_wait")
     """Whether QEMU may legitimately have the status ``prelaunch``.
 
     Normally, a restarted daemon takes this status as the sign of an interrupted start. But QEMU also enters

@@ -54,7 +54,7 @@ class Quiesce:
         await asyncio.shield(self._resume_and_thaw())
 
     @property
-    def runs(self) -> bool:
+    def was_running(self) -> bool:
         """Whether the guest was running on entry, and will therefore be resumed on exit."""
         return self._will_resume
 
@@ -67,7 +67,7 @@ class Quiesce:
         _set_flags(self._manager, self._guest, needs_thaw=True)
         try:
             agent = self._manager.agent(self._guest.vmid)
-            await agent.ask("guest-fsfreeze-freeze", deadline_s=FREEZE_DEADLINE_S)
+            await agent.execute("guest-fsfreeze-freeze", deadline_s=FREEZE_DEADLINE_S)
         except KvorumError as error:
             self._frozen = not isinstance(error, AgentAbsent)
             _set_flags(self._manager, self._guest, needs_thaw=self._frozen or was_frozen)
@@ -189,7 +189,7 @@ async def _thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -
         return
     for tries_left in reversed(range(TRIES)):
         try:
-            await manager.agent(guest.vmid).ask("guest-fsfreeze-thaw", deadline_s=FREEZE_DEADLINE_S)
+            await manager.agent(guest.vmid).execute("guest-fsfreeze-thaw", deadline_s=FREEZE_DEADLINE_S)
             _set_flags(manager, guest, needs_thaw=False)
             return
         except KvorumError as error:

@@ -138,7 +138,9 @@ class Snapshots(Recoverer):
         Most of the memory is saved while the guest runs. Then the guest is paused, the disks are snapshotted,
         and the remaining memory is saved.
         """
-        volume, path = await make_state(self._manager, self._storages, config, name, operation.reserving, log)
+        volume, path = await make_state(
+            self._manager, self._storages, config, name, operation.record_volume, log
+        )
         disks = Disks(self._storages, guest.vmid, guest)
         started_at = time.monotonic()
         async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
@@ -197,9 +199,9 @@ class Snapshots(Recoverer):
                     "the node tries again every minute"
                 )
             log.line(f"VM {vmid} is rolled back to '{name}'")
-            if snapshot.memory is not None and snapshot.wakes:
+            if snapshot.memory is not None and snapshot.resumes_guest:
                 await self._resume_from_memory(after, snapshot, snapshot.memory, log)
-            for key in snapshot.left_out if snapshot.memory is not None else ():
+            for key in snapshot.excluded_disks if snapshot.memory is not None else ():
                 log.warn(
                     f"VM {vmid} stays off, and its saved memory is not loaded, because {key} does not belong "
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
@@ -267,7 +269,7 @@ class Snapshots(Recoverer):
                 await self._registry.replace(config, marked, who=who)
                 await self._delete(marked, tree.snapshot(marked, name), log, force=force)
             except BaseException:
-                self.left.set()
+                self.needs_recovery.set()
                 await run_to_completion(warn_on_error(self._unlock(vmid), log))
                 raise
             log.line(f"snapshot '{name}' of VM {vmid} is deleted")
@@ -337,7 +339,7 @@ class Snapshots(Recoverer):
                 f"VM {vmid}: can't finish or undo an operation on its snapshots: {error}; the node tries "
                 "again every minute"
             )
-            self.left.set()
+            self.needs_recovery.set()
 
     def _disks(self, vmid: int) -> Disks:
         guest = self._manager.running(vmid)

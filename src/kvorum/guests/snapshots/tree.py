@@ -88,12 +88,12 @@ class Snapshot:
             return None
 
     @property
-    def wakes(self) -> bool:
+    def resumes_guest(self) -> bool:
         """Whether the guest resumes running after a rollback to this snapshot.
 
         It does if the snapshot includes saved memory and all drives.
         """
-        return self.memory is not None and not self.left_out
+        return self.memory is not None and not self.excluded_disks
 
     @property
     def disks(self) -> dict[str, Disk]:
@@ -101,7 +101,7 @@ class Snapshot:
         return _disks(self.vmid, self.settings, foreign=False)
 
     @property
-    def left_out(self) -> dict[str, Disk]:
+    def excluded_disks(self) -> dict[str, Disk]:
         """The drives whose volumes the guest does not own. The snapshot does not include their content."""
         return _disks(self.vmid, self.settings, foreign=True)
 

@@ -1,6 +1,6 @@
 """Builds the status records and API rows of this node's guests, and measures their resource usage.
 
-A guest counts as running as long as its QEMU process exists. ``GuestRecord.trouble`` describes any problem,
+A guest counts as running as long as its QEMU process exists. ``GuestRecord.problem`` describes any problem,
 such as a configuration that is invalid or is on another node.
 """
 
@@ -90,7 +90,7 @@ class Records:
                 return msgspec.structs.replace(record, lock=self._registry.lock(vmid))
             return GuestRecord(
                 vmid=vmid, name=f"VM {vmid}", status="stopped", qmpstatus="invalid configuration",
-                lock=self._registry.lock(vmid), trouble=str(error),
+                lock=self._registry.lock(vmid), problem=str(error),
             )  # fmt: skip
 
     def _stray(self, guest: RunningGuest) -> GuestRecord:
@@ -132,7 +132,7 @@ class Records:
             record,
             status="running",
             qmpstatus=SILENT if unresponsive else guest.status,
-            trouble="; ".join(problems),
+            problem="; ".join(problems),
             cpu=self._cpu_shares.get(config.vmid, 0.0),
             mem=min(sample.resident_bytes, record.maxmem) if sample else 0,
             diskread=sample.read_bytes if sample else 0,
@@ -163,5 +163,5 @@ def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:
         template=config.template,
         lock=config.lock or "",
         tags=config.text("tags"),
-        trouble=config.fault_summary,
+        problem=config.fault_summary,
     )

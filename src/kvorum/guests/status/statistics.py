@@ -68,11 +68,13 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     machine: str = ""
     accelerator: str = ""
     version: str = ""
-    trouble: str = ""
+    problem: str = msgspec.field(default="", name="trouble")
     """What is wrong with the guest and what to do; empty if nothing is."""
 
 
-_DEFAULTS = {field.name: field.default for field in msgspec.structs.fields(GuestRecord) if not field.required}
+_DEFAULTS = {
+    field.encode_name: field.default for field in msgspec.structs.fields(GuestRecord) if not field.required
+}
 _decoder = msgspec.msgpack.Decoder(list[GuestRecord])
 
 
@@ -99,7 +101,7 @@ def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes
     If the plain encoding is too large, these steps are taken until the records fit:
 
     1. If ``compressed`` is set, compress the records. Otherwise omit the fields with default values.
-    2. Drop the tags, and shorten long names and ``trouble`` texts.
+    2. Drop the tags, and shorten long names and ``problem`` texts.
     3. Drop guests from the end of the list, so that the others can still be published.
 
     Set ``compressed`` only if all nodes can read compressed records.
@@ -137,7 +139,7 @@ def _sparse(records: Sequence[GuestRecord]) -> bytes:
         [
             {
                 key: value
-                for key, value in msgspec.structs.asdict(record).items()
+                for key, value in msgspec.to_builtins(record).items()
                 if value != _DEFAULTS.get(key, ...)
             }
             for record in records
@@ -151,7 +153,7 @@ def _compressed(records: Sequence[GuestRecord]) -> bytes:
 
 def _shortened(record: GuestRecord) -> GuestRecord:
     return msgspec.structs.replace(
-        record, tags="", trouble=record.trouble[:_MAX_TEXT_LENGTH], name=record.name[:_MAX_TEXT_LENGTH]
+        record, tags="", problem=record.problem[:_MAX_TEXT_LENGTH], name=record.name[:_MAX_TEXT_LENGTH]
     )
 
 

@@ -124,7 +124,7 @@ class VolumeCreator:
         volume = disk.volume
         if (storage := new_drive_storage(disk)) is not None:
             new_volume = await CloudInit(self._storages).allocate(
-                self._vmid, storage, self._operation.reserving
+                self._vmid, storage, self._operation.record_volume
             )
             return await self._with_size(
                 Disk(str(new_volume), {**disk.options, "media": "cdrom"}), new_volume
@@ -134,19 +134,19 @@ class VolumeCreator:
         if disk.is_cdrom:
             return await self._with_size(disk, volume)
         kind = self._storages.get(volume.storage)
-        format, reserving = disk.options.get("format"), self._operation.reserving
+        format, on_reserve = disk.options.get("format"), self._operation.record_volume
         size_gib = disk.new_size_gib
         if "import-from" in disk.options:
             source = await asyncio.to_thread(source_of, self._storages, disk.options["import-from"])
             rate_bytes_s = self._rates_kib_s.get(key, 0) * 1024
             new_volume = await kind.import_disk(
-                self._vmid, source, format, on_reserve=reserving, rate_bytes_s=rate_bytes_s
+                self._vmid, source, format, on_reserve=on_reserve, rate_bytes_s=rate_bytes_s
             )
         elif size_gib is not None and key in STATE_DISKS:
             return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
             size_bytes = _whole_kib(size_gib * (1 << 30))
-            new_volume = await kind.allocate(self._vmid, size_bytes, format, on_reserve=reserving)
+            new_volume = await kind.allocate(self._vmid, size_bytes, format, on_reserve=on_reserve)
         else:
             async with asyncio.timeout(_SIZE_DEADLINE_S):
                 size = await kind.size(volume)
@@ -169,13 +169,13 @@ class VolumeCreator:
 
     async def _create_state_disk(self, key: str, disk: Disk, kind: StorageKind) -> Disk:
         """Create a fixed-size volume for the UEFI variables or the TPM's state. Ignores a requested size."""
-        format, reserving = disk.options.get("format"), self._operation.reserving
+        format, on_reserve = disk.options.get("format"), self._operation.record_volume
         if key == "tpmstate0":
             if format not in (None, "raw"):
                 raise GuestError(
                     f"tpmstate0: format={format}: swtpm can only use raw volumes; leave the format out"
                 )
-            new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", on_reserve=reserving)
+            new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", on_reserve=on_reserve)
             size, extra_options = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
             if extra_options["version"] == "v2.0" and (
                 warning := await endorse(kind.path(new_volume), self._storages.node_folder / "tpm-authority")
@@ -189,7 +189,7 @@ class VolumeCreator:
                     f"efidisk0: '{variant.variables}' does not exist; install Debian's package ovmf"
                 )
             size = VARIABLES_BYTES
-            new_volume = await kind.allocate(self._vmid, size, format, on_reserve=reserving)
+            new_volume = await kind.allocate(self._vmid, size, format, on_reserve=on_reserve)
             await convert(
                 variant.variables, "raw", ("-n", "-O", kind.format(new_volume), str(kind.path(new_volume)))
             )

@@ -68,7 +68,7 @@ class Keeper(ABC):
     """
 
     @abstractmethod
-    async def found(self) -> list[Leftover]:
+    async def find(self) -> list[Leftover]:
         """Returns the data that this service keeps, as leftovers."""
 
     @abstractmethod
@@ -94,7 +94,7 @@ class Leftovers:
         self._recoverers = recoverers
         self.keepers: list[Keeper] = []
 
-    async def found(self) -> list[Leftover]:
+    async def find(self) -> list[Leftover]:
         """Returns all leftovers. Skips storages that do not answer.
 
         The order is: old data that a service keeps (see ``Keeper``), the leftovers of interrupted operations,
@@ -139,11 +139,9 @@ class Leftovers:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
-        leftovers = [
-            item for keeper in self.keepers for item in await keeper.found()
-        ] + await self._recorded()
-        known = {item.volume for item in leftovers} | {item.volume for item in self._incomplete.under_way}
-        known |= {volume for item in self._unfinished.under_way for volume in item.volumes}
+        leftovers = [item for keeper in self.keepers for item in await keeper.find()] + await self._recorded()
+        known = {item.volume for item in leftovers} | {item.volume for item in self._incomplete.in_progress}
+        known |= {volume for item in self._unfinished.in_progress for volume in item.volumes}
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
         nodes = owners(store.guests())
@@ -153,7 +151,9 @@ class Leftovers:
         texts = [file.text for file in local_files if file is not None]
         names = await asyncio.to_thread(lambda: names_in("\n".join(texts)))
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
-        busy = {vmid for vmid in nodes if self._manager.held(vmid) or self._manager.running(vmid) is not None}
+        busy = {
+            vmid for vmid in nodes if self._manager.is_held(vmid) or self._manager.running(vmid) is not None
+        }
         busy |= self._containers()
         leftovers += strays(
             volumes, {v: node == store.node for v, node in nodes.items()}, names | known, local, busy
@@ -182,7 +182,7 @@ class Leftovers:
                 leftovers.append(Leftover(kind="noted", why=note))
                 continue
             message = f"{note.purpose} of VM {note.vmid} was not completed; {_CLEANUP_HINT}"
-            volumes = [*note.volumes, *(old for old, _ in note.handed)] or [""]
+            volumes = [*note.volumes, *(old for old, _ in note.reassigned)] or [""]
             leftovers += [
                 Leftover(kind="noted", vmid=note.vmid, volume=name, why=message) for name in volumes
             ]
@@ -199,7 +199,7 @@ class Leftovers:
                 lock = self._manager.registry.config(vmid).lock
             except KvorumError:
                 continue
-            if lock and lock != SUSPENDED and not self._manager.held(vmid):
+            if lock and lock != SUSPENDED and not self._manager.is_held(vmid):
                 message = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
                 leftovers.append(Leftover(kind="lock", vmid=vmid, why=message))
         return leftovers

@@ -4,7 +4,7 @@ A volume can be named by a drive, a pending change, a snapshot, or the setting f
 operation that loops over a guest's volumes gets them from this module::
 
     for ref in volume_references(config):
-        if ref.foreign:
+        if ref.is_foreign:
             ...  # it belongs to somebody else, so don't move, rename or remove it
 """
 
@@ -47,17 +47,17 @@ class VolumeReference:
         return "" if self.pending else self.section
 
     @property
-    def disc(self) -> bool:
+    def is_cd(self) -> bool:
         """Whether the drive is a CD, which guests may share. Cloud-init drives do not count as CDs here."""
         return self.disk.is_cdrom and not is_cloudinit(self.disk)
 
     @property
-    def foreign(self) -> bool:
+    def is_foreign(self) -> bool:
         """Whether the volume belongs to another VM id, or to no VM at all."""
         return is_foreign(self.vmid, self.disk)
 
     @property
-    def own(self) -> bool:
+    def is_owned(self) -> bool:
         """Whether the volume's name proves that the guest owns it.
 
         Such a volume is removed with the guest.
@@ -96,7 +96,7 @@ def volume_references(config: GuestConfig) -> list[VolumeReference]:
 
 def own_volumes(config: GuestConfig) -> list[VolumeId]:
     """Returns the volumes that the guest owns, without duplicates. They are destroyed with the guest."""
-    return list(dict.fromkeys(ref.volume for ref in volume_references(config) if ref.own))
+    return list(dict.fromkeys(ref.volume for ref in volume_references(config) if ref.is_owned))
 
 
 def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeReference], bool]) -> None:
@@ -106,7 +106,7 @@ def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeRef
     error message, for example "can't migrate VM 100".
     """
     for ref in volume_references(config):
-        if ref.foreign and is_affected(ref):
+        if ref.is_foreign and is_affected(ref):
             vmid = owner(ref.volume)
             ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
             raise GuestError(

@@ -35,14 +35,14 @@ class Recoverer(ABC):
     def __init__(self, manager: GuestManager) -> None:
         self._manager = manager
         self._store = manager.store
-        self.left = asyncio.Event()
+        self.needs_recovery = asyncio.Event()
         """An event that is set when a clean-up has failed and must be retried."""
 
     @abstractmethod
     async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
-        If something can't be finished now, sets the event ``left``, so that the clean-up is retried.
+        If something can't be finished now, sets the event ``needs_recovery`` to have the clean-up retried.
         """
 
     async def _recover_each(
@@ -51,7 +51,7 @@ class Recoverer(ABC):
         """Call ``recover`` for each guest on this node for which ``needs_recovery`` returns true.
 
         Skips guests that are busy with another operation. After a ``KvorumError``, logs the error and sets
-        the event ``left``, so that the clean-up is retried.
+        the event ``needs_recovery``, so that the clean-up is retried.
         """
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
@@ -63,7 +63,7 @@ class Recoverer(ABC):
                 continue  # another operation is under way
             except KvorumError as error:
                 log.info("VM %d: %s: %s", vmid, purpose, error)
-                self.left.set()
+                self.needs_recovery.set()
 
 
 async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:

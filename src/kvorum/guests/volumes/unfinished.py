@@ -52,7 +52,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     purpose: str
     volumes: tuple[str, ...] = ()
     """The ids of the volumes that the operation creates or removes. Some of them may not exist."""
-    handed: tuple[tuple[str, str], ...] = ()
+    reassigned: tuple[tuple[str, str], ...] = msgspec.field(default=(), name="handed")
     """The volumes that are being reassigned to another guest, as pairs of old id and new id.
 
     A volume is renamed only after its new id appears in a configuration.
@@ -64,14 +64,14 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     case if the current or an earlier version of the file has this SHA-1. For other operations, both strings
     are empty.
     """
-    created: bool = False
+    creates_guest: bool = msgspec.field(default=False, name="created")
     """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
 
 
 class VolumeOperation:
     """A running operation that creates or removes a guest's volumes, together with its on-disk record.
 
-    Before a storage creates a volume, it calls ``reserving`` to add the volume to the record.
+    Before a storage creates a volume, it calls ``record_volume`` to add the volume to the record.
     """
 
     def __init__(self, intent: Intent[Note], note: Note, check_name: Callable[[VolumeId], None]) -> None:
@@ -82,9 +82,9 @@ class VolumeOperation:
     @property
     def needs_cleanup(self) -> bool:
         """Whether the operation has recorded anything that may need cleaning up."""
-        return bool(self.note.volumes or self.note.handed) or self.note.created
+        return bool(self.note.volumes or self.note.reassigned) or self.note.creates_guest
 
-    def reserving(self, volume: VolumeId | None) -> None:
+    def record_volume(self, volume: VolumeId | None) -> None:
         """Record a volume before it is created. This call blocks.
 
         Passing ``None`` drops the last volume from the record. A storage does this if it finds that somebody
@@ -130,7 +130,7 @@ class Unfinished(Recoverer):
         super().__init__(manager)
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.left = self._intents.needs_recovery
+        self.needs_recovery = self._intents.needs_recovery
         self._restore_callbacks: list[RestoreCallback] = []
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
@@ -150,8 +150,8 @@ class Unfinished(Recoverer):
         purpose: str,
         *,
         volumes: Iterable[VolumeId] = (),
-        handed: Iterable[tuple[VolumeId, VolumeId]] = (),
-        created: bool = False,
+        reassigned: Iterable[tuple[VolumeId, VolumeId]] = (),
+        creates_guest: bool = False,
         commit: str = "",
         log: TaskLog | None = None,
     ) -> AsyncIterator[VolumeOperation]:
@@ -160,8 +160,8 @@ class Unfinished(Recoverer):
         The clean-up removes each recorded volume that appears in no configuration. ``log`` gets a line for
         each removed volume, and a warning for each one that can't be removed now.
 
-        ``volumes`` are the volumes that the operation creates or removes. ``handed`` contains the old and new
-        id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
+        ``volumes`` are the volumes that the operation creates or removes. ``reassigned`` contains the old and
+        new id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
         guest's configuration on the target; see ``VolumeOperation.record_commit``.
 
         The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the
@@ -171,8 +171,8 @@ class Unfinished(Recoverer):
             vmid=vmid,
             purpose=purpose,
             volumes=tuple(map(str, volumes)),
-            handed=tuple((str(old), str(new)) for old, new in handed),
-            created=created,
+            reassigned=tuple((str(old), str(new)) for old, new in reassigned),
+            creates_guest=creates_guest,
             commit=(commit, ""),
         )
         task_log = log or DaemonLog()
@@ -190,9 +190,9 @@ class Unfinished(Recoverer):
                 await self._clean_up(intent, operation.note, task_log, committed=True)
 
     @property
-    def under_way(self) -> list[Note]:
+    def in_progress(self) -> list[Note]:
         """The records of the operations that this daemon is carrying out."""
-        return self._intents.under_way
+        return self._intents.in_progress
 
     async def interrupted(self) -> list[tuple[Intent[Note], Note | str]]:
         """Returns the record of each interrupted operation, paired with the ``Intent`` that stores it.
@@ -207,8 +207,8 @@ class Unfinished(Recoverer):
         The storage considers that name free, but a guest's configuration already uses it. A new volume with
         the name would take the place of the reassigned disk. This call blocks.
         """
-        notes = [*self.under_way, *(note for _, note in self._intents.unfinished())]
-        for old, new in (pair for note in notes if not isinstance(note, str) for pair in note.handed):
+        notes = [*self.in_progress, *(note for _, note in self._intents.unfinished())]
+        for old, new in (pair for note in notes if not isinstance(note, str) for pair in note.reassigned):
             if _storage_and_file(VolumeId.parse(new)) == _storage_and_file(volume):
                 raise StorageError(
                     f"can't create '{volume}': the name is reserved for '{old}', which was reassigned but "
@@ -228,13 +228,13 @@ class Unfinished(Recoverer):
                     await self._clean_up(intent, note, record_log, committed=False)
             except KvorumError as error:
                 (task_log.warn if task_log is not None else log.info)(str(error))
-                self.left.set()
+                self.needs_recovery.set()
             except (OSError, ValueError) as error:  # a read-only disk, or a damaged record
                 record_log.warn(
                     f"'{intent.path}': can't clean up now: {error}; the node tries again every minute"
                 )
                 self._warned.add(intent.path)
-                self.left.set()
+                self.needs_recovery.set()
 
     async def _clean_up(
         self, intent: Intent[Note], note: Note, task_log: TaskLog, *, committed: bool
@@ -250,7 +250,7 @@ class Unfinished(Recoverer):
             self._warned.discard(intent.path)
             return
         self._warned.add(intent.path)
-        self.left.set()
+        self.needs_recovery.set()
         if remaining != note:
             await durable.in_thread(VolumeOperation(intent, note, self.check_name).write, remaining)
 
@@ -265,11 +265,11 @@ class Unfinished(Recoverer):
                 # The operation's final write may still be in flight. The store acknowledges this empty
                 # transaction after all earlier ones, so if that write isn't visible then, it has failed.
                 await self._store.transact((), who="root@pam")
-                if note.created and self._is_being_created(note.vmid):
+                if note.creates_guest and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
                 for restore in self._restore_callbacks:
                     await restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
-            if note.created and await self._remove_configuration(note.vmid):
+            if note.creates_guest and await self._remove_configuration(note.vmid):
                 task_log.line(f"{prefix} was not completed; the configuration was removed")
             if note.commit[0] and not await self._was_committed(*note.commit):
                 return None  # the guest has not left, so the volumes still belong to it
@@ -277,7 +277,7 @@ class Unfinished(Recoverer):
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
         unrenamed = [
-            pair for pair in note.handed if not await self._hand_over(prefix, note.vmid, *pair, task_log)
+            pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
         ]
         unremoved = []
         for name in note.volumes:
@@ -296,7 +296,9 @@ class Unfinished(Recoverer):
                 unremoved.append(name)
         if not (unremoved or unrenamed):
             return None
-        return msgspec.structs.replace(note, volumes=tuple(unremoved), handed=tuple(unrenamed), created=False)
+        return msgspec.structs.replace(
+            note, volumes=tuple(unremoved), reassigned=tuple(unrenamed), creates_guest=False
+        )
 
     async def _hand_over(self, prefix: str, vmid: int, old: str, new: str, task_log: TaskLog) -> bool:
         """Rename a reassigned volume from ``old`` to ``new``, but only if a configuration refers to ``new``.

@@ -170,7 +170,7 @@ class GuestAgent:
             self._released = False
         elif not self._released:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
-        link.send(Need(needed, runs, self._version, frozen, final=self._released))
+        link.send(Need(needed, runs, self._version, frozen, may_disarm=self._released))
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant():
@@ -312,7 +312,7 @@ class GuestAgent:
             "active" if needed and self._grant.until else "idle",
             self._agent.mode,
             dict(self._agent.results),
-            self._grant.slow,
+            self._grant.slow_reason,
         )
         now = time.monotonic()
         if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
@@ -323,8 +323,8 @@ class GuestAgent:
             int(time.time()),
             content[2],
             capacity=_capacity(),
-            others=self._facts.total(others),
-            slow=content[3],
+            unmanaged_usage=self._facts.total(others),
+            slow_reason=content[3],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)

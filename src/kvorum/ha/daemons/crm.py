@@ -200,7 +200,7 @@ class Crm:
         scheduler = self._facts.scheduler()
         resources = self._facts.resources(measured=scheduler.measured)
         decisions = decide(stored.status, Facts(nodes, resources, constraints, scheduler, orders, now))
-        self._again_at, self._waiting = decisions.again_at, reports.truncate_waiting(decisions.waiting)
+        self._again_at, self._waiting = decisions.next_round_at, reports.truncate_waiting(decisions.waiting)
         if scheduler.measured and scheduler.auto_rebalance:
             self._again_at = min(self._again_at or math.inf, now + LOAD_INTERVAL_S)
         transaction = write(decisions, nodes, stored, self._judge)
@@ -263,7 +263,10 @@ class Crm:
                 powered_off=self._power.off.get(name, 0),
             )
             nodes[name] = replace(
-                node, member=node.member and has_lrm, capacity=report.capacity, others=report.others
+                node,
+                member=node.member and has_lrm,
+                capacity=report.capacity,
+                unmanaged_usage=report.unmanaged_usage,
             )
         return nodes
 
@@ -317,7 +320,7 @@ def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:
 
     When the result changes, the CRM publishes its report at once.
     """
-    return {node: times.certain is not None for node, times in lost.items()}
+    return {node: times.stopped_by is not None for node, times in lost.items()}
 
 
 def _lines(file: File | None) -> list[str]:

@@ -29,7 +29,7 @@ class DiskCheck:
         self._succeeded_at = clock()
         self._task: asyncio.Task[None] | None = None
         self._last_error = "it does not answer"
-        self.works = False
+        self.has_succeeded = False
         """Whether a write has succeeded since the daemon started."""
 
     def start_if_due(self) -> None:
@@ -37,7 +37,7 @@ class DiskCheck:
         now = self._clock()
         if self._task is not None and not self._task.done():
             return
-        if self._started_at is None or now - self._started_at >= (INTERVAL_S if self.works else 1.0):
+        if self._started_at is None or now - self._started_at >= (INTERVAL_S if self.has_succeeded else 1.0):
             self._started_at = now
             self._task = asyncio.create_task(self._write(), name="disk check")
 
@@ -88,6 +88,6 @@ class DiskCheck:
             return
         text = stderr.decode(errors="replace").strip().rpartition(": ")[2]
         if process.returncode == 0 or "No space left" in text or "quota" in text:
-            self._succeeded_at, self.works = self._clock(), True  # a full disk still answers
+            self._succeeded_at, self.has_succeeded = self._clock(), True  # a full disk still answers
         else:
             self._last_error = text

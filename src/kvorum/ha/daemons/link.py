@@ -34,13 +34,13 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     """
 
     lease: bool
-    runs: bool = False
+    runs_resources: bool = msgspec.field(default=False, name="runs")
     """Whether a resource runs here."""
     version: int = 0
     """The highest version among the store's files that pvedaemon has read for its decisions."""
     frozen: bool = False
     """Whether the LRM may exit, because this node's resources are frozen, stopped or moved away."""
-    final: bool = True
+    may_disarm: bool = msgspec.field(default=True, name="final")
     """Whether the LRM may disarm the watchdog (``agent.may_disarm``). Matters only if no lease is needed."""
 
 
@@ -61,7 +61,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     """Why the LRM is exiting, or ``None`` if it isn't. An exiting LRM waits until ``Need.frozen`` is true."""
     reason: str = ""
     """Why no guest may be started now, as a sentence."""
-    slow: str = ""
+    slow_reason: str = msgspec.field(default="", name="slow")
     """Why this node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
 
 

@@ -79,7 +79,7 @@ class Lrm:
         """Whether this node uses a short lease and watchdog time."""
         self._slow_reason = ""
         self._run = run_state.begin(paths.state, paths.run)
-        self._needs_lease = self._runs_guests = self._run.needed
+        self._needs_lease = self._runs_guests = self._run.needs_lease
         self._may_exit, self._may_disarm, self._version = False, True, 0
         self._cluster: Cluster | None = None
         self._connected = False
@@ -155,8 +155,8 @@ class Lrm:
         try:
             async for message in link.messages():
                 if isinstance(message, Need):
-                    self._needs_lease, self._runs_guests = message.lease, message.runs
-                    self._may_exit, self._may_disarm = message.frozen, message.final
+                    self._needs_lease, self._runs_guests = message.lease, message.runs_resources
+                    self._may_exit, self._may_disarm = message.frozen, message.may_disarm
                     self._version = message.version
                     self._need_received.set()
                     self._protect()
@@ -335,7 +335,7 @@ class Lrm:
             liveness is not None
             and liveness.may_act(self._clock(), version)
             and self._guard.watchdog is not None
-            and self._guard.disk.works
+            and self._guard.disk.has_succeeded
         )
         until = liveness.lease.until if ready and liveness is not None else 0.0
         reason = (
@@ -344,7 +344,7 @@ class Lrm:
             else self._guard.problem
             or (
                 "This node has no lease yet."
-                if self._guard.disk.works
+                if self._guard.disk.has_succeeded
                 else "The system disk does not complete writes."
             )
         )

@@ -42,7 +42,7 @@ class NodeGuests:
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
         backups = self._services.find(Holds)
-        return self._manager.held(vmid) or (backups is not None and backups.held(vmid))
+        return self._manager.is_held(vmid) or (backups is not None and backups.is_held(vmid))
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""

@@ -44,7 +44,7 @@ class Run(msgspec.Struct, frozen=True):
     start: int = 0
     lease_until: float = 0.0
     """The end of the lease, in seconds of CLOCK_MONOTONIC."""
-    needed: bool = False
+    needs_lease: bool = msgspec.field(default=False, name="needed")
     """Whether the node needed a lease and a watchdog for HA guests when this state was saved."""
     watchdog: float = 0.0
     """The longest watchdog timeout that the lease allows, in seconds (``Lease.watchdog``)."""
@@ -70,7 +70,9 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
         previous = Run(max(boots.number + 1, booted))
         with contextlib.suppress(OSError):
             durable.write(state_dir / BOOTS, msgspec.json.encode(Boots(previous.boot)))
-    current = Run(previous.boot, previous.start + 1, previous.lease_until, previous.needed, previous.watchdog)
+    current = Run(
+        previous.boot, previous.start + 1, previous.lease_until, previous.needs_lease, previous.watchdog
+    )
     save_run(run_dir, current)
     return current
 

@@ -13,7 +13,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     """A ``Beat`` in plain types."""
 
     node: str
-    life: tuple[int, int]
+    incarnation: tuple[int, int] = msgspec.field(name="life")
     """The sender's ``Incarnation``, as (boot number, start number)."""
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
@@ -25,7 +25,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     ballot: int = 0
     idle: bool = False
     fenced: float = 0.0
-    certain: Mapping[str, float] = {}
+    reset_in_s: Mapping[str, float] = msgspec.field(default_factory=dict, name="certain")
     """For each peer, the seconds until it is certainly reset if it gets no more echoes.
 
     See ``Report.reset_in_s``.
@@ -66,10 +66,10 @@ def unpacked(beat: WireBeat) -> Beat:
     """Convert a ``WireBeat`` back to a ``Beat``."""
     return Beat(
         beat.node,
-        Incarnation(*beat.life),
+        Incarnation(*beat.incarnation),
         beat.number,
         {node: (Incarnation(boot, start), number) for node, (boot, start, number) in beat.echoes.items()},
-        {node: Report(*report, beat.certain.get(node)) for node, report in beat.reports.items()},
+        {node: Report(*report, beat.reset_in_s.get(node)) for node, report in beat.reports.items()},
         beat.ballot,
         beat.idle,
         beat.fenced,

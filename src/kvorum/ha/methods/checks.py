@@ -91,7 +91,7 @@ def volumes(
             (entry.nodes or None) if entry is not None and not entry.disabled else frozenset[str]()
         )
         excluded = not reference.disk.flag("replicate", True)
-        copied = frozenset[str]() if reference.disc or excluded else replicated
+        copied = frozenset[str]() if reference.is_cd or excluded else replicated
         nodes = storage_nodes if shared else copied | {owner}
         by_drive[reference.key] = Volume(
             reference.key,
@@ -99,7 +99,7 @@ def volumes(
             reference.volume.storage,
             nodes,
             shared,
-            reference.disc,
+            reference.is_cd,
             excluded,
         )
     return list(by_drive.values())
@@ -112,7 +112,7 @@ def _quorum_warnings(store: Store) -> list[str]:
     device = configuration.device if configuration is not None else None
     voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
     shape = Shape(voters, Device(device.votes, present=True) if device else None, ha=True)
-    messages = [caution.sentence for caution in cautions(shape) if caution.kind.startswith("ha-")]
+    messages = [caution.message for caution in cautions(shape) if caution.kind.startswith("ha-")]
     return messages + (late_qdevice_warnings(configuration, Timing()) if configuration is not None else [])
 
 

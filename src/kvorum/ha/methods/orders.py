@@ -166,6 +166,6 @@ async def _move(ctx: Context, p: Target, state: State) -> Moving:
         answer["blocking-resources"] = [
             Blocking(sid=sid, cause="resource-affinity") for sid in affected.blocking
         ]
-    elif affected.along:
-        answer["comigrated-resources"] = list(affected.along)
+    elif affected.companions:
+        answer["comigrated-resources"] = list(affected.companions)
     return answer

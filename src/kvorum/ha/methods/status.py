@@ -133,7 +133,7 @@ def _to_node_outlook(loss: Loss) -> NodeOutlook:
         if guest.target:
             fate["target"] = guest.target
         if guest.cause:
-            fate["cause"], fate["reason"] = guest.cause, guest.sentence
+            fate["cause"], fate["reason"] = guest.cause, guest.message
         guests.append(fate)
     return NodeOutlook(
         node=loss.node, quorate=loss.quorate, guests=guests, shutdown=loss.shutdown, reboot=loss.reboot

@@ -125,7 +125,7 @@ class Cluster:
             machine.name,
             member=machine.name in members,
             silent=silent >= SILENCE,
-            fenced=machine.left or silent > FENCED,
+            fenced=machine.lrm_exited or silent > FENCED,
             off=is_being_fenced and machine.restarted,
             mode=machine.mode,
             results=machine.results,
@@ -195,7 +195,7 @@ class Cluster:
         if reason is Leaving.RESTART:
             machine.agent = lrm.Agent(machine.name)
             return
-        machine.left = not machine.running
+        machine.lrm_exited = not machine.running
         machine.switch_off()
         if reason is Leaving.REBOOT:
             machine.switch_on()

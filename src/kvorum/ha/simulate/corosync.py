@@ -36,7 +36,7 @@ class Corosync:
         groups: dict[tuple[int, str], set[str]] = {}
         for name, host in world.hosts.items():
             if host.power and not host.frozen:
-                side = world.side[name]
+                side = world.partition[name]
                 groups.setdefault((side, name if side < 0 else ""), set()).add(name)
         for group in groups.values():
             members = frozenset(group)
@@ -55,7 +55,7 @@ class Corosync:
         if generation != self._generation:
             return
         boots = {name: world.hosts[name].incarnation.boot for name in members}
-        connected = all(world.side[name] >= 0 for name in members)
+        connected = all(world.partition[name] >= 0 for name in members)
         wait = max(self._vote_loss_noticed_at.get(name, 0.0) for name in members) - world.now
         if connected and wait > 0 and all(self._keeps_view(name, members) for name in members):
             world.at(wait, partial(self._form, members, generation))

@@ -130,8 +130,8 @@ def heartbeat_partition(world: World, host: Host) -> None:
 
 
 def _split(world: World, *, corosync: bool, direct: bool) -> None:
-    networks = [world.side] if corosync else []
-    networks += [world.direct] if direct else []
+    networks = [world.partition] if corosync else []
+    networks += [world.direct_partition] if direct else []
     sides = {name: world.rng.randint(0, 1) for name in world.hosts}
     for network in networks:
         network.update(sides)
@@ -147,11 +147,11 @@ def _split(world: World, *, corosync: bool, direct: bool) -> None:
 
 def corosync_down(world: World, host: Host) -> None:
     """Corosync stops on all nodes, but the network keeps working."""
-    world.side.update(dict.fromkeys(world.side, -1))
+    world.partition.update(dict.fromkeys(world.partition, -1))
     world.reconnect()
 
     def start() -> None:
-        world.side.update(dict.fromkeys(world.side, 0))
+        world.partition.update(dict.fromkeys(world.partition, 0))
         world.reconnect()
 
     _later(world, start, 5, 60)
@@ -159,11 +159,11 @@ def corosync_down(world: World, host: Host) -> None:
 
 def restart_store(world: World, host: Host) -> None:
     """The store restarts on one node."""
-    world.side[host.name] = -1
+    world.partition[host.name] = -1
     world.reconnect()
 
     def start() -> None:
-        world.side[host.name] = 0
+        world.partition[host.name] = 0
         world.reconnect()
 
     _later(world, start, 0.5, 4)

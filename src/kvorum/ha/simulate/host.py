@@ -323,7 +323,7 @@ class Host:
         self._send(change, answered)
 
     def _resources(self, files: StoredState) -> dict[str, Resource]:
-        return self.world.located(files.owners)
+        return self.world.resources_with_nodes(files.owners)
 
     # The CRM
 

@@ -22,7 +22,7 @@ class Machine:
     running: set[str] = field(default_factory=set)
     member_until: float = 0.0
     """The last time at which the node was in the partition that has the majority."""
-    left: bool = False
+    lrm_exited: bool = False
     """Whether the node's LRM has exited cleanly, with no guest still running."""
     restarted: bool = False
     """Whether the node was switched on after the manager had begun to fence it."""
@@ -36,7 +36,7 @@ class Machine:
         """Switch the power on. Both daemons start, and the network works."""
         if not self.power or self.agent is None:
             self.crm, self.agent = True, Agent(self.name)
-            self.restarted, self.left = True, False
+            self.restarted, self.lrm_exited = True, False
         self.power = self.network = self.readable = self.consistent = True
 
     def switch_off(self) -> None:

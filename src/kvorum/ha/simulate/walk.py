@@ -82,12 +82,12 @@ class World:
         self.hosts = {name: Host(name, self, rate=1 + rng.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
             host.fast = shape.fast and not shape.device
-        self.side = dict.fromkeys(names, 0)
+        self.partition = dict.fromkeys(names, 0)
         """Each node's partition number in Corosync's network.
 
         Nodes with the same number reach each other. A negative number isolates a node.
         """
-        self.direct = dict.fromkeys(names, 0)
+        self.direct_partition = dict.fromkeys(names, 0)
         """Each node's partition number for direct heartbeats. Nodes with the same number reach each other."""
         self.counts = Counter[str]()
         self.events: list[dict[str, object]] = []
@@ -155,10 +155,10 @@ class World:
 
     def reaches(self, source: Host, target: Host) -> bool:
         """Returns whether ``source``'s heartbeats reach ``target``, directly or through the store."""
-        if self.direct[source.name] == self.direct[target.name]:
+        if self.direct_partition[source.name] == self.direct_partition[target.name]:
             return True
-        side, view = self.side[source.name], self.store.views[source.name]
-        same = side >= 0 and side == self.side[target.name]
+        side, view = self.partition[source.name], self.store.views[source.name]
+        same = side >= 0 and side == self.partition[target.name]
         return same and view is not None and target.name in view.members
 
     def broadcast_beat(self, source: Host, beat: Beat) -> None:
@@ -191,8 +191,8 @@ class World:
         if draw < 0.3:
             reached = []
         elif draw < 0.8:
-            side = self.side[host.name]
-            reached = [name for name in reached if name == host.name or 0 <= side == self.side[name]]
+            side = self.partition[host.name]
+            reached = [name for name in reached if name == host.name or 0 <= side == self.partition[name]]
         self.store.send(host.name, host.incarnation.boot, change, on_answer, reached)
 
     def reconnect(self) -> None:
@@ -202,7 +202,7 @@ class World:
 
     # Guests
 
-    def located(self, owners: Mapping[str, Owner]) -> dict[str, Resource]:
+    def resources_with_nodes(self, owners: Mapping[str, Owner]) -> dict[str, Resource]:
         """Returns the resources by id, each with ``node`` set to the node that has its configuration."""
         if owners is not self._owners:
             self._owners = owners

@@ -81,8 +81,8 @@ async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
     rows = []
     for job in jobs_of_type(ctx.store, TYPE).values():
         row = _row(job)
-        if job.id in runs and runs[job.id].ran:
-            row["last-run"] = int(runs[job.id].ran)
+        if job.id in runs and runs[job.id].last_run:
+            row["last-run"] = int(runs[job.id].last_run)
         next_time = _next_run_time(job)
         rows.append(row if next_time is None else {**row, "next-run": int(next_time)})
     return rows

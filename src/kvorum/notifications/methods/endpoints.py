@@ -143,7 +143,7 @@ class _Kind:
     create: type[Parameters]
     change: type[Parameters]
     required: tuple[str, ...]
-    listed_for: Requirement
+    list_permission: Requirement
 
 
 _KINDS = (
@@ -196,7 +196,7 @@ def _declare(kind: _Kind) -> None:
 
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
-        ("GET", path, list_targets, kind.listed_for, f"Returns a list of all {kind.name} endpoints."),
+        ("GET", path, list_targets, kind.list_permission, f"Returns a list of all {kind.name} endpoints."),
         ("GET", f"{path}/{{name}}", read, READ, f"Return a specific {kind.name} endpoint."),
         ("POST", path, create, CONNECT, f"Create a new {kind.name} endpoint."),
         ("PUT", f"{path}/{{name}}", change, CONNECT, f"Update existing {kind.name} endpoint."),

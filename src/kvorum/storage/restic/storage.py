@@ -61,7 +61,7 @@ class ResticStorage(StorageKind):
 
     type = "restic"
     keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
-    holds = ("backup",)
+    supported_content = ("backup",)
     default_content = "backup"
     fixed_keys = ("repository",)
     secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": (), "server-password": ("username",)}

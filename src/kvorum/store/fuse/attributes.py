@@ -36,18 +36,18 @@ class Attributes:
         driver: ReplicaDriver,
         virtual: VirtualFiles,
         inodes: Inodes,
-        changing: dict[int, Handle],
+        dirty_by_inode: dict[int, Handle],
         quorate: bool,
     ) -> None:
         """Start with an empty cache.
 
-        ``changing`` maps each inode with uncommitted changes to the handle that holds those changes.
+        ``dirty_by_inode`` maps each inode with uncommitted changes to the handle that holds those changes.
         """
         self._driver = driver
         self._tree = driver.tree
         self._virtual = virtual
         self._inodes = inodes
-        self._changing = changing
+        self._dirty_by_inode = dirty_by_inode
         self._quorate = quorate
         self._cache: dict[str, tuple[File | None, int, EntryAttributes, FileNameT]] = {}
         """The cache. Maps a path to (file, inode, attributes, encoded name). For a directory, the file is
@@ -70,9 +70,9 @@ class Attributes:
 
     def of(self, path: str) -> EntryAttributes:
         """Returns the attributes of ``path``. Raises ``FUSEError`` (ENOENT) if the path does not exist."""
-        file, inode = self._tree.read(path), self._inodes.known(path)
+        file, inode = self._tree.read(path), self._inodes.find_number(path)
         cacheable = file is not None or self._tree.is_directory(path)
-        if not cacheable or inode is None or inode in self._changing:
+        if not cacheable or inode is None or inode in self._dirty_by_inode:
             return self._build(path)
         cached = self._cache.get(path)
         if cached is not None and cached[0] is file and cached[1] == inode:
@@ -84,7 +84,7 @@ class Attributes:
         self._cache[path] = (file, inode, entry, name)
         return entry
 
-    def listed(
+    def of_entries(
         self, prefix: str, names: Iterable[str]
     ) -> Iterator[tuple[FileNameT, File | None, EntryAttributes | None]]:
         """Yields (encoded name, file, attributes) for each name in a directory.
@@ -95,14 +95,14 @@ class Attributes:
         thousands of names the calls would take a third of the listing's time.
         """
         files, numbers = self._tree.files_by_path, self._inodes.by_path
-        cache, changing = self._cache, self._changing
+        cache, dirty_by_inode = self._cache, self._dirty_by_inode
         for name in names:
             path = prefix + name
             file, number = files.get(path), numbers.get(path)
             cached = cache.get(path)
             if file is None or cached is None:
                 pass  # not cached, or a directory, which may have been removed: ask ``of`` below
-            elif cached[0] is file and cached[1] == number and number not in changing:
+            elif cached[0] is file and cached[1] == number and number not in dirty_by_inode:
                 yield cached[3], file, cached[2]
                 continue
             try:
@@ -118,8 +118,8 @@ class Attributes:
         entry.entry_timeout = entry.attr_timeout = _CACHE_SECONDS
         mtime = self._driver.started
         file: File | None = None
-        inode = self._inodes.known(path)
-        handle = self._changing.get(inode) if inode is not None else None
+        inode = self._inodes.find_number(path)
+        handle = self._dirty_by_inode.get(inode) if inode is not None else None
         if handle is not None:
             handle.attributes_cached = True
         if self._tree.is_directory(path):
@@ -150,7 +150,7 @@ class Attributes:
         entry.st_uid, entry.st_gid, entry.st_blksize, entry.st_nlink = 0, self.gid, BLOCK, 0
         entry.entry_timeout = entry.attr_timeout = 0
         entry.st_mode = ModeT(stat.S_IFREG | (0o600 if is_hidden(file.path, self._driver.node) else 0o640))
-        handle = self._changing.get(inode)
+        handle = self._dirty_by_inode.get(inode)
         uncommitted = handle.uncommitted_content if handle is not None else None
         entry.st_size = len(file.data if uncommitted is None else uncommitted)
         return self._complete(entry, inode, file.mtime)

@@ -84,7 +84,9 @@ class Filesystem(pyfuse3.Operations):
         self._inodes = Inodes()
         self._handles = Handles()
         quorate = membership.current.quorate
-        self._attributes = Attributes(driver, self._virtual, self._inodes, self._handles.changing, quorate)
+        self._attributes = Attributes(
+            driver, self._virtual, self._inodes, self._handles.dirty_by_inode, quorate
+        )
         self._locks = Locks(driver)
         self._corosync_conf = CorosyncConfValidator(driver, membership)
         self._cache = KernelCache(driver, self._inodes, self._handles, on_stalled)
@@ -161,7 +163,7 @@ class Filesystem(pyfuse3.Operations):
         removed = self._cache.removed.get(inode)
         if removed is not None:
             return self._attributes.of_removed(inode, removed)
-        return self._attributes.of(self._inodes.existing(inode))
+        return self._attributes.of(self._inodes.require_path(inode))
 
     async def setattr(
         self,
@@ -171,7 +173,7 @@ class Filesystem(pyfuse3.Operations):
         fh: FileHandleT | None,
         ctx: RequestContext,
     ) -> EntryAttributes:
-        path = self._inodes.existing(inode)
+        path = self._inodes.require_path(inode)
         if path in self._virtual.names and fields.update_size:
             if not self._virtual.writable(path):
                 raise FUSEError(errno.EACCES)
@@ -220,7 +222,7 @@ class Filesystem(pyfuse3.Operations):
         raise FUSEError(errno.EACCES)
 
     async def readlink(self, inode: InodeT, ctx: RequestContext) -> FileNameT:
-        path = self._inodes.existing(inode)
+        path = self._inodes.require_path(inode)
         if path not in LINKS:
             raise FUSEError(errno.EINVAL)
         return FileNameT(link_target(path, self._driver.node).encode())
@@ -279,8 +281,8 @@ class Filesystem(pyfuse3.Operations):
         self._transactions.need_quorum()
         if path in self._virtual.reserved:
             raise FUSEError(errno.EACCES)
-        inode = self._inodes.known(path)
-        handle = self._handles.changing.get(inode) if inode is not None else None
+        inode = self._inodes.find_number(path)
+        handle = self._handles.dirty_by_inode.get(inode) if inode is not None else None
         async with handle.commits if handle is not None else contextlib.nullcontext():
             file = self._tree.read(path)
             if file is not None:
@@ -309,7 +311,7 @@ class Filesystem(pyfuse3.Operations):
         check_rename(self._tree, self._virtual.reserved, source, target, no_replace)
         if source == target:
             return
-        replaced, source_stale = self._tree.read(target), self._inodes.known(source) is None
+        replaced, source_stale = self._tree.read(target), self._inodes.find_number(source) is None
         with self._cache.removing(source):
             await self._transactions.commit(requester(ctx), Rename(source, target))
         self._cache.mark_unlinked(target, replaced)
@@ -328,7 +330,7 @@ class Filesystem(pyfuse3.Operations):
     link = symlink = mknod = _refuse
 
     def _child_path(self, parent: int, name: bytes) -> str:
-        directory = self._inodes.existing(parent)
+        directory = self._inodes.require_path(parent)
         try:
             text = name.decode()
         except UnicodeDecodeError:

@@ -123,7 +123,7 @@ class Handles:
 
     def __init__(self) -> None:
         self.by_number: dict[int, Handle] = {}
-        self.changing: dict[int, Handle] = {}
+        self.dirty_by_inode: dict[int, Handle] = {}
         """Maps each inode with uncommitted changes to the handle that last wrote to it."""
         self._last_number = 1
 

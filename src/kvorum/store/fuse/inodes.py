@@ -29,7 +29,7 @@ class Inodes:
             self._paths[number] = path
         return number
 
-    def known(self, path: str) -> int | None:
+    def find_number(self, path: str) -> int | None:
         """Returns the inode number of a path, or ``None`` if the path has none.
 
         The kernel does not know a path that has no number.
@@ -40,7 +40,7 @@ class Inodes:
         """Returns the path of an inode, or ``None`` if its file was removed or replaced."""
         return self._paths.get(number)
 
-    def existing(self, number: int) -> str:
+    def require_path(self, number: int) -> str:
         """Returns the path of an inode. Raises ESTALE if its file was removed or replaced."""
         path = self._paths.get(number)
         if path is None:

@@ -91,7 +91,7 @@ class KernelCache:
 
     def mark_unlinked(self, path: str, file: File | None) -> None:
         """Record that ``path`` no longer exists. A program that has the file open can still read ``file``."""
-        inode = self._inodes.known(path)
+        inode = self._inodes.find_number(path)
         if inode is not None and self._handles.is_open(inode):
             self.removed[inode] = file or File(path, b"", 0, self._driver.started)
         self._inodes.removed(path)
@@ -130,11 +130,11 @@ class KernelCache:
 
     def changed(self, change: Change) -> None:
         """Invalidate the kernel's cache for an applied change, unless the cache is already up to date."""
-        inode = self._inodes.known(change.path)
+        inode = self._inodes.find_number(change.path)
         if inode is None:
             return
         if not self._replace_inode_if_needed(inode, change) and (change.file is not None or change.directory):
-            handle = self._handles.changing.get(inode)
+            handle = self._handles.dirty_by_inode.get(inode)
             if handle is None or change.file is None or not handle.known_to_kernel(change.file.data):
                 self._notify_inode(inode, attributes_only=False)
         elif change.path in self._removing and self._changing[change.path] == 1:
@@ -172,7 +172,7 @@ class KernelCache:
     def notify_entry(self, path: str) -> None:
         """Tell the kernel to drop its cached directory entry for ``path``."""
         parent, _, name = path.rpartition("/")
-        parent_inode = self._inodes.known(parent)
+        parent_inode = self._inodes.find_number(parent)
         if parent_inode is not None:
             notify = functools.partial(
                 pyfuse3.invalidate_entry, InodeT(parent_inode), FileNameT(name.encode())

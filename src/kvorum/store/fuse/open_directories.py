@@ -41,7 +41,7 @@ class OpenDirectories:
 
     def open(self, inode: int) -> FileHandleT:
         """Returns the handle of a new listing."""
-        path = self._inodes.existing(inode)
+        path = self._inodes.require_path(inode)
         if not self._tree.is_directory(path):
             raise FUSEError(errno.ENOTDIR)
         names = list(self._tree.names(path))
@@ -60,7 +60,7 @@ class OpenDirectories:
         prefix = f"{directory}/" if directory else ""
         reply, cached_files, inodes = pyfuse3.readdir_reply, self._cache.cached_files, []
         index = start
-        for name, file, entry in self._attributes.listed(prefix, self._names[fh][start:]):
+        for name, file, entry in self._attributes.of_entries(prefix, self._names[fh][start:]):
             index += 1
             if entry is None:
                 continue  # removed since the directory was opened

@@ -71,13 +71,13 @@ class OpenFiles:
         """Open a file. For a virtual file, the handle keeps a snapshot of the current content."""
         if inode in self._cache.removed and not flags & _WRITING:
             return self._register(Handle(inode))
-        path = self._inodes.existing(inode)
+        path = self._inodes.require_path(inode)
         if path in self._virtual.names:
             if flags & _WRITING and not self._virtual.writable(path):
                 raise FUSEError(errno.EACCES)
             fh = self._handles.add(Handle(inode, self._virtual.content(path), virtual=True))
             return FileInfo(fh=FileHandleT(fh), direct_io=True)
-        if (writer := self._handles.changing.get(inode)) is not None:
+        if (writer := self._handles.dirty_by_inode.get(inode)) is not None:
             writer.sole_writer = False
         if not flags & _WRITING:
             return self._register(Handle(inode))
@@ -86,7 +86,7 @@ class OpenFiles:
         if flags & os.O_TRUNC:
             handle.buffer, handle.pending = bytearray(), True
             handle.sole_writer = _only_writes(flags) and not self._handles.is_open(inode)
-            self._handles.changing[inode] = handle
+            self._handles.dirty_by_inode[inode] = handle
         return self._register(handle)
 
     def create(self, path: str, flags: int, ctx: RequestContext) -> FileInfo:
@@ -96,7 +96,7 @@ class OpenFiles:
         handle = Handle(
             inode, who=requester(ctx), buffer=bytearray(), pending=True, sole_writer=_only_writes(flags)
         )
-        self._handles.changing[inode] = handle
+        self._handles.dirty_by_inode[inode] = handle
         info = self._register(handle)
         self._inodes.looked_up(inode)
         return info
@@ -119,7 +119,7 @@ class OpenFiles:
         """Buffer the written data in the handle, where it stays until the next commit."""
         handle = self._handles.by_number[fh]
         if handle.virtual:
-            if not self._virtual.write(self._inodes.existing(handle.inode), data):
+            if not self._virtual.write(self._inodes.require_path(handle.inode), data):
                 raise FUSEError(errno.EINVAL)
             return len(data)
         if handle.refusal:
@@ -135,7 +135,7 @@ class OpenFiles:
                 handle.refusal = error.errno
             raise
         handle.write(offset, data, stored)
-        self._handles.changing[handle.inode] = handle
+        self._handles.dirty_by_inode[handle.inode] = handle
         return len(data)
 
     async def flush(self, fh: int) -> None:
@@ -156,8 +156,8 @@ class OpenFiles:
 
     async def commit_changes_to(self, path: str) -> None:
         """Commit any uncommitted changes to the file at ``path``, although a program still has it open."""
-        inode = self._inodes.known(path)
-        handle = self._handles.changing.get(inode) if inode is not None else None
+        inode = self._inodes.find_number(path)
+        handle = self._handles.dirty_by_inode.get(inode) if inode is not None else None
         if handle is not None:
             async with handle.commits:
                 if handle.dirty:
@@ -177,8 +177,8 @@ class OpenFiles:
             )
         finally:
             del self._handles.by_number[fh]
-            if self._handles.changing.get(handle.inode) is handle:
-                del self._handles.changing[handle.inode]
+            if self._handles.dirty_by_inode.get(handle.inode) is handle:
+                del self._handles.dirty_by_inode[handle.inode]
             if handle.dirty:  # the kernel's cache may hold data that never reached the store
                 self._cache.notify_content(handle.inode)
             self._drop_uncommitted_name(handle.inode)
@@ -202,17 +202,17 @@ class OpenFiles:
         check_size(self._tree, len(self._cache.content(inode)), size)
         handle = self._handles.by_number.get(fh) if fh is not None else None
         if handle is None:
-            handle = self._handles.changing.get(inode)
+            handle = self._handles.dirty_by_inode.get(inode)
         if handle is not None:
             handle.truncate(size, self._cache.content(inode))
-            self._handles.changing[inode] = handle
+            self._handles.dirty_by_inode[inode] = handle
         else:
             data = self._cache.content(inode)[:size]
             await self._transactions.commit(requester(ctx), Write(path, data + bytes(size - len(data))))
 
     async def touch(self, path: str, inode: int, mtime: float, ctx: RequestContext) -> None:
         """Set the modification time. If the file has uncommitted changes, the time is committed with them."""
-        handle = self._handles.changing.get(inode)
+        handle = self._handles.dirty_by_inode.get(inode)
         committing = handle is not None and handle.committing
         if handle is not None and handle.dirty and not committing:
             handle.mtime = mtime
@@ -249,8 +249,8 @@ class OpenFiles:
             handle.committing = False
         if not handle.written:
             handle.committed()
-            if self._handles.changing.get(handle.inode) is handle:
-                del self._handles.changing[handle.inode]
+            if self._handles.dirty_by_inode.get(handle.inode) is handle:
+                del self._handles.dirty_by_inode[handle.inode]
         self._change_ended.set()
 
 

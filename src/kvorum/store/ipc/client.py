@@ -399,5 +399,5 @@ class StoreClient(Store):
         changes += [
             Change(file.version, file.path, file) for file in files.values() if old.get(file.path) != file
         ]
-        self._version, self._mark = last.version, last.mark
+        self._version, self._mark = last.version, last.checksum
         self._apply(changes)

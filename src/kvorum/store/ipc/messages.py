@@ -24,9 +24,9 @@ SNAPSHOT_BYTES = 1 << 20
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The client's first message. ``mark`` is the checksum of the tree in the client's mirror."""
+    """The client's first message. ``checksum`` is the checksum of the tree in the client's mirror."""
 
-    mark: bytes = b""
+    checksum: bytes = msgspec.field(default=b"", name="mark")
 
 
 class Transact(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -64,7 +64,7 @@ class ReadHistory(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     0 requests the list of revisions instead, without their contents.
     """
-    most: int = 100
+    limit: int = msgspec.field(default=100, name="most")
 
 
 class Hold(msgspec.Struct, frozen=True, array_like=True, tag=6):
@@ -77,32 +77,32 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The server's first message. ``mark`` is the checksum of the server's tree."""
+    """The server's first message. ``checksum`` is the checksum of the server's tree."""
 
     node: str
     version: int
-    mark: bytes
+    checksum: bytes = msgspec.field(name="mark")
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """One chunk of the whole tree, for a client whose mirror is too old to catch up with ``Changes``.
 
     The client applies all chunks together when the last one arrives. Only the last chunk has the tree's
-    checksum (``mark``) and the directories.
+    checksum (``checksum``) and the directories.
     """
 
     last: bool
     version: int
-    mark: bytes
+    checksum: bytes = msgspec.field(name="mark")
     files: tuple[File, ...] = ()
     directories: tuple[str, ...] = ()
 
 
 class Changes(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Reports one applied transaction to a client. ``mark`` is the tree's checksum afterwards."""
+    """Reports one applied transaction to a client. ``checksum`` is the tree's checksum afterwards."""
 
     version: int
-    mark: bytes
+    checksum: bytes = msgspec.field(name="mark")
     changes: tuple[Change, ...]
 
 

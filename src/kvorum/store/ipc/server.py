@@ -163,7 +163,7 @@ class Server:
 
     def _add_to_backlog(self, message: stream.Changes) -> None:
         self._backlog.append((self._mark, message))
-        self._mark = message.mark
+        self._mark = message.checksum
         self._backlog_bytes += _size(message)
         while len(self._backlog) > _BACKLOG or self._backlog_bytes > _BACKLOG_BYTES:
             self._backlog_bytes -= _size(self._backlog.popleft()[1])
@@ -279,7 +279,7 @@ class Server:
 
     def _on_message(self, client: _Client, message: stream.ClientMessage | stream.Unknown) -> None:
         if isinstance(message, stream.Hello):
-            self._greet(client, message.mark)
+            self._greet(client, message.checksum)
             return
         if isinstance(message, stream.Unknown):
             client.send(stream.frame(stream.Reply(message.id, 0, "error", _UNSUPPORTED_TEXT)))

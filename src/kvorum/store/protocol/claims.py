@@ -56,7 +56,7 @@ class Claims:
         """Handle a lease message of the current view."""
         if isinstance(message, Hold):
             self._on_hold(sender, message)
-        elif message.claimant == self._state.me:
+        elif message.claimant == self._state.nodeid:
             self._on_held(sender, message, members)
 
     def _on_hold(self, sender: int, hold: Hold) -> None:
@@ -64,7 +64,7 @@ class Claims:
         if self._leases.take(hold):
             self._outbox.send(Held(hold.view, sender, hold.claim))
             self._outbox.effects.append(LeaseTaken(hold.name, hold.owner, hold.seconds))
-        elif sender == self._state.me:
+        elif sender == self._state.nodeid:
             pending = self._pending.pop(hold.claim, None)
             if pending is not None:
                 self._answer(pending.claim, Outcome.CONFLICT, CONFLICT_TEXT.format(name=pending.claim.name))

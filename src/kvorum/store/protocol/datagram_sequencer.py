@@ -33,11 +33,11 @@ class DatagramSequencer(Sequencer):
         ``datagram_members`` are the members that can receive datagrams. ``acked`` maps each member to the
         highest sequence number that it has acknowledged, or to -1. The caller keeps ``acked`` up to date.
         """
-        self._me = state.me
+        self._me = state.nodeid
         self._view = state.view.number
         self._outbox = state.outbox
         self._sequencer_id = min(members)
-        self._others = tuple(node for node in members if node != state.me)
+        self._others = tuple(node for node in members if node != state.nodeid)
         self._acked = acked
         self._buffer = SequenceBuffer(members)
         self._fallback = MulticastFallback(datagram_members)

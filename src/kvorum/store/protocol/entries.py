@@ -67,7 +67,7 @@ class Entries:
         """The checksum of the whole tree."""
         return self.checksums.root
 
-    def knows(self, change: messages.Change) -> bool:
+    def is_duplicate(self, change: messages.Change) -> bool:
         """Returns whether this request was applied or refused before."""
         origin = self.origins.get(change.origin)
         return origin is not None and change.request_number <= origin.request_number

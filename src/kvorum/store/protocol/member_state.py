@@ -16,7 +16,7 @@ class MemberState:
     """The state of one member: its identity, its stored data, and its outbox."""
 
     def __init__(self, me: int, name: str, stored: Stored, leases: Leases, wire: Wire) -> None:
-        self.me = me
+        self.nodeid = me
         """The node id."""
         self.name = name
         self.view = stored.view

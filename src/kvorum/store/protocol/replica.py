@@ -248,7 +248,7 @@ class Replica:
                 self._handle(sender, message)
 
     def _on_datagram(self, sender: int, frame: bytes) -> None:
-        if sender not in self._view_change.members or sender == self._state.me:
+        if sender not in self._view_change.members or sender == self._state.nodeid:
             return
         try:
             message = self._state.wire.decode_whole(frame)

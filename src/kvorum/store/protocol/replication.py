@@ -58,7 +58,7 @@ class Replication:
         """
         self._sequencer: Sequencer = (
             DatagramSequencer(state, members, datagram_members, self._acked)
-            if state.me in datagram_members
+            if state.nodeid in datagram_members
             else CorosyncSequencer(state, members)
         )
 
@@ -66,7 +66,7 @@ class Replication:
         """Pass a member's message to the step that it triggers. Messages of other views are ignored."""
         if not self._is_current(message.view):
             return
-        me = self._state.me
+        me = self._state.nodeid
         match message:
             case Ack():
                 self._on_ack(sender, message.seqno)
@@ -85,8 +85,8 @@ class Replication:
     def send_requests(self) -> None:
         """Step 1: send the queued requests to the sequencer, as many as fit into each message."""
         for flight in self._requests.take(self._view):
-            if self._state.me == self._sequencer_id:
-                self._on_propose(self._state.me, flight.message)
+            if self._state.nodeid == self._sequencer_id:
+                self._on_propose(self._state.nodeid, flight.message)
             else:
                 self._sequencer.propose(flight)
 
@@ -100,7 +100,7 @@ class Replication:
         for message in self._sequencer.receive(received):
             for change in message.changes:
                 self._apply(message, change)
-            if message.sender == self._state.me:
+            if message.sender == self._state.nodeid:
                 self._requests.mark_sequenced(message.changes[-1].request_number, message.seqno)
             if self._state.stalls.synced_all:  # the message changed nothing, so there is no write to wait for
                 self._acknowledge(message.seqno)
@@ -110,7 +110,7 @@ class Replication:
     def _apply(self, message: Append, change: Change) -> None:
         """Apply a change to the tree and emit ``Persist``. Duplicates and conflicts change nothing."""
         entries, outbox = self._state.entries, self._state.outbox
-        if entries.knows(change):
+        if entries.is_duplicate(change):
             return
         result = entries.apply(change)
         is_own = change.origin == self._requests.origin
@@ -139,7 +139,7 @@ class Replication:
             self._acknowledge(seqno)
 
     def _acknowledge(self, seqno: int) -> None:
-        self._on_ack(self._state.me, seqno)
+        self._on_ack(self._state.nodeid, seqno)
         self._sequencer.send_ack(seqno)
 
     def _on_ack(self, member: int, seqno: int) -> None:

@@ -54,7 +54,7 @@ class CorosyncSequencer(Sequencer):
     """Sends all messages through Corosync, which loses none and delivers them to all members in one order."""
 
     def __init__(self, state: MemberState, members: frozenset[int]) -> None:
-        self._me = state.me
+        self._me = state.nodeid
         self._view = state.view.number
         self._outbox = state.outbox
         self._has_peers = len(members) > 1

@@ -194,8 +194,8 @@ class ViewChange:
         foreign = views.foreign_cluster_errors(self._round.states, self._ballots)
         if foreign:
             # Each foreign member leaves the group by itself, which starts a new view change without it.
-            if self._state.me in foreign:
-                self._outbox.effects.append(Leave(foreign[self._state.me]))
+            if self._state.nodeid in foreign:
+                self._outbox.effects.append(Leave(foreign[self._state.nodeid]))
             return
         version = wire.common_version(self._round.states)
         if not version:
@@ -223,7 +223,7 @@ class ViewChange:
             self._outbox.send(messages.Index(self._round.tag, self._entries.checksums.entries))
 
     def _on_index(self, sender: int, index: messages.Index) -> None:
-        is_leader = self._state.me == self._round.leader
+        is_leader = self._state.nodeid == self._round.leader
         if is_leader and index.tag == self._round.tag and self.phase is Phase.SYNCING:
             self._outbox.send(self._round.first_piece(self._entries, sender, index))
 
@@ -231,11 +231,11 @@ class ViewChange:
         attempt = self._round
         if piece.tag != attempt.tag or self.phase is not Phase.SYNCING or sender != attempt.leader:
             return
-        if sender == self._state.me:
+        if sender == self._state.nodeid:
             next_piece = attempt.next_piece(piece.to)
             if next_piece is not None:
                 self._outbox.send(next_piece)
-        elif piece.to == self._state.me and attempt.fetched is not None and attempt.fetched.add(piece):
+        elif piece.to == self._state.nodeid and attempt.fetched is not None and attempt.fetched.add(piece):
             self._adopt_leader_history()
 
     def _adopt_leader_history(self) -> None:

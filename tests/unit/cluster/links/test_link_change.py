@@ -97,8 +97,8 @@ def test_a_node_that_was_removed_meanwhile_has_no_part_in_it() -> None:
     change = moved(old, 1, "n2", "10.1.0.22", None)
     config = old.without_link(1).without_node("n3").bumped()
     with pytest.raises(ValueError, match="link 1 can't be restored"):
-        change.back.next_version(config)
-    assert addresses_of(versions_of(config, change.without("n3").back)[-1], 1) == {
+        change.inverse.next_version(config)
+    assert addresses_of(versions_of(config, change.without("n3").inverse)[-1], 1) == {
         "n1": "10.1.0.1",
         "n2": "10.1.0.2",
     }

@@ -268,7 +268,7 @@ async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_d
     await world.set_up()
     world.fail_at = "corosync"
     loop = Recovery(world.store.watch_membership)
-    loop.register("QDevice", lambda: finish_device(world.changer), world.changer.ended)
+    loop.register("QDevice", lambda: finish_device(world.changer), world.changer.change_ended)
     task = asyncio.create_task(loop.run())
     with pytest.raises(Unfinished, match="so the node repeats it until it succeeds"):
         await remove(world.changer, lambda line: None)

@@ -58,7 +58,7 @@ async def test_failed_imports_leave_no_databases_behind(tmp_path: Path, failing:
     for _ in range(3):
         with pytest.raises(KvorumError, match="failed"):
             await device.import_bundle(BUNDLE)
-    assert not device.imported()
+    assert not device.imported_digest()
     await device_in(tmp_path).import_bundle(BUNDLE)
     assert keys(device) == {"nssdb": "ours", "nssdb.before": "first"}
-    assert device.imported() == BUNDLE.digest
+    assert device.imported_digest() == BUNDLE.digest
