@@ -253,7 +253,7 @@ async def test_a_guest_that_qemu_cannot_migrate_is_refused_before_the_target_is_
 ) -> None:
     """QEMU can't migrate an NVMe controller. Unlike ``clipboard=vnc``, this is so in QEMU 7.2 to 10."""
     await begin(world, "local")
-    monitor = world.nodes["n1"].manager.need_running(100).monitor
+    monitor = world.nodes["n1"].manager.require_running(100).monitor
     await monitor.execute("device_add", {"driver": "nvme", "id": "blocker", "serial": "1"})
     with pytest.raises(MigrationFailed) as refusal:
         await world.migration(with_local_disks=True).run()
@@ -267,7 +267,7 @@ async def test_the_refusal_for_a_shared_clipboard_names_the_setting(world: World
     manager = world.nodes["n1"].manager
     await manager.registry.edit(100, {"vga": "std,clipboard=vnc"}, who="root@pam")
     await manager.start(100)
-    if not (await manager.need_running(100).monitor.execute("query-migrate")).get("blocked-reasons"):
+    if not (await manager.require_running(100).monitor.execute("query-migrate")).get("blocked-reasons"):
         pytest.skip("this QEMU can migrate the clipboard")
     with pytest.raises(MigrationFailed, match="remove 'clipboard=vnc' from 'vga' and restart the VM"):
         await world.migration().run()

@@ -183,7 +183,7 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
 async def test_nothing_is_replicated_for_a_migration_that_qemu_does_not_allow(replication: BothWays) -> None:
     await replication.source.manager.start(100)
     await replication.run()
-    monitor = replication.source.manager.need_running(100).monitor
+    monitor = replication.source.manager.require_running(100).monitor
     await monitor.execute("device_add", {"driver": "nvme", "id": "blocker", "serial": "1"})
     replication.copies._run = run_job = AsyncMock()
     with pytest.raises(GuestError, match="QEMU does not allow it"):
