@@ -158,9 +158,10 @@ class Authentication:
         self.keep_root_logout()
 
     def keep_root_logout(self) -> None:
-        """Remember the time of root's last logout, so that older tickets of root can't be renewed.
+        """Remember the time of root's last logout, so that root's older tickets can't be renewed.
 
-        Call this just before the store's database is replaced, because root can log out until then.
+        The time is recorded in the store's database, which a join or a leave replaces. Call this just before
+        the replacement. An earlier call would miss a logout that happens in between.
         """
         self._former_logout = max(self._former_logout, self._keys.logout_times.get(_ROOT, 0))
 

@@ -75,7 +75,10 @@ class Login(NamedTuple):
 
 
 def ticket_login(statement: str) -> Login | None:
-    """Parse a verified statement as a user's ticket. Returns ``None`` if it is another kind of statement."""
+    """Parse the text of a user's ticket, after its signature has been verified and removed.
+
+    Returns ``None`` if the text is something else, such as a console ticket.
+    """
     prefix, _, rest = statement.partition(":")
     user, _, issued = rest.rpartition(":")
     age = age_s(issued, 0.0)

@@ -31,7 +31,10 @@ if TYPE_CHECKING:
     from fido2.webauthn import AttestedCredentialData
 
 MAX_KEYS = 10
-"""The maximum number of keys per user. The challenge ticket of a login lists them all."""
+"""The maximum number of security keys per user.
+
+The number is limited because the ticket for the second step of a login lists all of the user's keys.
+"""
 _MAX_ANSWERED_CHALLENGES = 16
 _TIMEOUT_MS = 120_000
 _DATACENTER = "datacenter.cfg"

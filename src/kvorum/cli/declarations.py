@@ -1,7 +1,7 @@
-"""Generates the table of commands from the declared API methods.
+"""Generates the table of commands (``commands.json``) from the declared API methods.
 
-The command-line programs never import this module. It is pure, except that it imports the ``methods`` modules
-of all packages. The output is deterministic.
+The command-line programs never import this module. Its only side effect is that it imports the ``methods``
+modules of all packages. The output is deterministic.
 """
 
 from __future__ import annotations

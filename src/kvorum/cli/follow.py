@@ -133,7 +133,7 @@ class _TaskFollower:
         return None
 
     def _print_line(self, row: dict[str, object], quiet: bool) -> None:
-        """Print a line that was not printed before."""
+        """Print one line of the task's log, unless it has already been printed."""
         number, text = int(str(row.get("n", 0))), str(row.get("t", ""))
         if number <= self._printed:
             return

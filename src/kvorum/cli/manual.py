@@ -1,7 +1,7 @@
-"""Generates the man pages: one for each program, from the same table as the commands. Does no I/O.
+"""Generates one man page for each program. Does no I/O.
 
-They are written in roff with the macros of man(7). ``program_texts`` supplies the texts that are not in the
-table.
+The commands and their options come from the table of commands (``commands.json``). The hand-written texts
+come from the module ``program_texts``. The pages are written in roff with the macros of man(7).
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ import sys
 
 
 def start(program: str) -> None:
-    """Run the command, and end the process without freeing its objects one by one."""
+    """Run the command and exit. To save time, the exit skips Python's clean-up of objects."""
     gc.set_threshold(100_000)  # most commands end before they need a collection
     from kvorum.cli.main import main
 

@@ -26,7 +26,10 @@ class WebSocketClient:
     """One open websocket. It has a ``fileno``, so it can be passed to ``select``."""
 
     def __init__(self, path: Path, target: str) -> None:
-        """Open ``target`` (path and query, percent-encoded). Raises ``CallRefused`` or ``DaemonSilent``."""
+        """Connect to the unix socket at ``path``, and open a websocket.
+
+        ``target`` is the URL's path and query, percent-encoded. Raises ``CallRefused`` or ``DaemonSilent``.
+        """
         self.reason = ""
         """The reason that the other side gave for closing, if any."""
         self._buffer = bytearray()

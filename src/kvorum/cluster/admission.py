@@ -115,9 +115,11 @@ def format_refusals(refusals: Sequence[str]) -> str:
 def admit(configuration: Configuration, request: Admission) -> tuple[Configuration | None, list[str]]:
     """Returns corosync.conf with the new node added, and a list of refusals.
 
-    If there are refusals, the configuration is ``None``. A node that is already listed is normally refused.
-    With ``force``, it is accepted if its id, votes and addresses match its entry, and the configuration is
-    returned unchanged. This allows an interrupted join to be repeated.
+    If there are refusals, the returned configuration is ``None``.
+
+    A node that corosync.conf already lists is normally refused. But ``request.force`` lets a node repeat an
+    interrupted join. The node is then accepted if its id, votes and addresses match its existing entry, and
+    the configuration is returned unchanged.
     """
     refusals = _version_refusals(request)
     new_addresses = addresses(request.links)

@@ -52,8 +52,8 @@ def replacement_for_refused(running: Configuration, refused: Configuration) -> C
     The replacement is the running configuration ``running`` with a higher version number. If ``refused``
     removes nodes, the replacement removes them too, so that the cluster does not wait for their votes.
 
-    Returns ``None`` if removing nodes is the only change that ``refused`` makes to the node list. Such a
-    version is not replaced.
+    If ``refused`` removes nodes and leaves the rest of the node list unchanged, it is not replaced. The
+    result is then ``None``.
     """
     dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
     remaining = without(running, dropped).with_version(refused.config_version + 1)
@@ -78,16 +78,18 @@ class AutoVersionRecord:
     in_a_row: int
 
     def text(self) -> bytes:
-        """Returns the entry as it is published in the store: ``VERSION COUNT``."""
+        """Returns this record as it is published in the store: ``VERSION COUNT``."""
         return f"{self.version} {self.in_a_row}".encode()
 
     @classmethod
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
-        """Returns the record to publish when version ``new`` automatically replaces version ``stored``.
+        """Returns the record to publish when Kvorum replaces version ``stored`` with version ``new``.
 
-        Returns ``None`` if ``MAX_IN_A_ROW`` automatic versions have already been written in a row.
-        ``published`` maps each node to its last record. If no node has a record for version ``stored``, an
-        admin wrote that version, and the count starts again.
+        ``published`` maps each node to its last record. If a node has a record for version ``stored``, Kvorum
+        wrote that version too, and the count goes up by one. Otherwise, an admin wrote that version, and the
+        count starts again at 1.
+
+        Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a row.
         """
         counts = [0]
         for value in published.values():

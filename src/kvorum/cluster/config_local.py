@@ -25,14 +25,20 @@ _logger = logging.getLogger(__name__)
 
 
 class LocalConfiguration:
-    """This node's corosync.conf: the file on disk, the version that Corosync runs, and the trial."""
+    """This node's corosync.conf: the file on disk, and the version that Corosync runs.
+
+    The class also records whether a new version is "on trial", that is, not yet confirmed or rolled back.
+    """
 
     def __init__(self, store: Store, host: Host, corosync: LocalCorosync, journal: Path) -> None:
         self._store, self._host, self._corosync, self._journal = store, host, corosync, journal
         self.trial = self._load_trial()
-        """The unconfirmed version, or ``None`` if there is none."""
+        """The new version of corosync.conf that is not confirmed yet, or ``None`` if there is none."""
         self.trial_started_at = time.monotonic()
-        """When the trial began or was resumed, in seconds of the monotonic clock."""
+        """When the wait for the confirmation of a new corosync.conf began, in seconds of the monotonic clock.
+
+        The wait begins again when the daemon restarts.
+        """
 
     def on_disk(self) -> Configuration | None:
         """Returns the configuration on this node's disk."""
@@ -77,13 +83,13 @@ class LocalConfiguration:
         self.end_trial()
 
     def begin_trial(self, trial: Trial) -> None:
-        """Record an unconfirmed version on disk, and start its timer."""
+        """Record on disk that a new corosync.conf awaits confirmation, and note when the wait began."""
         durable.write(self._journal, json.dumps(asdict(trial)).encode(), 0o600)
         self.trial = trial
         self.trial_started_at = time.monotonic()
 
     def end_trial(self) -> None:
-        """Remove the record of the unconfirmed version."""
+        """Remove the record that a new corosync.conf awaits confirmation."""
         self._journal.unlink(missing_ok=True)
         self.trial = None
 

@@ -1,8 +1,10 @@
 """Handles a corosync.conf that an admin has edited on the nodes and activated by restarting Corosync.
 
-If all online nodes run the edited version, it is written to the store (``config_adoption`` decides what to
-write). If only this node runs an edit that has the store's version number, the node switches to the store's
-file.
+If all online nodes run the edited version, it is written to the store. The module ``config_adoption`` decides
+what to write.
+
+An edited file can also have the same version number as the store's file, but different content. If all other
+online nodes run the store's file, this node then switches to that file too.
 """
 
 from __future__ import annotations

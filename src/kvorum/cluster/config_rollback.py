@@ -4,9 +4,9 @@ A new version is "on trial" until this decision is made. Each node decides on it
 partition see the same members and so decide alike.
 
 A node rolls back only if its partition had a majority under the old version, but has none under the new
-version. The rollback is safe, because no other partition can have quorum under the new version. Such a
-partition would have to share a node with this partition: ``kvorum.corosync.judgement`` only accepts a version
-if every new majority overlaps every old majority.
+version. This is safe because of a rule in ``kvorum.corosync.judgement``: a new version is only accepted if
+every new majority overlaps every old majority. This partition is an old majority, and no other partition
+overlaps it. So no other partition can have quorum under the new version.
 
 The old text is restored with a higher version number than the failed version has. Without the higher number,
 nodes that still run the failed version would not accept the old text.
@@ -22,9 +22,9 @@ from enum import Enum
 from kvorum.corosync import Configuration
 
 ROLLBACK_AFTER_S = 20.0
-"""How long to wait for quorum before a new version is rolled back, in seconds."""
+"""How long to wait for quorum before a new version of corosync.conf is rolled back, in seconds."""
 JOIN_S = 90.0
-"""How long to wait for quorum if the new version adds a node, in seconds.
+"""How long to wait for quorum if a new version of corosync.conf adds a node, in seconds.
 
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
@@ -98,9 +98,9 @@ def had_majority(text: str, node_ids: frozenset[int]) -> bool:
 
 
 def prepare_rollback(trial: Trial) -> tuple[str, Trial]:
-    """Returns the corosync.conf to restore, and the updated ``trial``.
+    """Returns the corosync.conf to restore, and a copy of ``trial`` that is marked as rolled back.
 
-    The text to restore is the old text with a new version number. The updated trial has ``taken_back`` set.
+    The restored file is the old text, with a version number one higher than that of the failed version.
     """
     version = trial.version + 1
     return Configuration.read(trial.before).with_version(version).text, replace(

@@ -70,11 +70,12 @@ class CorosyncConfiguration:
         is_changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
-        """Set up the object, and resume the trial of a new corosync.conf if the file ``journal`` records one.
+        """Set up the object, and resume any earlier wait for the confirmation of a new corosync.conf.
 
-        ``peers`` is used to fetch versions that this node has missed. ``log`` writes a sentence to the
-        cluster's log. ``is_changing`` returns whether this node is creating, joining or leaving a cluster.
-        During such a change, ``catching_up`` does not stop or start Corosync.
+        The file ``journal`` records such a wait. ``peers`` is used to fetch versions that this node has
+        missed. ``log`` writes a sentence to the cluster's log. ``is_changing`` returns whether this node is
+        creating, joining or leaving a cluster. During such a change, the helper ``CatchingUp`` must not stop
+        or start Corosync.
         """
         self._store = store
         self._host = host
@@ -106,8 +107,9 @@ class CorosyncConfiguration:
     async def follow(self) -> None:
         """Apply the store's corosync.conf now and after each change, until cancelled.
 
-        The loop also publishes the running version at regular intervals. Published values expire, so this
-        serves as a heartbeat too.
+        At regular intervals, the loop also tells the other nodes which version this node's Corosync runs. It
+        publishes the version in the store, where the value expires unless it is renewed. So the value also
+        serves as a heartbeat.
         """
         changes = self._store.watch(CONFIGURATION)
         pending = asyncio.ensure_future(anext(changes))

@@ -39,7 +39,10 @@ async def renew_corosync_key(
     who: str,
     log: Callable[[str], None],
 ) -> None:
-    """Replace the key on all nodes. Raises ``KvorumError``, which names any node that does not take part."""
+    """Replace Corosync's encryption key on all nodes.
+
+    Raises ``KvorumError`` if a node does not take part. The message names that node.
+    """
     keyfile = _configuration(store).totem.get("keyfile")
     if keyfile and keyfile != str(host.next_authkey):
         raise KvorumError(f"corosync.conf uses its own key file '{keyfile}'; replace that file by hand")
@@ -58,10 +61,10 @@ async def renew_corosync_key(
 
 
 def copy_key(store: Store, host: Host, step: str) -> None:
-    """Copy the new key on this node, as one step of the renewal.
+    """Carry out one step of renewing Corosync's key on this node. ``step`` is ``stage`` or ``adopt``.
 
-    The step ``stage`` copies the key from the store to ``authkey.next``, and raises ``KvorumError`` if the
-    store has no new key. The step ``adopt`` copies ``authkey.next`` to ``authkey``.
+    ``stage`` copies the new key from the store to ``authkey.next``, and raises ``KvorumError`` if the store
+    has no new key. ``adopt`` copies ``authkey.next`` to ``authkey``.
     """
     if step == "adopt":
         host.write_authkey(host.next_authkey.read_bytes())

@@ -86,7 +86,11 @@ class Cluster:
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
-    """Returns this node's ``Cluster``, with its journal and pending withdrawals in the state directory."""
+    """Returns this node's ``Cluster``.
+
+    The object keeps two kinds of record in the state directory: the journal of the current change, and the
+    failed joins that this node still has to withdraw.
+    """
     journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
     return Cluster(store, paths, host or Host(store, paths), journal, withdrawals)
@@ -297,9 +301,9 @@ async def join(
 ) -> None:
     """Join the cluster. If that fails, undo all steps and raise ``SequenceFailed``.
 
-    ``peer_notes`` contains the peer's host, its fingerprint, and the secret with which this node can withdraw
-    its join. These values are saved in the journal, so that the daemon can reach the peer again after a
-    restart.
+    ``peer`` is the cluster node that admits this node. ``peer_notes`` contains the peer's host, the peer's
+    fingerprint, and the secret with which this node can withdraw its join. These values are saved in the
+    join's journal file, so that the daemon can reach the peer again after a restart.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
     notes |= storage_secrets(cluster.store)

@@ -34,7 +34,7 @@ class GuestImport:
     storages: str = ""
 
     def text(self) -> str:
-        """Returns the text that is sent to the peer."""
+        """Returns this data as JSON, which the joining node sends to the node that admits it."""
         return json.dumps({"guests": dict(self.guests), "storages": self.storages})
 
 

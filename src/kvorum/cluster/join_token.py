@@ -150,7 +150,7 @@ class Tokens:
         return record
 
     def check_allowing_used(self, secret: str, now: float) -> TokenRecord:
-        """Returns the token with this secret. Unlike ``check``, this accepts a token that any node has used.
+        """Returns the token with this secret, like ``check``, but ignores which node has used the token.
 
         The first requests of a join need this method, because they don't say which node is joining.
         """

@@ -47,7 +47,7 @@ class Attempt(msgspec.Struct, frozen=True):
 
 
 def seal(key: bytes, attempt: Attempt, now: float) -> str:
-    """Encrypt an attempt, and return it as the ``state`` parameter."""
+    """Encrypt the data of a login attempt, and return it as OpenID Connect's ``state`` parameter."""
     return _cipher(key).encrypt_at_time(msgspec.msgpack.encode(attempt), int(now)).decode()
 
 

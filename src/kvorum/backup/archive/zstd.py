@@ -121,7 +121,11 @@ class ZstdReader:
 
 
 def _pieces(file: BinaryIO) -> Iterator[_Piece]:
-    """Split a file's frames into pieces. Raises ``EOFError`` if the file ends within a frame."""
+    """Split a file into pieces that are each decompressed in one step.
+
+    A short frame is one piece. A long frame is split after every ``_MAX_BLOCKS`` blocks. Raises ``EOFError``
+    if the file ends within a frame.
+    """
     while start := file.read(1):
         magic = start + _read_exactly(file, len(MAGIC) - 1)
         if magic[1:] == _SKIPPABLE and start[0] >> 4 == 5:

@@ -91,13 +91,15 @@ def save(job: Save, report: SendReport) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
-    avoid needless copies, this class calls ``NbdClient.forget`` for each piece that the backup no longer
-    needs:
+    A piece is a part of a disk that restic sees as one file.
 
-    - For an empty piece, the call comes before the first read.
-    - For a piece with data, the call comes only after the piece has been read. This holds even for an
-      unchanged piece, because restic must read it again if the repository has lost its data.
+    During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
+    avoid needless copies, this class *releases* each piece that the backup no longer needs, by calling
+    ``NbdClient.forget``:
+
+    - The constructor releases all empty pieces.
+    - ``fetch`` releases a piece with data after reading it. Unchanged pieces are not released in advance,
+      because restic must read them again if the repository has lost their data.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:

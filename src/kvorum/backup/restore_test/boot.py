@@ -120,10 +120,10 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
 
 
 def _check_reads(manager: GuestManager, vmid: int, started_at: float) -> None:
-    """Raise ``BackupError`` if the VM has stopped, or has taken too long to read an operating system.
+    """Raise ``BackupError`` if the VM has stopped, or was started more than ``READ_DEADLINE_S`` ago.
 
-    The time limit is ``READ_DEADLINE_S`` from the VM's start. Call this only as long as the VM has read less
-    than ``LEAST_READ_BYTES`` from its disks.
+    Call this only while the VM has read less than ``LEAST_READ_BYTES`` from its disks. A VM that has read so
+    little by the deadline has probably found no operating system.
     """
     if _check_running(manager, vmid, started_at) > READ_DEADLINE_S:
         raise BackupError(

@@ -39,7 +39,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Hold:
-    """Updates the record of one guest that is locked for its backup."""
+    """Lets a running backup update its ``Record``, which says what to clean up afterwards."""
 
     def __init__(self, intent: Intent[Record]) -> None:
         self._intent = intent
@@ -65,7 +65,11 @@ class Holds:
 
     @contextlib.asynccontextmanager
     async def hold(self, vmid: int, file: str, storage: str, who: str) -> AsyncIterator[Hold]:
-        """Lock a guest while the context is open. Raises ``KvorumError`` if another operation is using it."""
+        """Lock a guest for its backup while the context is open.
+
+        ``file`` and ``storage`` say where the backup goes, and are saved for the clean-up (see ``Record``).
+        Raises ``KvorumError`` if another operation is using the guest.
+        """
         registry = self._manager.registry
         with self._intents.operation(f"{vmid}") as intent:
             async with self._manager.exclusive(vmid, "begin a backup"):

@@ -52,8 +52,8 @@ class Recipients:
     def delivery_method(self, failed: bool) -> DeliveryMethod:
         """Returns how to send the notification: by mail to ``mailto``, through the matchers, or not at all.
 
-        With ``mailnotification: failure``, a successful job sends no mail to ``mailto``. That option does not
-        affect the notification matchers.
+        Matchers are the cluster's rules that choose where a notification goes. With ``mailnotification:
+        failure``, a successful job sends no mail to ``mailto``. That option does not affect the matchers.
         """
         if self.mode == "none":
             return "nowhere"

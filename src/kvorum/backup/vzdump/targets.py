@@ -44,12 +44,16 @@ class Target(ABC):
 
     @abstractmethod
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack | Save:
-        """Returns the worker job that writes the given configuration files and disks to this target."""
+        """Returns the worker job that writes the given configuration files and disks to this target.
+
+        ``point`` is the id of the ``PointInTime``, the point-in-time copy of the disks that is backed up.
+        """
 
     @abstractmethod
     async def complete(self, point: str, packed: Packed, notes: str) -> None:
         """Finish a backup after its data is written, and set its notes and protection.
 
+        ``point`` is the id of the ``PointInTime`` that was backed up, and ``packed`` is the worker's result.
         Raises ``KvorumError``.
         """
 

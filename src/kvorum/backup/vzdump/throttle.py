@@ -23,7 +23,10 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""The length of a work period in seconds. After each period, the throttle decides whether to pause."""
+"""How long the backup runs before the throttle next decides whether to pause it, in seconds.
+
+This time is called a work period.
+"""
 BUSY = 0.2
 """A guest counts as busy if it spends at least this fraction of the time on writes and flushes.
 
@@ -33,10 +36,10 @@ ALLOWED_LOSS = 0.05
 """The fraction of its write rate that a guest may lose to the backup."""
 LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
-"""The maximum number of work periods in a row without a pause.
+"""The maximum number of work periods (``WORK_S``) for which the backup runs without a pause.
 
-After that many, the worker is paused to measure how fast the guest writes without the backup. A work period
-counts only if the guest is busy.
+After that many periods, the throttle pauses the backup to measure how fast the guest writes without it. Only
+periods in which the guest is busy are counted.
 """
 MAX_PAUSED_S = 1800.0
 MAX_SCRATCH_BYTES = 1 << 30
@@ -76,6 +79,7 @@ class Throttle:
         """Returns how many seconds to pause the worker now, or 0 for no pause.
 
         ``with_backup`` describes the guest's writes during the work period that has just ended.
+        ``scratch_bytes`` is the current size of the scratch files (see ``MAX_SCRATCH_BYTES``).
         """
         is_urgent = self.paused_s >= MAX_PAUSED_S or scratch_bytes >= MAX_SCRATCH_BYTES
         if is_urgent or with_backup.busy_s < BUSY * with_backup.seconds:

@@ -66,8 +66,9 @@ def printer(entry: Entry) -> Printer:
 
     The first match wins:
 
-    1. The function named by the command's ``output``. Dashes and underscores in the name count as spaces.
-    2. The function registered for the command's name, such as ``qm list``.
+    1. The function that ``_PRINTERS`` lists for the command's ``output``. For this lookup, dashes and
+       underscores are replaced by spaces, so ``key-value`` finds ``key value``.
+    2. The function that ``_PRINTERS`` lists for the command's name, such as ``qm list``.
     3. A table for ``pvesh``, or the generic format for all other programs.
     """
     command = f"{entry.program} {entry.name}"

@@ -1,7 +1,7 @@
-"""Converts the numbers of an answer to sizes, durations, percentages and times for people. Does no I/O.
+"""Formats the numbers in an API answer as sizes, durations, percentages and times. Does no I/O.
 
-``_BY_PATH`` says which fields are converted for each path of the API. Programs use ``--output-format json``
-or ``--human-readable 0``, which leave the numbers as they are.
+``_BY_PATH`` says which fields are converted for each path of the API. A script that needs the raw numbers can
+pass ``--output-format json`` or ``--human-readable 0``.
 """
 
 from __future__ import annotations

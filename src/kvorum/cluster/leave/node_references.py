@@ -51,7 +51,11 @@ def _rules(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _sections(text: str, node: str, removal_note: Callable[[str], str]) -> tuple[str, Notes]:
-    """Remove a node from each section's ``nodes``. A section that names no other node is removed."""
+    """Remove a node from the option ``nodes`` in each section of a configuration file.
+
+    If the option lists only this node, the whole section is removed. Returns the new text and messages for
+    admins.
+    """
     output, notes = [], Notes()
     for id, lines in _split(text):
         index = next((n for n, line in enumerate(lines) if line.split()[:1] == ["nodes"]), None)

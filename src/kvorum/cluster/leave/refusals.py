@@ -15,7 +15,7 @@ from kvorum.corosync import Configuration
 
 @dataclass(frozen=True, slots=True)
 class Leaver:
-    """The facts that the checks need about a node that is about to leave or be removed."""
+    """Describes a node that is about to leave or be removed, for the checks in this module."""
 
     node: str
     online: bool
@@ -55,10 +55,11 @@ def removal_refusals(
 def leave_refusals(
     configuration: Configuration | None, leaver: Leaver, online: Sequence[str], *, removed: bool = False
 ) -> list[str]:
-    """Returns why a node can't leave by itself. ``online`` names the online nodes, including this one.
+    """Returns the reasons why a node can't leave its cluster. An empty list means that it may leave.
 
-    ``removed`` means that the cluster has already removed the node. Such a node may always leave, even with
-    guests, because its copies of the guests' configurations are outdated.
+    ``online`` names the online nodes, including this one. ``removed`` means that the cluster has already
+    removed the node. Such a node may always leave, even if it has guests, because its copies of the guests'
+    configurations are outdated.
     """
     node = leaver.node
     if configuration is None or (configuration.node(node) is None and not removed):

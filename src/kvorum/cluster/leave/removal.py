@@ -181,8 +181,10 @@ def _record_removal(store: Store, node: str, who: str, now: float, expect: list[
 def _drop_tokens(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the node's join tokens.
 
-    Another node may later join under the same name, and the holder of an old token could then withdraw that
-    join. If the node's own join never finished, its tokens are kept, so that it can try again.
+    A token also lets its holder withdraw the node's join. If the old tokens were kept, their holder could
+    withdraw the join of a later node with the same name.
+
+    The tokens are kept only if the node never finished its join, so that the node can try again.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):

@@ -39,7 +39,7 @@ def read(text: str) -> tuple[Removed, ...]:
 
 
 def added(text: str, removed: Removed) -> str:
-    """Returns the list's text with one more node."""
+    """Returns the text of ``removed-nodes.json`` with an entry for ``removed`` appended."""
     rows = [*read(text), removed][-MAX_ENTRIES:]
     return json.dumps([asdict(row) for row in rows], indent=1) + "\n"
 
